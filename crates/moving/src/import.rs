@@ -8,9 +8,9 @@ use std::io::{BufRead, Read as _};
 use millpond_api::name::EnvironmentName;
 use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, Sequence};
 use millpond_core::remembered::{Remembered, SentIds};
-use millpond_core::row::{DedupKey, DedupRow, EnvironmentRow, SecretRow};
+use millpond_core::row::{DedupKey, DedupRow, DueKey, EnvironmentRow, SecretRow};
 use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, DeliveryChange, RowKey, Scan};
+use millpond_core::{ChangeSet, DeliveryChange, LowWater, RowKey, Scan};
 use millpond_store::{
     Opened, Resolution, RowCounts, RowKind, Store, StoreErrorKind, StoreFactory, StoredRow,
 };
@@ -205,6 +205,8 @@ struct Target {
     row: EnvironmentRow,
     /// Behind this line the import goes on, whose checksum was that one; none: it is behind it.
     done: Option<(u64, u128)>,
+    /// For the first commit: an environment that was used and emptied has marks, and what comes may sort before them.
+    low_water: Vec<LowWater>,
 }
 
 impl Target {
@@ -245,7 +247,9 @@ impl Target {
             store.close()?;
             return Err(MoveError::NotEmpty(name.to_owned()));
         }
-        Ok(Self { name: name.to_owned(), store, commit: opened.commit, row, done })
+        let lowered = |mark: &LowWater| LowWater { after: DueKey::default().into(), ..*mark };
+        let low_water = opened.low_water.iter().map(lowered).collect();
+        Ok(Self { name: name.to_owned(), store, commit: opened.commit, row, done, low_water })
     }
 
     /// Commits a page whose checksum was right, unless it is there already.
@@ -268,6 +272,7 @@ impl Target {
 
     fn commit(&mut self, mut changes: ChangeSet, lines: &Lines<'_>) -> Result<(), MoveError> {
         changes.environment = EnvironmentRow { incarnation: Incarnation::IMPORTING, ..self.row.clone() };
+        changes.low_water = std::mem::take(&mut self.low_water);
         changes.dedup_put.push(DedupRow {
             key: key(),
             digest: lines.checksum.digest(),

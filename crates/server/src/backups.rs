@@ -131,9 +131,11 @@ fn shown(progress: millpond_engine::BackupProgress) -> BackupProgress {
     }
 }
 
-/// Makes the directory if there is none, and removes backups from it that are not whole.
+/// Removes backups that are not whole. Where there is no directory none is made: the store may be one that makes no backups.
 fn remove_unfinished(directory: &Path) -> std::io::Result<()> {
-    std::fs::create_dir_all(directory)?;
+    if !directory.try_exists()? {
+        return Ok(());
+    }
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_name().to_string_lossy().ends_with(UNFINISHED) {
@@ -168,6 +170,15 @@ mod tests {
         let first = backups.begin(&engine, Vec::new()).unwrap_or_else(|_| panic!("none is being made"));
         let second = backups.begin(&engine, Vec::new());
         assert!(matches!(second, Err(NotBegun::Running(name)) if name == first.name));
+    }
+
+    #[tokio::test]
+    async fn a_store_that_makes_no_backups_is_left_no_directory_for_them() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let engine = Engine::start(EngineSettings::default(), Arc::new(MemoryDisk::new()));
+        let data = directory.path().join("data");
+        assert!(Arc::new(Backups::new(data.join("backups"))).begin(&engine, Vec::new()).is_ok());
+        assert!(!data.exists());
     }
 
     #[test]

@@ -17,6 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::connection::{Database, get, set, sync_directory};
 use crate::copying::Copying;
+use crate::directory::make_private;
 use crate::error::{before_commit, of_file};
 use crate::factory::Place;
 use crate::schema::{APPLICATION_ID, LAYOUT};
@@ -61,7 +62,7 @@ impl NewBackup {
                 return Err(StoreError::new(StoreErrorKind::Unavailable, context));
             }
         }
-        fs::create_dir_all(&unfinished).map_err(of_file(format!("making {}", unfinished.display())))?;
+        make_private(&unfinished).map_err(of_file(format!("making {}", unfinished.display())))?;
         Ok(Self { place, to: to.to_owned(), unfinished, entries: Vec::new() })
     }
 

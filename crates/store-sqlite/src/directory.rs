@@ -1,7 +1,8 @@
 //! The data directory: whose it is, which layout it has, and that one process serves it.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::Write as _;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use millpond_store::{StoreError, StoreErrorKind};
@@ -12,17 +13,22 @@ use crate::error::of_file;
 /// What the file `format` says. The number rises when the layout of the directory changes.
 const FORMAT: &str = "millpond data directory, sqlite, layout 1\n";
 
-/// Names that may be in a directory that is not Millpond's yet: what a creation that was cut short leaves, and what a
-/// new file system has.
-const HARMLESS: [&str; 3] = ["format.new", "lock", "lost+found"];
+/// Names that may be in a directory that is not Millpond's yet: what a creation that was cut short leaves, what a
+/// new file system has, and the backups that were kept when damaged data was cleared away.
+const HARMLESS: [&str; 4] = ["backups", "format.new", "lock", "lost+found"];
 
 /// Folders made before `format`: empty ones are of a creation that was cut short, too.
 const FOLDERS: [&str; 2] = ["environments", "lineage"];
 
+/// Makes a directory that only its owner may enter: it will hold messages and signing secrets. One that is there stays as it is.
+pub(crate) fn make_private(path: &Path) -> std::io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
 /// Takes a data directory for this process, making it if need be. It is released when the file is dropped.
 pub(crate) fn take(path: &Path) -> Result<File, StoreError> {
     let context = |what: &str| format!("{what} {}", path.display());
-    fs::create_dir_all(path).map_err(of_file(context("making the data directory")))?;
+    make_private(path).map_err(of_file(context("making the data directory")))?;
     let is_new = !path.join("format").exists();
     if is_new {
         refuse_foreign(path)?;
@@ -127,7 +133,8 @@ mod tests {
     #[test]
     fn a_creation_that_was_cut_short_is_finished() {
         type Step = fn(&Path) -> std::io::Result<()>;
-        let steps: [Step; 5] = [
+        let steps: [Step; 6] = [
+            |path| fs::create_dir_all(path.join("backups/kept")),
             |path| fs::create_dir(path.join("lost+found")),
             |path| fs::write(path.join("lock"), ""),
             |path| fs::create_dir(path.join("environments")),

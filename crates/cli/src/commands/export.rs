@@ -2,6 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -98,7 +99,9 @@ impl Export {
             Failure::new(Exit::Refused, format!("cannot {WHAT}"), why)
                 .advise("check the path, and the room there")
         };
-        let file = File::create_new(&unfinished).map_err(|error| match error.kind() {
+        // It holds all messages, and the signing secret.
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished);
+        let file = file.map_err(|error| match error.kind() {
             // Another export writes it, or one was killed.
             io::ErrorKind::AlreadyExists => {
                 let why = format!("{} is there already", unfinished.display());

@@ -1,6 +1,7 @@
 //! `backup`, `restore`, `export` and `import`: of a server that runs, of directories that nobody serves, and what each refuses.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -240,4 +241,19 @@ fn what_cannot_be_moved_is_said_with_what_to_do() {
     let refused = local(&["export", "--data-dir", &path("backup"), "--to", "-"]).failed(1);
     assert!(refused.contains("is not what was backed up"), "{refused}");
     assert_eq!(ready(&Server::start(Path::new(&data))), "2", "the lease lives on");
+}
+
+#[test]
+fn other_users_read_neither_data_nor_backups_nor_exports() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let [data, backup, file, restored] =
+        ["data", "backup", "file", "restored"].map(|name| directory.path().join(name));
+    stop(filled(&data));
+    local(&["backup", "--data-dir", text(&data), "--to", text(&backup)]).done();
+    local(&["export", "--data-dir", text(&data), "--to", text(&file)]).done();
+    local(&["restore", "--from", text(&backup), "--data-dir", text(&restored)]).done();
+    for path in [data, backup, file, restored] {
+        let mode = fs::metadata(&path).expect("it is there").permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{}: {mode:o}", path.display());
+    }
 }

@@ -1,7 +1,9 @@
 //! Every row arrives, from and into every kind of store.
 
-use millpond_core::ChangeSet;
 use millpond_core::id::{CommitSequence, Incarnation};
+use millpond_core::row::DueKey;
+use millpond_core::time::Timestamp;
+use millpond_core::{ChangeSet, LowWater, StoredOrder};
 use millpond_moving::{MoveError, export, import};
 use millpond_store::{
     MemoryDisk, Opened, Resolution, Snapshot, SnapshotHead, Snapshots, Store, StoreError, StoreErrorKind,
@@ -237,4 +239,20 @@ fn what_became_of_the_last_commit_is_found_out() {
         }
         assert_eq!(found(&target.inner), moved(source.dump(NAME)));
     }
+}
+
+#[test]
+fn marks_of_an_environment_that_was_emptied_hide_nothing_that_is_imported() {
+    let target = MemoryDisk::new();
+    let (mut store, opened) = target.open(NAME).expect("it opens");
+    let marks = |after: DueKey| {
+        [StoredOrder::Expiry, StoredOrder::DedupExpiry].map(|order| LowWater { order, after: after.into() })
+    };
+    let low_water = marks(DueKey { due_at: Timestamp::NEVER, ..DueKey::default() }).to_vec();
+    store
+        .commit(&ChangeSet { commit: opened.commit.next(), low_water, ..ChangeSet::default() })
+        .expect("it commits");
+    store.close().expect("it closes");
+    import_of(&export_of(&memory(5, 3)), &target).expect("it is empty");
+    assert_eq!(target.open(NAME).expect("it opens").1.low_water, marks(DueKey::default()));
 }
