@@ -1,6 +1,6 @@
 // pg-boss under load: see ../node/measure.mjs. TARGET is the URL of its database.
 import { PgBoss } from 'pg-boss';
-import { beCalled, call, callers, fail, payload, scenario, target } from '../node/measure.mjs';
+import { BATCH, beCalled, call, callers, fail, payload, scenario, target } from '../node/measure.mjs';
 
 // Jobs that are completed are kept, as they are unless somebody sets it otherwise; nothing is deleted while it is measured.
 const boss = new PgBoss({ connectionString: target, max: Math.min(callers, 32), useListenNotify: true });
@@ -20,7 +20,8 @@ async function take(count) {
 }
 
 async function work(concurrency, handler) {
-  const options = { localConcurrency: concurrency, pollingIntervalSeconds: 0.5, batchSize: 1 };
+  // With one job a fetch its workers fall behind 500 a second.
+  const options = { localConcurrency: concurrency, pollingIntervalSeconds: 0.5, batchSize: BATCH, burstWhenBatchFull: true };
   await boss.work(scenario, options, async (jobs) => jobs.forEach((job) => handler(job.data.data)));
 }
 

@@ -93,13 +93,13 @@ impl Peer {
             Self::Beanstalkd => "its protocol, a connection for each caller; hundreds are pipelined",
             Self::MillpondPostgresql => "JSON over HTTP, a connection for each caller",
             Self::PgBoss => {
-                "its Node library: `send` or `insert`, `fetch` and `complete`, 32 connections; latency by `work` with `notify`"
+                "its Node library: `send` or `insert`, `fetch` and `complete`, 32 connections; latency by `work` with `notify`, up to 100 a fetch"
             }
             Self::GraphileWorker => {
                 "its Node library: `addJob` or `addJobs`, `run` with a local queue of 500 and batched completions, 32 connections"
             }
             Self::Awa => {
-                "its Rust library: `insert_with` or `enqueue_params_copy`, its workers without deadlines, 80 connections"
+                "its Rust library: `enqueue_params_batch` or `enqueue_params_copy`; 16 enqueue shards for sends, 4 for single lifecycles, else 1; its workers without deadlines, 80 connections"
             }
         }
     }

@@ -10,6 +10,9 @@ use anyhow::{Context as _, ensure};
 use millpond_load::Summary;
 use serde_json::Value;
 
+/// Where less than this part of what is offered arrives, a time from send to handler says only how long the run was.
+const KEEPS_UP: f64 = 0.9;
+
 pub(crate) fn run(files: &[PathBuf]) -> anyhow::Result<String> {
     let read = |path: &PathBuf| -> anyhow::Result<Value> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
@@ -110,15 +113,20 @@ fn table(out: &mut String, first: &Value, runs: &[Value], peers: &[&Value]) {
         };
         let costs: Vec<_> =
             costs.iter().map(|cost| median(cost.scenario, cost.figure, cost.factor, 0)).collect();
+        let offered = rate.as_f64().unwrap_or_default();
+        let latency = match find("latency", "messages_per_second") {
+            Some(came) if came.median < offered * KEEPS_UP => {
+                format!("does not keep up: {}/s", thousands(came.median))
+            }
+            _ => ["p50_micros", "p99_micros"].map(|figure| median("latency", figure, 0.001, 2)).join(" / "),
+        };
         let _ = writeln!(
             out,
-            "| {name} | {} | {} | {} | {} | {} / {} | {} |",
+            "| {name} | {} | {} | {} | {} | {latency} | {} |",
             peer["durability"].as_str().unwrap_or_default(),
             speed("sends"),
             speed("lifecycle"),
             speed("batches"),
-            median("latency", "p50_micros", 0.001, 2),
-            median("latency", "p99_micros", 0.001, 2),
             costs.join(" | "),
         );
     }

@@ -15,7 +15,7 @@ use crate::daemon::first_line;
 use crate::peers::beanstalkd::Beanstalkd;
 use crate::peers::millpond::Own;
 use crate::peers::nats::{Nats, Sync};
-use crate::peers::postgresql::{Database, OnDatabase, SETTINGS, load};
+use crate::peers::postgresql::{Database, HANDLER_BATCH, OnDatabase, SETTINGS, load};
 use crate::peers::rabbitmq::Rabbitmq;
 use crate::peers::redis::Redis;
 use crate::peers::{Family, Peer, Server, program};
@@ -194,7 +194,9 @@ impl Turn<'_> {
     async fn scenario<S: Server>(&self, server: &S, scenario: Scenario) -> anyhow::Result<Figures> {
         let measured = async {
             let queue = server.queue(scenario.name(), self.options.load.connections).await?;
-            scenario.measure(&queue, &self.options.load, Some(server.processes()), self.progress).await
+            let handler_batch = server.database().map_or(1, |_| HANDLER_BATCH);
+            let load = LoadOptions { handler_batch, ..self.options.load.clone() };
+            scenario.measure(&queue, &load, Some(server.processes()), self.progress).await
         };
         self.one(scenario, server.database(), measured).await
     }

@@ -70,6 +70,8 @@ async fn main() -> anyhow::Result<()> {
         Reached { messages: AtomicU64::new(0), counts: AtomicBool::new(false), micros: Mutex::default() };
     let pool = PgPoolOptions::new().max_connections(POOL).connect(url).await?;
     awa::migrations::run(&pool).await?;
+    let sql = "insert into awa.queue_meta (queue, enqueue_shards) values ($1, $2) on conflict do nothing";
+    sqlx::query(sql).bind(scenario).bind(enqueue_shards(scenario)).execute(&pool).await?;
     let load = Arc::new(Load {
         scenario: scenario.clone(),
         pool,
@@ -87,6 +89,16 @@ async fn main() -> anyhow::Result<()> {
     std::process::exit(0);
 }
 
+/// Shards give up strict order, so that senders do not wait for each other. These were the fastest of those tried; more claimers than one
+/// gained nothing.
+fn enqueue_shards(scenario: &str) -> i16 {
+    match scenario {
+        "sends" => 16,
+        "lifecycle" => 4,
+        _ => 1,
+    }
+}
+
 impl Load {
     fn task(&self, stamp: u64) -> Task {
         Task { stamp, data: self.filler.clone() }
@@ -95,12 +107,12 @@ impl Load {
     async fn send(&self, stamp: u64, count: usize) -> anyhow::Result<()> {
         let options = || InsertOpts { queue: self.scenario.clone(), ..InsertOpts::default() };
         let task = self.task(stamp);
+        let jobs = (0..count).map(|_| awa::model::insert::params_with(&task, options()));
+        let jobs = jobs.collect::<Result<Vec<_>, _>>()?;
         if count == 1 {
-            awa::insert_with(&self.pool, &task, options()).await?;
+            self.storage.enqueue_params_batch(&self.pool, &jobs).await?;
         } else {
             // What its documents prefer for many.
-            let jobs = (0..count).map(|_| awa::model::insert::params_with(&task, options()));
-            let jobs = jobs.collect::<Result<Vec<_>, _>>()?;
             self.storage.enqueue_params_copy(&self.pool, &jobs).await?;
         }
         Ok(())

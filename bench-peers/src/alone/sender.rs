@@ -20,12 +20,12 @@ pub(crate) enum Insert {
 
 /// The tables of the two that do without Millpond.
 const TABLES: &str = "create table same (like millpond.intake including all); \
-     create sequence same_id; create sequence same_sequence; \
+     create sequence same_id; \
      create table job (id bigint generated always as identity primary key, queue text not null, data jsonb not null, \
      created_at timestamptz not null default now()); create index on job (queue, id)";
 
 const SAME: &str = "insert into same (id, environment, transaction, kind, queue, sequence, sent_at, nonce, attributes, data_kind, data, \
-     priority) values (nextval('same_id'), 1, pg_current_xact_id(), 0, $1, nextval('same_sequence'), $3::bigint, $3::bigint, \
+     priority) values (nextval('same_id'), 1, pg_current_xact_id(), 0, $1, $3::bigint, $3::bigint, $3::bigint, \
      '{\"id\":\"msg_0123456789ABCDEFGHJKMNPQRST\",\"source\":\"sql\",\"type\":\"message\",\"datacontenttype\":\"application/json\"}', \
      1, convert_to($2::text, 'UTF8'), 0)";
 const OWN: &str = "insert into job (queue, data) values ($1, $2::text::jsonb)";

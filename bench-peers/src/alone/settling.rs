@@ -15,7 +15,7 @@ use tokio_postgres::{Client, NoTls};
 
 use super::Binary;
 use crate::peers::Server as _;
-use crate::peers::postgresql::OnDatabase;
+use crate::peers::postgresql::{HANDLER_BATCH, OnDatabase};
 
 /// Of the messages that are measured, and of most of those that are held.
 const QUEUE: &str = "settled";
@@ -55,7 +55,7 @@ pub(crate) fn run(options: &SettlingOptions) -> anyhow::Result<String> {
 }
 
 async fn measure(options: &SettlingOptions) -> anyhow::Result<[Vec<Figures>; 2]> {
-    let load = &options.load;
+    let load = &LoadOptions { handler_batch: HANDLER_BATCH, ..options.load.clone() };
     let server = OnDatabase::start(&options.binary.millpond, load.data_bytes)?;
     let url = server.database().context("it is in one")?.url();
     let queue = server.queue(QUEUE, load.connections).await?;

@@ -17,6 +17,10 @@ pub(crate) const SETTINGS: [(&str, &str); 4] = [
     ("checkpoint_timeout", "15min"),
 ];
 
+/// What a handler takes with one call, at most, as those of pg-boss do. Four that take one each wait for two commits a message: where a
+/// commit takes 2 ms they fall behind 500 a second, and what is measured is a backlog.
+pub(crate) const HANDLER_BATCH: usize = 100;
+
 /// A running PostgreSQL of our own.
 pub(crate) struct Database {
     cluster: Cluster,

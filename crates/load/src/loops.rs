@@ -116,7 +116,7 @@ pub async fn open_loop<S: System>(
 ) -> anyhow::Result<Figures> {
     let mut running = Running::default();
     for _ in 0..HANDLERS {
-        running.spawn(handle(system.caller().await?, running.tally()));
+        running.spawn(handle(system.caller().await?, options.handler_batch, running.tally()));
     }
     let (idle, arrivals) = mpsc::unbounded_channel();
     for _ in 0..options.connections {
@@ -127,9 +127,9 @@ pub async fn open_loop<S: System>(
     running.measure(options, server, progress).await
 }
 
-async fn handle<C: Caller>(mut caller: C, tally: Arc<Tally>) -> anyhow::Result<Infallible> {
+async fn handle<C: Caller>(mut caller: C, batch: usize, tally: Arc<Tally>) -> anyhow::Result<Infallible> {
     loop {
-        let leases = caller.lease(1).await?;
+        let leases = caller.lease(batch).await?;
         for leased in &leases {
             tally.took(leased.stamp);
         }

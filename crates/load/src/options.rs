@@ -37,6 +37,10 @@ pub struct LoadOptions {
     /// Receives a second of the scenario receives
     #[arg(long, default_value_t = 5_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub receive_rate: u64,
+
+    /// Messages that a handler of the scenario latency takes with one call, at most.
+    #[arg(skip = 1_usize)]
+    pub handler_batch: usize,
 }
 
 impl LoadOptions {
