@@ -15,7 +15,6 @@ set check_function_bodies = off;
 create schema millpond;
 
 create sequence millpond.external_sequence as bigint increment 1 minvalue 140737488355328 maxvalue 281474976710655 start 140737488355328 cache 1;
-create sequence millpond.intake_id as bigint increment 1 minvalue 1 maxvalue 9223372036854775807 start 1 cache 1;
 
 create table millpond.migration (
     number              integer not null,
@@ -239,7 +238,7 @@ create table millpond.intake (
     id                  bigint not null,
     environment         integer not null,
     transaction         xid8 not null, -- those of one transaction are taken in together
-    kind                smallint not null, -- 0 send, 1 complete, 2 fail, 3 extend, 4 cancel, 5 allow settling by SQL
+    kind                smallint not null, -- 0 send, 1 complete, 2 fail, 3 extend, 4 cancel, 5 allow settling by SQL,
     queue               text, -- name of a queue, a topic, a partition or a group
     partition           text, -- of a topic
     sequence            bigint, -- of the message; with these two its id
@@ -305,7 +304,7 @@ begin
     if not found then
         raise exception using errcode = '42704', message = format('there is no queue %L', allow_sql_settle.queue);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
     insert into intake (id, environment, transaction, kind, queue) values (number, target, own, 5, allow_sql_settle.queue);
     perform wake();
 end $function$;
@@ -364,18 +363,25 @@ declare
     own pg_catalog.xid8 := pg_current_xact_id();
     target integer;
     part pg_catalog.record;
+    is_queue boolean;
     number bigint;
 begin
     perform check_options(options, array['environment']);
     target := environment_number(options ->> 'environment');
     part := read_message_id(message_id);
-    perform from queue q where q.environment = target and q.name = cancel.queue and not q.deleted;
+    select q.role = 0 into is_queue from queue q where q.environment = target and q.name = cancel.queue and not q.deleted;
     if not found then
         raise exception using errcode = '42704', message = format('there is no queue %L', cancel.queue);
+    elsif not is_queue then
+        raise exception using errcode = '22023', message = format('%L is no queue: messages of topics are not cancelled', cancel.queue);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
+    -- The intake is read in the order of transactions. Where one that began later has sent the message, and that still waits, this would come
+    -- first and find nothing: the server puts it behind that send then.
+    perform from (select t.transaction from intake t where t.id between part.sequence and part.sequence order by t.id offset 0) sent
+        where sent.transaction > own;
     insert into intake (id, environment, transaction, kind, queue, sequence, sent_at, nonce)
-    values (number, target, own, 4, cancel.queue, part.sequence, part.sent_at, part.nonce);
+    values (number, target, own, case when found then 6 else 4 end, cancel.queue, part.sequence, part.sent_at, part.nonce);
     perform wake();
 end $function$;
 
@@ -514,6 +520,7 @@ CREATE OR REPLACE FUNCTION millpond.event_attributes(id text, options jsonb)
 AS $function$
 declare
     content_type pg_catalog.text;
+    attribute pg_catalog.text;
 begin
     if options is null or options = '{}' then
         return plain_attributes(id);
@@ -523,6 +530,12 @@ begin
         raise exception using errcode = '22023', message = format(
             'option content_type is %L: it has to be printable ASCII', content_type);
     end if;
+    foreach attribute in array array['id', 'source', 'subject', 'type'] loop
+        if options ->> attribute ~ E'[\\u0001-\\u001f\\u007f-\\u009f]' then
+            raise exception using errcode = '22023', message = format(
+                'option %s is %s: it may have no control characters', attribute, options -> attribute);
+        end if;
+    end loop;
     return format('{"id":%s,"source":%s,"type":%s%s,"datacontenttype":%s}',
         to_json(coalesce(option_text(options, 'id', 16384), id)), to_json(coalesce(option_text(options, 'source', 16384), 'sql')),
         to_json(coalesce(option_text(options, 'type', 16384), 'message')),
@@ -548,7 +561,8 @@ declare
     number bigint;
 begin
     perform check_options(options, array['delivery', 'environment']);
-    if by is null or by < interval '1 second' or by > interval '12 hours' then
+    -- In seconds, as it is stored: intervals are compared with years of 360 days, and converted with longer ones.
+    if by is null or extract(epoch from by) not between 1 and 43200 then
         raise exception using errcode = '22023', message = format('by is %s: it has to be 1 second to 12 hours', by);
     end if;
     target := environment_number(options ->> 'environment');
@@ -563,7 +577,7 @@ begin
     if not found then
         raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', extend.lease_generation, message_id);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
     insert into intake (id, environment, transaction, kind, queue, sequence, sent_at, nonce, delivery, generation, extend_by)
     values (number, target, own, 3, name, part.sequence, part.sent_at, part.nonce, wanted, extend.lease_generation,
             (extract(epoch from by) * 1000)::bigint);
@@ -607,6 +621,7 @@ begin
     execute format('revoke all on all tables in schema %I from public', 'millpond');
     if environment_type(target) is null then
         execute format('create domain environment_%s as boolean', target);
+        perform revoke_defaults('type environment_' || target);
         execute format('comment on domain environment_%s is %L', target, 'Who has the right to use this type may use environment '
             || (select e.name from environment e where e.number = target) || ' by SQL.');
     end if;
@@ -810,7 +825,7 @@ begin
     id := message_id(sent_at, sequence, nonce);
     insert into intake (id, environment, transaction, kind, queue, partition, sequence, sent_at, nonce, attributes, data_kind, data,
                         delay, visible_at, priority, time_to_live, key)
-    values (nextval('intake_id'), target, own, 0, queue, options ->> 'partition', sequence, sent_at, nonce,
+    values (sequence, target, own, 0, queue, options ->> 'partition', sequence, sent_at, nonce,
             coalesce(attributes, event_attributes(id, options)), data_kind, data, delay, visible_at, priority, time_to_live, key);
     return id;
 end $function$;
@@ -865,6 +880,21 @@ begin
     end if;
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.revoke_defaults(objects text)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+declare
+    other pg_catalog.text;
+begin
+    for other in select distinct case a.grantee when 0 then 'public' else quote_ident(pg_get_userbyid(a.grantee)) end
+        from pg_default_acl d, aclexplode(d.defaclacl) a
+        where pg_get_userbyid(d.defaclrole) = current_user and a.grantee <> d.defaclrole
+    loop
+        execute format('revoke all on %s from %s', objects, other);
+    end loop;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.send(queue text, data jsonb, options jsonb DEFAULT '{}'::jsonb)
  RETURNS text
  LANGUAGE plpgsql
@@ -889,7 +919,7 @@ begin
             unlisten "millpond: nobody";
             made := message_id(made_at, drawn, random_part);
             insert into intake (id, environment, transaction, kind, queue, sequence, sent_at, nonce, attributes, data_kind, data, priority)
-            select nextval('intake_id'), e.number, own, 0, q.name, drawn, made_at, random_part, plain_attributes(made), 1, convert_to(written, 'UTF8'), 0
+            select drawn, e.number, own, 0, q.name, drawn, made_at, random_part, plain_attributes(made), 1, convert_to(written, 'UTF8'), 0
                 from environment e join queue q on q.environment = e.number
                 where e.name = environment_name(null)
                     and not e.importing and q.name = send.queue and not q.deleted and q.role <= 2 and octet_length(written) <= 262144
@@ -962,7 +992,7 @@ begin
     perform check_options(options, array['content_type', 'delay', 'environment', 'id', 'idempotency_key', 'partition', 'priority',
                                          'source', 'subject', 'time_to_live', 'type', 'visible_at']);
     id := put_message(environment_number(options ->> 'environment'), send_bytes.queue, null, 3::smallint, coalesce(data, ''),
-                      '{"content_type": "application/octet-stream"}' || options);
+                      '{"content_type": "application/octet-stream"}' || jsonb_strip_nulls(options));
     perform wake();
     return id;
 end $function$;
@@ -979,6 +1009,8 @@ declare
     wanted bigint;
     held pg_catalog.record;
     is_held boolean;
+    has_one_snapshot boolean := current_setting('transaction_isolation') in ('repeatable read', 'serializable');
+    seen_at bigint := case when has_one_snapshot then (extract(epoch from transaction_timestamp()) * 1000)::bigint else now_millis() end;
     number bigint;
 begin
     target := environment_number(options ->> 'environment');
@@ -996,12 +1028,12 @@ begin
         join queue q on q.environment = d.environment and q.number = d.queue
         left join queue g on q.role = 4 and g.environment = d.environment and g.number = q.parent
         where d.environment = target and d.sequence = wanted;
+    -- One snapshot sees no heartbeat that came after it. It can tell that a lease was over when it began; from then on the key decides.
     is_held := found and held.state = 2 and held.message = part.sequence and held.nonce = part.nonce
         and held.sent_at = part.sent_at and held.lease_generation = settle.lease_generation
-        and held.lease_generation >= held.leases_void_below and held.due_at > now_millis() and not held.deleted;
+        and held.lease_generation >= held.leases_void_below and held.due_at > seen_at and not held.deleted;
     if not is_held then
-        if current_setting('transaction_isolation') in ('repeatable read', 'serializable')
-            and (held.lease_generation is null or held.lease_generation < settle.lease_generation or held.state <> 2) then
+        if has_one_snapshot and (held.lease_generation is null or held.lease_generation < settle.lease_generation or held.state <> 2) then
             raise exception using errcode = 'MP011', message = format(
                 'this transaction does not see lease %s of %s', settle.lease_generation, message_id),
                 hint = 'Its snapshot may be older than the lease: begin the transaction after taking the message.';
@@ -1024,7 +1056,7 @@ begin
     if not found then
         raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
     insert into intake (id, environment, transaction, kind, sequence, sent_at, nonce, delivery, generation, output, delay)
     values (number, target, own, kind, part.sequence, part.sent_at, part.nonce, wanted, settle.lease_generation, output::text, delay);
     perform wake();
@@ -1058,7 +1090,8 @@ create view millpond.queues with (security_barrier=true) as
     q.annotations::json AS annotations
    FROM millpond.queue q
      JOIN millpond.environment e ON e.number = q.environment
-  WHERE q.role < 4 AND NOT q.deleted AND (q.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))));
+  WHERE q.role < 4 AND NOT q.deleted AND (q.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))))
+ OFFSET 0;
 
 create view millpond.stats with (security_barrier=true) as
  SELECT e.name AS environment, q.name AS queue, c.ready, c.delayed, c.leased, c.dead, c.completed,
@@ -1075,10 +1108,24 @@ create view millpond.stats with (security_barrier=true) as
           WHERE n.environment = q.environment AND n.queue = q.number
           ORDER BY n.written DESC
          LIMIT 1) c
-  WHERE q.role < 4 AND NOT q.deleted AND (q.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))));
+  WHERE q.role < 4 AND NOT q.deleted AND (q.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))))
+ OFFSET 0;
+
+create view millpond.allowed_deliveries with (security_barrier=true) as
+ SELECT d.environment, d.sequence, d.queue, d.state, d.priority_descending, d.retried, d.order_at,
+    d.due_at, d.leased_at, d.lease_generation, d.delivery_count, d.failure_count, d.lost_lease_count,
+    d.expires_at, d.nonce, d.sent_at, d.entered, d.dead_at, d.dead_reason, d.dead_queue,
+    d.size_bytes, d.chunks, d.message, d.hold, e.name AS environment_name,
+    COALESCE(g.name, q.name, d.dead_queue) AS queue_name
+   FROM millpond.delivery d
+     JOIN millpond.environment e ON e.number = d.environment
+     LEFT JOIN millpond.queue q ON q.environment = d.environment AND q.number = d.queue
+     LEFT JOIN millpond.queue g ON q.role = 4 AND g.environment = d.environment AND g.number = q.parent
+  WHERE (d.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))) AND (q.deleted OR (d.state = ANY (ARRAY[0, 1])) AND d.entered <= q.purged_through OR d.state = 4 AND d.entered <= q.dead_purged_through) IS NOT TRUE
+ OFFSET 0;
 
 create view millpond.deliveries with (security_barrier=true) as
- SELECT e.name AS environment, COALESCE(g.name, q.name, d.dead_queue) AS queue,
+ SELECT d.environment_name AS environment, d.queue_name AS queue,
     millpond.message_id(d.sent_at, COALESCE(d.message, d.sequence), d.nonce) AS message_id,
     d.sequence AS delivery, millpond.state_name(d.state) AS state,
     - d.priority_descending AS priority, millpond.at(d.sent_at) AS sent_at,
@@ -1096,12 +1143,8 @@ create view millpond.deliveries with (security_barrier=true) as
         END AS finished_at,
     millpond.at(d.expires_at) AS expires_at, d.lease_generation, d.delivery_count, d.failure_count,
     d.lost_lease_count, d.size_bytes, millpond.at(d.dead_at) AS dead_at, d.dead_queue,
-    (ARRAY['attempts spent'::text, 'leases lost'::text, 'cancelled'::text, 'deduplicated'::text, 'queue deleted'::text, 'refused'::text])[d.dead_reason + 1] AS reason
-   FROM millpond.delivery d
-     JOIN millpond.environment e ON e.number = d.environment
-     LEFT JOIN millpond.queue q ON q.environment = d.environment AND q.number = d.queue
-     LEFT JOIN millpond.queue g ON q.role = 4 AND g.environment = d.environment AND g.number = q.parent
-  WHERE d.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)));
+    (ARRAY['attempts_spent'::text, 'leases_lost'::text, 'cancelled'::text, 'deduplicated'::text, 'queue_deleted'::text, 'refused'::text])[d.dead_reason + 1] AS reason
+   FROM millpond.allowed_deliveries d;
 
 create view millpond.messages with (security_barrier=true) as
  SELECT v.environment, v.queue, v.message_id, v.state, v.priority, v.sent_at, v.visible_at,
@@ -1118,8 +1161,13 @@ create view millpond.messages with (security_barrier=true) as
             ELSE NULL::bytea
         END AS data_bytes_raw
    FROM millpond.deliveries v
-     JOIN millpond.environment e ON e.name = v.environment
-     JOIN millpond.message m ON m.environment = e.number AND m.sequence = v.delivery;
+     CROSS JOIN LATERAL ( SELECT t.environment, t.sequence, t.attributes, t.data_kind, t.data_bytes,
+            t.chunks, t.data
+           FROM millpond.message t
+          WHERE t.environment = (( SELECT e.number
+                   FROM millpond.environment e
+                  WHERE e.name = v.environment)) AND t.sequence = v.delivery
+         OFFSET 0) m;
 
 create view millpond.dead_letters with (security_barrier=true) as
  SELECT messages.environment, messages.queue, messages.message_id, messages.state, messages.priority,
@@ -1133,7 +1181,7 @@ create view millpond.dead_letters with (security_barrier=true) as
 create view millpond.refused with (security_barrier=true) as
  SELECT e.name AS environment, d.dead_queue AS queue,
     millpond.message_id(d.sent_at, d.sequence, d.nonce) AS message_id,
-    (ARRAY['attempts spent'::text, 'leases lost'::text, 'cancelled'::text, 'deduplicated'::text, 'queue deleted'::text, 'refused'::text])[d.dead_reason + 1] AS reason,
+    (ARRAY['attempts_spent'::text, 'leases_lost'::text, 'cancelled'::text, 'deduplicated'::text, 'queue_deleted'::text, 'refused'::text])[d.dead_reason + 1] AS reason,
     millpond.at(d.sent_at) AS sent_at, millpond.at(d.due_at) AS refused_at,
     millpond.at(d.expires_at) AS kept_until, m.attributes::json ->> 'source'::text AS source,
     m.attributes::json AS attributes,
@@ -1144,11 +1192,12 @@ create view millpond.refused with (security_barrier=true) as
    FROM millpond.delivery d
      JOIN millpond.environment e ON e.number = d.environment
      JOIN millpond.message m ON m.environment = d.environment AND m.sequence = d.sequence
-  WHERE d.queue = '4294967295'::bigint AND d.state = 5 AND (d.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))));
+  WHERE d.queue = '4294967295'::bigint AND d.state = 5 AND (d.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))))
+ OFFSET 0;
 
 comment on function millpond.allow_sql_settle(text,jsonb) is 'Lets complete and fail end leases of a queue or group (topics/T/groups/G), from when the server has taken this in, for good. From then on the server asks before it gives up a lease of this queue, which costs it a statement.';
-comment on function millpond.cancel(text,text,jsonb) is 'Ends a message before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has completed it.';
-comment on function millpond.complete(text,bigint,jsonb,jsonb) is 'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
+comment on function millpond.cancel(text,text,jsonb) is 'Ends a message of a queue before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has called complete or fail for it.';
+comment on function millpond.complete(text,bigint,jsonb,jsonb) is 'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back; under repeatable read and serializable 40001 if it was lost after the snapshot was taken. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
 The queue has to be allowed ahead by allow_sql_settle. options: environment; delivery (of a group''s lease).';
 comment on function millpond.extend(text,bigint,interval,jsonb) is 'Makes a lease last longer, counted from when the server takes this in: after the commit of this transaction, within milliseconds. Does nothing then if the lease is not held any more. A transaction in which complete was called needs no extension.';
 comment on function millpond.fail(text,bigint,jsonb,jsonb) is 'Ends a lease because the work failed, together with what this transaction writes. The message is tried again after the queue''s backoff, or after option retry_after (seconds, or an interval), or is dead if that was its last attempt. Raises as complete does.';

@@ -102,12 +102,6 @@ impl StampClock {
         self.last = Timestamp::from_millis(now.max(self.last.as_millis()));
         self.last
     }
-
-    /// How far the stamps are from the wall clock, in milliseconds; positive: the stamps are ahead.
-    #[must_use]
-    pub fn skew_millis(&self, reading: Reading) -> i64 {
-        self.last.as_millis().saturating_sub(reading.wall_millis)
-    }
 }
 
 #[cfg(test)]

@@ -237,15 +237,16 @@ create table secret (
 
 -- What SQL asks of the owner, written by the functions of this schema in transactions of their callers. The owner
 -- takes a row in, and removes it, in one commit with what comes of it.
-create sequence intake_id;
--- Sequences of messages sent by SQL: above all that the owner draws (2^47), below 2^48.
+--
+-- Ids of its rows, which are the sequences of the messages that they send: above all that the owner draws (2^47), below 2^48.
 create sequence external_sequence minvalue 140737488355328 maxvalue 281474976710655;
 
 create table intake (
     id              bigint      primary key,
     environment     integer     not null,
     transaction     xid8        not null, -- those of one transaction are taken in together
-    kind            smallint    not null, -- 0 send, 1 complete, 2 fail, 3 extend, 4 cancel, 5 allow settling by SQL
+    kind            smallint    not null, -- 0 send, 1 complete, 2 fail, 3 extend, 4 cancel, 5 allow settling by SQL,
+                                          -- 6 cancel that stands before the send of its message
     queue           text,                 -- name of a queue, a topic, a partition or a group
     partition       text,                 -- of a topic
     sequence        bigint,               -- of the message; with these two its id

@@ -275,6 +275,7 @@ create function event_attributes(id text, options jsonb) returns text
 language plpgsql stable as $$
 declare
     content_type pg_catalog.text;
+    attribute pg_catalog.text;
 begin
     if options is null or options = '{}' then
         return plain_attributes(id);
@@ -284,6 +285,12 @@ begin
         raise exception using errcode = '22023', message = format(
             'option content_type is %L: it has to be printable ASCII', content_type);
     end if;
+    foreach attribute in array array['id', 'source', 'subject', 'type'] loop
+        if options ->> attribute ~ E'[\\u0001-\\u001f\\u007f-\\u009f]' then
+            raise exception using errcode = '22023', message = format(
+                'option %s is %s: it may have no control characters', attribute, options -> attribute);
+        end if;
+    end loop;
     return format('{"id":%s,"source":%s,"type":%s%s,"datacontenttype":%s}',
         to_json(coalesce(option_text(options, 'id', 16384), id)), to_json(coalesce(option_text(options, 'source', 16384), 'sql')),
         to_json(coalesce(option_text(options, 'type', 16384), 'message')),
@@ -336,7 +343,7 @@ begin
     id := message_id(sent_at, sequence, nonce);
     insert into intake (id, environment, transaction, kind, queue, partition, sequence, sent_at, nonce, attributes, data_kind, data,
                         delay, visible_at, priority, time_to_live, key)
-    values (nextval('intake_id'), target, own, 0, queue, options ->> 'partition', sequence, sent_at, nonce,
+    values (sequence, target, own, 0, queue, options ->> 'partition', sequence, sent_at, nonce,
             coalesce(attributes, event_attributes(id, options)), data_kind, data, delay, visible_at, priority, time_to_live, key);
     return id;
 end $$;
@@ -364,7 +371,7 @@ begin
             unlisten "millpond: nobody";
             made := message_id(made_at, drawn, random_part);
             insert into intake (id, environment, transaction, kind, queue, sequence, sent_at, nonce, attributes, data_kind, data, priority)
-            select nextval('intake_id'), e.number, own, 0, q.name, drawn, made_at, random_part, plain_attributes(made), 1, convert_to(written, 'UTF8'), 0
+            select drawn, e.number, own, 0, q.name, drawn, made_at, random_part, plain_attributes(made), 1, convert_to(written, 'UTF8'), 0
                 from environment e join queue q on q.environment = e.number
                 where e.name = environment_name(null)
                     and not e.importing and q.name = send.queue and not q.deleted and q.role <= 2 and octet_length(written) <= 262144
@@ -431,7 +438,7 @@ begin
     perform check_options(options, array['content_type', 'delay', 'environment', 'id', 'idempotency_key', 'partition', 'priority',
                                          'source', 'subject', 'time_to_live', 'type', 'visible_at']);
     id := put_message(environment_number(options ->> 'environment'), send_bytes.queue, null, 3::smallint, coalesce(data, ''),
-                      '{"content_type": "application/octet-stream"}' || options);
+                      '{"content_type": "application/octet-stream"}' || jsonb_strip_nulls(options));
     perform wake();
     return id;
 end $$;
@@ -449,6 +456,8 @@ declare
     wanted bigint;
     held pg_catalog.record;
     is_held boolean;
+    has_one_snapshot boolean := current_setting('transaction_isolation') in ('repeatable read', 'serializable');
+    seen_at bigint := case when has_one_snapshot then (extract(epoch from transaction_timestamp()) * 1000)::bigint else now_millis() end;
     number bigint;
 begin
     target := environment_number(options ->> 'environment');
@@ -466,12 +475,12 @@ begin
         join queue q on q.environment = d.environment and q.number = d.queue
         left join queue g on q.role = 4 and g.environment = d.environment and g.number = q.parent
         where d.environment = target and d.sequence = wanted;
+    -- One snapshot sees no heartbeat that came after it. It can tell that a lease was over when it began; from then on the key decides.
     is_held := found and held.state = 2 and held.message = part.sequence and held.nonce = part.nonce
         and held.sent_at = part.sent_at and held.lease_generation = settle.lease_generation
-        and held.lease_generation >= held.leases_void_below and held.due_at > now_millis() and not held.deleted;
+        and held.lease_generation >= held.leases_void_below and held.due_at > seen_at and not held.deleted;
     if not is_held then
-        if current_setting('transaction_isolation') in ('repeatable read', 'serializable')
-            and (held.lease_generation is null or held.lease_generation < settle.lease_generation or held.state <> 2) then
+        if has_one_snapshot and (held.lease_generation is null or held.lease_generation < settle.lease_generation or held.state <> 2) then
             raise exception using errcode = 'MP011', message = format(
                 'this transaction does not see lease %s of %s', settle.lease_generation, message_id),
                 hint = 'Its snapshot may be older than the lease: begin the transaction after taking the message.';
@@ -494,7 +503,7 @@ begin
     if not found then
         raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', settle.lease_generation, message_id);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
     insert into intake (id, environment, transaction, kind, sequence, sent_at, nonce, delivery, generation, output, delay)
     values (number, target, own, kind, part.sequence, part.sent_at, part.nonce, wanted, settle.lease_generation, output::text, delay);
     perform wake();
@@ -507,7 +516,7 @@ begin
     perform settle(message_id, lease_generation, 1::smallint, output, null, options);
 end $$;
 comment on function complete(text, bigint, jsonb, jsonb) is
-'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
+'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back; under repeatable read and serializable 40001 if it was lost after the snapshot was taken. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
 The queue has to be allowed ahead by allow_sql_settle. options: environment; delivery (of a group''s lease).';
 
 create function fail(message_id text, lease_generation bigint, output jsonb default null, options jsonb default '{}') returns void
@@ -531,7 +540,8 @@ declare
     number bigint;
 begin
     perform check_options(options, array['delivery', 'environment']);
-    if by is null or by < interval '1 second' or by > interval '12 hours' then
+    -- In seconds, as it is stored: intervals are compared with years of 360 days, and converted with longer ones.
+    if by is null or extract(epoch from by) not between 1 and 43200 then
         raise exception using errcode = '22023', message = format('by is %s: it has to be 1 second to 12 hours', by);
     end if;
     target := environment_number(options ->> 'environment');
@@ -546,7 +556,7 @@ begin
     if not found then
         raise exception using errcode = 'MP010', message = format('lease %s of %s is not held any more', extend.lease_generation, message_id);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
     insert into intake (id, environment, transaction, kind, queue, sequence, sent_at, nonce, delivery, generation, extend_by)
     values (number, target, own, 3, name, part.sequence, part.sent_at, part.nonce, wanted, extend.lease_generation,
             (extract(epoch from by) * 1000)::bigint);
@@ -562,22 +572,29 @@ declare
     own pg_catalog.xid8 := pg_current_xact_id();
     target integer;
     part pg_catalog.record;
+    is_queue boolean;
     number bigint;
 begin
     perform check_options(options, array['environment']);
     target := environment_number(options ->> 'environment');
     part := read_message_id(message_id);
-    perform from queue q where q.environment = target and q.name = cancel.queue and not q.deleted;
+    select q.role = 0 into is_queue from queue q where q.environment = target and q.name = cancel.queue and not q.deleted;
     if not found then
         raise exception using errcode = '42704', message = format('there is no queue %L', cancel.queue);
+    elsif not is_queue then
+        raise exception using errcode = '22023', message = format('%L is no queue: messages of topics are not cancelled', cancel.queue);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
+    -- The intake is read in the order of transactions. Where one that began later has sent the message, and that still waits, this would come
+    -- first and find nothing: the server puts it behind that send then.
+    perform from (select t.transaction from intake t where t.id between part.sequence and part.sequence order by t.id offset 0) sent
+        where sent.transaction > own;
     insert into intake (id, environment, transaction, kind, queue, sequence, sent_at, nonce)
-    values (number, target, own, 4, cancel.queue, part.sequence, part.sent_at, part.nonce);
+    values (number, target, own, case when found then 6 else 4 end, cancel.queue, part.sequence, part.sent_at, part.nonce);
     perform wake();
 end $$;
 comment on function cancel(text, text, jsonb) is
-'Ends a message before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has completed it.';
+'Ends a message of a queue before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has called complete or fail for it.';
 
 create function allow_sql_settle(queue text, options jsonb default '{}') returns void
 language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
@@ -593,7 +610,7 @@ begin
     if not found then
         raise exception using errcode = '42704', message = format('there is no queue %L', allow_sql_settle.queue);
     end if;
-    number := nextval('intake_id');
+    number := nextval('external_sequence');
     insert into intake (id, environment, transaction, kind, queue) values (number, target, own, 5, allow_sql_settle.queue);
     perform wake();
 end $$;
@@ -608,6 +625,21 @@ language sql immutable as $$
                  'allow_sql_settle(text, jsonb)', 'allowed_environments(name)', 'message_id(bigint, bigint, bigint)',
                  'base32(bigint, integer)', 'data_text(smallint, bytea)', 'at(bigint)', 'state_name(smallint)']
 $$;
+
+-- Takes back what the owner's default privileges gave to other roles when these objects were made: those are meant for the tables of an
+-- application, and here would open all environments.
+create function revoke_defaults(objects text) returns void
+language plpgsql volatile as $$
+declare
+    other pg_catalog.text;
+begin
+    for other in select distinct case a.grantee when 0 then 'public' else quote_ident(pg_get_userbyid(a.grantee)) end
+        from pg_default_acl d, aclexplode(d.defaclacl) a
+        where pg_get_userbyid(d.defaclrole) = current_user and a.grantee <> d.defaclrole
+    loop
+        execute format('revoke all on %s from %s', objects, other);
+    end loop;
+end $$;
 
 create function grant_access(role name, environment text default null) returns void
 language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
@@ -627,6 +659,7 @@ begin
     execute format('revoke all on all tables in schema %I from public', @name@);
     if environment_type(target) is null then
         execute format('create domain environment_%s as boolean', target);
+        perform revoke_defaults('type environment_' || target);
         execute format('comment on domain environment_%s is %L', target, 'Who has the right to use this type may use environment '
             || (select e.name from environment e where e.number = target) || ' by SQL.');
     end if;

@@ -26,7 +26,7 @@ pub(crate) use claims::Claims;
 #[cfg(test)]
 pub(crate) use claims::{CLAIM, CLAIMED};
 pub(crate) use reach::{HORIZON, Horizon, Reach, Reached};
-pub(crate) use together::{REST, REST_MOST, SIZE, fits, of_transaction};
+pub(crate) use together::{REST, REST_MAX, SIZE, fits, of_transaction};
 
 /// Columns of the intake that [`commands`] reads, in its order.
 macro_rules! intake_columns {
@@ -62,6 +62,26 @@ pub(crate) const REACHED: &str =
 pub(crate) const STORE_REACH: &str = "with placed as (select (select r.ctid from intake_reach r where r.environment = $1 \
      order by r.since desc limit 1) as place), changed as (update intake_reach r set since = $2, earlier = $3 \
      from placed n where r.ctid = n.place) insert into intake_reach select $1, $2, $3 from placed where place is null";
+
+/// The kind of a cancellation that stands before the send of its message. It is never taken in where it stands.
+const EARLY_CANCEL: i16 = 6;
+/// Makes ordinary cancellations of such, as the last commands of the transactions that sent their messages. Those are within reach for as
+/// long as the sends wait.
+pub(crate) const PUT_BEHIND: &str = "update intake c set kind = 4, transaction = coalesce((select s.transaction from intake s \
+     where s.id >= c.sequence and s.id <= c.sequence order by s.id), c.transaction) \
+     where ctid = any(array(select t.place from unnest($1::bigint[]) n(id) cross join lateral \
+     (select t.ctid as place, t.kind from intake t where t.id >= n.id and t.id <= n.id order by t.id offset 0) t where t.kind = 6))";
+
+/// Ids of the rows of a page that are for [`PUT_BEHIND`].
+pub(crate) fn early_cancels(rows: &[Row]) -> Result<Vec<i64>, StoreError> {
+    let mut ids = Vec::new();
+    for row in rows {
+        if get::<i16>(row, 2)? == EARLY_CANCEL {
+            ids.push(get(row, 0)?);
+        }
+    }
+    Ok(ids)
+}
 
 /// The commands of a page.
 pub(crate) fn commands(rows: &[Row]) -> Result<Vec<External>, StoreError> {
@@ -134,7 +154,7 @@ fn lease(row: &Row) -> Result<LeaseRef, StoreError> {
     })
 }
 
+/// What is negative counts as zero: a row that cannot be read would stop its environment for good.
 fn millis(row: &Row, column: usize) -> Result<Option<Duration>, StoreError> {
-    let Some(millis) = get::<Option<i64>>(row, column)? else { return Ok(None) };
-    known(column, u64::try_from(millis).ok()).map(|millis| Some(Duration::from_millis(millis)))
+    Ok(get::<Option<i64>>(row, column)?.map(|millis| Duration::from_millis(millis.max(0).cast_unsigned())))
 }

@@ -323,7 +323,8 @@ fn take_over_in_transaction(
     let (stored, mut environment) = stored(known, head)?;
     let seen = place.presence.memory.of(name);
     let judged = judge(&stored, identity, seen, place.presence.lived_lately());
-    if judged == Lineage::Restored {
+    // A copy that lacks no commit is a restart to a server that lives on, and is elsewhere all the same.
+    if judged == Lineage::Restored || !stored.identity.is_same_database(identity) {
         // Numbers of transactions may be of where it came from: the keys of leases ended now.
         let sql = "update settlement set ended_by = pg_current_xact_id() where environment = $1 and ended_by is not null";
         session.query(sql, &[&number], context)?;

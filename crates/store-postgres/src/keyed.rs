@@ -37,7 +37,7 @@ macro_rules! delete_keyed {
 
 /// Writes rows that almost every commit rewrites, each in the place of its newest version, or as a new row. `$columns` of `$arrays` are
 /// those of the table behind the environment, in its order, but for the last, `written`, which is `$commit`. What finds the newest is
-/// no walk over older versions, which stay while some transaction is open (`migrations/0005_newest.sql`).
+/// no walk over older versions, which stay while some transaction is open (`migrations/0001_tables.sql`).
 macro_rules! put_newest {
     ($table:literal, $arrays:literal, $columns:literal, $condition:literal, $set:literal, $commit:literal) => {
         concat!(

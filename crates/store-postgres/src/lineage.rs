@@ -35,6 +35,11 @@ pub(crate) struct Stored {
 }
 
 impl Identity {
+    /// Whether both are the same database of the same cluster, on whichever timeline.
+    pub(crate) fn is_same_database(&self, other: &Self) -> bool {
+        self.system == other.system && self.database == other.database
+    }
+
     /// Of the database that a session is connected to.
     pub(crate) fn of(session: &Session) -> Result<Self, StoreError> {
         let sql = "select (select system_identifier::text from pg_control_system()), \
@@ -58,9 +63,9 @@ pub(crate) fn judge(stored: &Stored, found: &Identity, seen: Option<Seen>, lived
         let went_back = seen.epoch > stored.epoch || seen.commit > stored.commit;
         return if went_back { Lineage::Restored } else { Lineage::Restarted };
     }
-    let Identity { system, timeline, database } = &stored.identity;
-    let same_place = *system == found.system && *database == found.database;
-    if same_place && (*timeline == found.timeline || (*timeline < found.timeline && lived_lately)) {
+    let timeline = stored.identity.timeline;
+    let goes_on = timeline == found.timeline || (timeline < found.timeline && lived_lately);
+    if stored.identity.is_same_database(found) && goes_on {
         return Lineage::Restarted;
     }
     Lineage::Restored

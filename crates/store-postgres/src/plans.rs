@@ -49,6 +49,7 @@ const STATEMENTS: &[&str] = &[
     external::CLAIM,
     external::CLAIMED,
     external::PAGE,
+    external::PUT_BEHIND,
     external::DURABLE,
     external::EARLIER,
     external::REACHED,
@@ -147,7 +148,8 @@ fn faults(statement: &str, plan: &str, indexes: &Indexes) -> Vec<String> {
 
 /// What is asked besides the key, of the one row that has it, or of the rows of a page.
 fn is_of_one_row(statement: &str) -> bool {
-    [external::CLAIM, sweep::MARK, watcher::WAITING, write::FENCE, write::TAKE_EXTERNAL].contains(&statement)
+    [external::CLAIM, external::PUT_BEHIND, sweep::MARK, watcher::WAITING, write::FENCE, write::TAKE_EXTERNAL]
+        .contains(&statement)
 }
 
 fn check(cluster: &Cluster, database: &str, state: &str) {

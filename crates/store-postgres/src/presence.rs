@@ -314,7 +314,7 @@ impl Presence {
         let seen_at = rows.first().map_or(Ok(0), |row| get(row, 0))?;
         session.query("delete from server where id <> $1::text::uuid", &[&self.id], context)?;
         session.batch("commit", context)?;
-        Ok(Asked::Taken { lived_lately: youngest < 60.0, identity, seen_at })
+        Ok(Asked::Taken { lived_lately: youngest * 1e6 < LATELY_MICROS as f64, identity, seen_at })
     }
 
     /// Whether a row has stayed as it is for long enough while this server looked on.

@@ -15,7 +15,8 @@ use tokio_postgres::types::ToSql;
 
 use crate::error::before_commit;
 use crate::external::{
-    self, Claims, DURABLE, EARLIER, HORIZON, Horizon, PAGE, REACHED, REST, REST_MOST, Reach, Reached, SIZE,
+    self, Claims, DURABLE, EARLIER, HORIZON, Horizon, PAGE, PUT_BEHIND, REACHED, REST, REST_MAX, Reach,
+    Reached, SIZE,
 };
 use crate::factory::Place;
 use crate::keyed::lookup;
@@ -77,7 +78,7 @@ impl PostgresReader {
         let Some(last) = rows.last() else { return Ok(()) };
         let (id, transaction): (i64, i64) = (get(last, 0)?, get(last, 1)?);
         let (context, environment) = ("reading what SQL sent", self.environment);
-        let behind = || vec![&environment as &(dyn ToSql + Sync), &transaction, &id, &REST_MOST];
+        let behind = || vec![&environment as &(dyn ToSql + Sync), &transaction, &id, &REST_MAX];
         let (_, size) = self.ask(&[(SIZE, behind())], context)?;
         if size.iter().flatten().next().map_or(Ok(false), external::fits)? {
             rows.extend(self.ask(&[(REST, behind())], context)?.1.into_iter().flatten());
@@ -282,6 +283,13 @@ impl StoreReader for PostgresReader {
         self.reached.note(reach.after(&horizon.up_to(durable), &transactions, more));
         if more {
             self.add_rest(&mut rows)?;
+        }
+        let early = external::early_cancels(&rows)?;
+        if !early.is_empty() {
+            let context = "putting cancellations behind their sends";
+            self.place.pool.with(|session| session.query(PUT_BEHIND, &[&early], context))?;
+            // Read anew, a page has both, so that nobody is handed the message in between.
+            return Ok(ExternalPage { snapshot, commands: Vec::new(), more: true, is_shared: true });
         }
         Ok(ExternalPage { snapshot, commands: external::commands(&rows)?, more, is_shared: true })
     }

@@ -142,12 +142,12 @@ fn applied(session: &Session, schema: &str) -> Result<i32, StoreError> {
     let table = format!("{}.migration", quoted(schema));
     let sql = "select to_regclass($1) is not null";
     let rows = session.query(sql, &[&table], context)?;
-    if !rows.first().is_some_and(|row| row.get(0)) {
+    if !rows.first().map_or(Ok(false), |row| get(row, 0))? {
         return Ok(0);
     }
     let sql = format!("select coalesce(max(number), 0) from {table}");
     let rows = session.query(sql.as_str(), &[], context)?;
-    Ok(rows.first().map_or(0, |row| row.get(0)))
+    rows.first().map_or(Ok(0), |row| get(row, 0))
 }
 
 fn check_version(session: &Session) -> Result<(), StoreError> {
@@ -158,8 +158,8 @@ fn check_version(session: &Session) -> Result<(), StoreError> {
     let rows = session.query(sql, &[], context)?;
     let Some(row) = rows.first() else { return Err(StoreError::new(StoreErrorKind::Unavailable, context)) };
     let (number, version, read_only, flushes): (i32, String, bool, bool) =
-        (row.get(0), row.get(1), row.get(2), row.get(3));
-    let encoding: String = row.get(4);
+        (get(row, 0)?, get(row, 1)?, get(row, 2)?, get(row, 3)?);
+    let encoding: String = get(row, 4)?;
     check_number(number, &version)?;
     if encoding != "UTF8" {
         let what =

@@ -29,7 +29,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// A vacuum of a large table, with its indexes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// A table is vacuumed for a tenth of the time at most, unless that would be less often than this.
-const REST_MOST: Duration = Duration::from_secs(60);
+const REST_MAX: Duration = Duration::from_secs(60);
 
 /// Tables of which much is dead, and the oldest transaction that may still see something. A vacuum sees nothing that others keep.
 pub(crate) const UNTIDY: &str = "select s.relname::text, least(pg_snapshot_xmin(pg_current_snapshot())::text::bigint, \
@@ -174,7 +174,7 @@ impl Upkeep {
 impl Last {
     /// Whether another vacuum can find more, and enough time has passed.
     fn is_over(&self, oldest: i64) -> bool {
-        oldest != self.oldest && self.ended.elapsed() >= REST_MOST.min(self.took * 9)
+        oldest != self.oldest && self.ended.elapsed() >= REST_MAX.min(self.took * 9)
     }
 }
 

@@ -237,12 +237,13 @@ fn ask(session: &mut Session, horizon: &Horizon) -> Result<(Horizon, [Vec<Row>; 
     Ok((seen, [new.map_err(failed())?, ended.map_err(failed())?]))
 }
 
-fn names(session: &Session, environments: &BTreeSet<i32>) -> Result<HashMap<i32, Box<str>>, StoreError> {
+fn names(session: &mut Session, environments: &BTreeSet<i32>) -> Result<HashMap<i32, Box<str>>, StoreError> {
     if environments.is_empty() {
         return Ok(HashMap::new());
     }
     let numbers: Vec<i32> = environments.iter().copied().collect();
     let sql = "select number, name from environment where number = any($1)";
-    let rows = session.query(sql, &[&numbers], "looking environments up")?;
+    session.prepare(&[sql])?;
+    let rows = session.query(session.statement(sql)?, &[&numbers], "looking environments up")?;
     rows.iter().map(|row| Ok((get(row, 0)?, text(row, 1)?))).collect()
 }

@@ -1,6 +1,7 @@
 //! The server on a PostgreSQL of its own, whatever store the other tests run on: what SQL does beside it, and what becomes of
 //! it when the database is gone for a while, or another server takes its place.
 
+mod clocks;
 mod crowded;
 mod cut_off;
 mod expiry;

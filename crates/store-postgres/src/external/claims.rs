@@ -38,9 +38,9 @@ pub(crate) const CLAIMED: &str = "select n.delivery, n.generation, \
 /// How long one call may try key by key.
 const TIME: Duration = Duration::from_millis(200);
 /// Keys of one transaction that tries key by key: each has a subtransaction, and of more the database keeps no list in memory.
-const EACH_MOST: usize = 64;
+const EACH_MAX: usize = 64;
 /// Beyond so many, all that is known is forgotten: leases that end otherwise leave their keys behind.
-const KNOWN_MOST: usize = 100_000;
+const KNOWN_MAX: usize = 100_000;
 
 /// What is known of leases of one environment that open transactions end.
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ impl Claims {
             first.clear();
         }
         let begun = Instant::now();
-        for some in first.chunks(EACH_MOST).chain(last.chunks(EACH_MOST)) {
+        for some in first.chunks(EACH_MAX).chain(last.chunks(EACH_MAX)) {
             if begun.elapsed() < TIME {
                 self.note(some, &call.each(some)?);
             } else {
@@ -90,7 +90,7 @@ impl Claims {
 
     fn note(&self, keys: &[LeaseKey], found: &HashSet<LeaseKey>) {
         let mut held = self.lock();
-        if held.len() > KNOWN_MOST {
+        if held.len() > KNOWN_MAX {
             held.clear();
         }
         for key in keys {

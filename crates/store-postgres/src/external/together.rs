@@ -8,7 +8,7 @@ use super::intake_columns;
 use crate::row::get;
 
 /// More rows than this of one transaction are neither counted nor read.
-pub(crate) const REST_MOST: i64 = EXTERNAL_REST_COMMANDS.cast_signed() as i64 + 1;
+pub(crate) const REST_MAX: i64 = EXTERNAL_REST_COMMANDS.cast_signed() as i64 + 1;
 
 /// What one transaction wrote behind a command.
 macro_rules! behind {

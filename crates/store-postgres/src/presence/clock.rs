@@ -12,12 +12,16 @@ use crate::session::Session;
 pub(super) const CLOCK_SAMPLES_FIRST: usize = 3;
 /// Looks at the clock that count: those of the last minute.
 const CLOCK_SAMPLES: usize = 60;
+/// Clocks that are further apart are told of in the log.
+const SKEW_MILLIS_MAX: u64 = 5_000;
 
 /// Looks at the database's clock. Half the round trip is how far each may be off, so the shortest counts.
 #[derive(Debug, Default)]
 pub(super) struct ClockSamples {
     /// Round trips and offsets, the latest last.
     samples: VecDeque<(Duration, i64)>,
+    /// Whether the clocks were too far apart at the last look.
+    is_skewed: bool,
 }
 
 impl ClockSamples {
@@ -34,6 +38,12 @@ impl ClockSamples {
         if self.samples.len() > CLOCK_SAMPLES {
             self.samples.pop_front();
         }
-        Ok(self.samples.iter().min().map_or(0, |(_, offset)| *offset))
+        let (error, offset) = self.samples.iter().min().copied().unwrap_or_default();
+        let is_skewed = u128::from(offset.unsigned_abs()) > u128::from(SKEW_MILLIS_MAX) + error.as_millis();
+        if is_skewed && !self.is_skewed {
+            tracing::warn!(database_ahead_ms = offset, "this machine's clock is off: the database's counts");
+        }
+        self.is_skewed = is_skewed;
+        Ok(offset)
     }
 }

@@ -82,6 +82,7 @@ fn options_that_cannot_be_are_refused_by_their_names() {
     for option in ["id", "source", "type", "subject"] {
         refused("send", option, "\"\"");
         refused("send", option, &long(16_385));
+        refused("send", option, r#""a\nb""#);
     }
     for (option, values) in [
         ("visible_at", &["\"infinity\"", "\"nonsense\"", "\"200000-01-01\"", "true"][..]),
@@ -257,4 +258,41 @@ fn json_that_not_every_parser_takes_is_refused() {
         }
         assert!(taken(&mut owner, 99).len() >= good.len());
     }
+}
+
+#[test]
+fn calls_that_the_server_could_do_nothing_with_are_refused() {
+    let (cluster, factory) = world();
+    let mut owner = owner_of(&factory, DEFAULT, "topics/t", Role::Topic);
+    let id = "'msg_00000000000000000000000000'";
+    for (call, said) in [
+        (format!("extend({id}, 1, '-1 year +360 days +1 hour')"), "1 second to 12 hours"),
+        (format!("extend({id}, 1, '1 year -360 days +1 hour')"), "1 second to 12 hours"),
+        (format!("cancel('topics/t', {id})"), "is no queue"),
+    ] {
+        let refused = cluster.sql("postgres", &format!("select millpond.{call}")).expect_err(&call);
+        assert!(format!("{refused:#}").contains(said), "{refused:#}");
+    }
+    assert!(taken(&mut owner, 9).is_empty(), "nothing is stored");
+}
+
+#[test]
+fn a_negative_duration_does_not_make_the_intake_unreadable() {
+    let (cluster, factory) = world();
+    let mut owner = owner_of(&factory, DEFAULT, "q", Role::Queue);
+    let sql = "select millpond.send('q', '1'); update millpond.intake set delay = -1, time_to_live = -1";
+    cluster.sql("postgres", sql).expect("the owner may");
+    assert_eq!(taken(&mut owner, 9).len(), 1);
+}
+
+#[test]
+fn bytes_whose_content_type_is_null_are_not_called_json() {
+    let (cluster, factory) = world();
+    let mut owner = owner_of(&factory, DEFAULT, "q", Role::Queue);
+    cluster
+        .sql("postgres", r#"select millpond.send_bytes('q', 'x', '{"content_type": null}')"#)
+        .expect("it is sent");
+    let sent = taken(&mut owner, 9);
+    let [ExternalCommand::Send(send)] = sent.as_slice() else { panic!("{sent:?}") };
+    assert!(send.content.content.attributes.contains("application/octet-stream"), "{send:?}");
 }

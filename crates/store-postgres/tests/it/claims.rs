@@ -21,7 +21,7 @@ const FREE: u64 = 40;
 /// Far more than a call takes, and far less than waiting for each key that is held.
 const ONE_CALL: Duration = Duration::from_secs(2);
 /// Calls in which every key was come to, on any machine.
-const CALLS_MOST: usize = 40;
+const CALLS_MAX: usize = 40;
 /// What has to happen by itself has happened by then, on any machine; at a thousand keys each ten seconds it has not.
 const LATEST: Duration = Duration::from_secs(60);
 
@@ -60,7 +60,7 @@ fn claim(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>) -> Vec<(u6
 fn claim_until(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>, left: u64) -> Vec<(u64, Claim)> {
     let mut known = Vec::new();
     let mut asked: Vec<u64> = sequences.into_iter().collect();
-    for _ in 0..CALLS_MOST {
+    for _ in 0..CALLS_MAX {
         let answers = claim(owner, asked.iter().copied());
         let (held, others): (Vec<_>, Vec<_>) =
             answers.into_iter().partition(|(_, claim)| *claim == Claim::Held);
@@ -71,7 +71,7 @@ fn claim_until(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>, left
             return known;
         }
     }
-    panic!("{} are held after {CALLS_MOST} calls, in place of {left}", asked.len());
+    panic!("{} are held after {CALLS_MAX} calls, in place of {left}", asked.len());
 }
 
 #[test]

@@ -6,7 +6,7 @@ use millpond_core::row::QueueRow;
 use millpond_store::{Lineage, StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, queue};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
-use millpond_test_postgres::Cluster;
+use millpond_test_postgres::{Cluster, Relay};
 
 use crate::factory;
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, sql, until_reached, wait_for};
@@ -176,11 +176,8 @@ fn what_is_sent_under_numbers_that_a_crash_gave_again_is_taken_in() {
 fn what_is_sent_to_a_copy_before_it_is_served_wakes_the_server() {
     let (old, new) = (cluster(), cluster());
     let first = factory(&old.url(DATABASE));
-    let mut owner = owner_with_queue(&first);
-    sql(&old, "do $$ begin for n in 1 .. 3000 loop perform pg_current_xact_id(); commit; end loop; end $$");
-    sql(&old, "select millpond.send('q', to_jsonb(n)) from generate_series(1, 1001) n");
-    while !taken(&mut owner, 500).is_empty() {}
-    drop((owner, first));
+    read_far(&first, &old, DATABASE);
+    drop(first);
     old.load_dump(DATABASE, &new, "loaded").expect("it is loaded");
     new.sql("loaded", "select millpond.send('q', '1')").expect("it is a copy");
     let (told, hears) = std::sync::mpsc::channel();
@@ -188,6 +185,32 @@ fn what_is_sent_to_a_copy_before_it_is_served_wakes_the_server() {
     copy.watch(Arc::new(move |name: &str| drop(told.send(name.to_owned()))));
     let woken = hears.recv_timeout(std::time::Duration::from_secs(30));
     assert_eq!(woken.expect("something waits"), ENVIRONMENT);
+}
+
+#[test]
+fn what_is_sent_to_a_copy_is_read_by_a_server_that_lives_on() {
+    let (old, new) = (cluster(), cluster());
+    old.create_database("shop").expect("it is made");
+    let relay = Relay::to(old.port()).expect("a port is free");
+    let factory = factory(&relay.url("shop"));
+    read_far(&factory, &old, "shop");
+    old.load_dump("shop", &new, "shop").expect("it is loaded");
+    new.sql("shop", "select millpond.send('q', '1')").expect("it is a copy");
+    relay.lead_to(new.port());
+    relay.cut();
+    let read = until_reached(|| factory.open(ENVIRONMENT)?.0.reader()?.external(9));
+    assert_eq!(read.expect("it is reached again").commands.len(), 1);
+}
+
+/// Leaves a stored reach that lies beyond all transactions of a new cluster.
+fn read_far(factory: &PostgresFactory, cluster: &Cluster, database: &str) {
+    let mut owner = owner_with_queue(factory);
+    let sql = |text: &str| cluster.sql(database, text).expect(text);
+    sql("do $$ begin for n in 1 .. 3000 loop perform pg_current_xact_id(); commit; end loop; end $$");
+    owner.commit(|_| {});
+    sql("select millpond.send('q', to_jsonb(n)) from generate_series(1, 1001) n");
+    while !taken(&mut owner, 500).is_empty() {}
+    assert_eq!(sql("select 1 from millpond.intake_reach where since > 3000").len(), 1);
 }
 
 fn owner_with_queue(factory: &PostgresFactory) -> Owner {

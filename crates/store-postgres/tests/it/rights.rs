@@ -228,3 +228,50 @@ fn servers_that_are_started_at_once_make_one_schema() {
     assert_eq!(refused.len(), 3, "{refused:?}");
     assert!(refused.iter().all(|why| why.contains("another server")), "{refused:?}");
 }
+
+/// The server's role is often the one that makes an application's tables, and has all of them granted.
+#[test]
+fn default_privileges_of_the_owner_open_nothing() {
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let sql = |text: &str| cluster.sql("postgres", text);
+    sql(EVIL).expect("it is made");
+    for kind in ["functions", "sequences", "tables", "types"] {
+        sql(&format!("alter default privileges grant all on {kind} to evil")).expect(kind);
+    }
+    let _served = environments(&cluster);
+    sql(&format!(
+        "select millpond.grant_access('evil'), millpond.grant_access('pg_monitor', '{ENVIRONMENT}')"
+    ))
+    .expect("the owner may");
+    let seen = sql("set role evil; select environment from millpond.queues").expect("it was granted");
+    assert_eq!(seen, [[Some(DEFAULT.to_owned())]]);
+    for closed in ["* from millpond.secret", "nextval('millpond.external_sequence')", "millpond.now_millis()"]
+    {
+        let refused = sql(&format!("set role evil; select {closed}")).expect_err(closed);
+        assert!(format!("{refused:#}").contains("permission denied"), "{refused:#}");
+    }
+}
+
+/// `explain analyze` counts the rows that meet a condition wherever it is tried, also if none of them is shown.
+#[test]
+fn no_condition_of_a_reader_is_tried_on_a_table() {
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let _served = environments(&cluster);
+    let sql = |text: &str| cluster.sql("postgres", text).expect(text).into_iter().flatten().flatten();
+    sql(&format!("{EVIL}; select millpond.grant_access('evil')")).for_each(drop);
+    let guesses: Vec<String> = sql(
+        "set role evil; select format('select from millpond.%I where %I < %L', table_name, column_name, 424242) \
+         from information_schema.columns where table_schema = 'millpond' and data_type in ('bigint', 'bytea', 'text')",
+    )
+    .collect();
+    assert!(guesses.len() > 50, "{guesses:?}");
+    for guess in guesses {
+        let plan: String = sql(&format!(
+            "set role evil; set bytea_output = escape; set jit = off; explain (costs off) {guess}"
+        ))
+        .collect();
+        let mut nodes = plan.split("->").filter(|node| node.contains("424242")).peekable();
+        assert!(nodes.peek().is_some(), "{guess}: {plan}");
+        assert!(nodes.all(|node| node.trim_start().starts_with("Subquery Scan")), "{guess}: {plan}");
+    }
+}

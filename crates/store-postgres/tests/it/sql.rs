@@ -2,9 +2,10 @@
 
 use millpond_core::external::{ExternalAction, ExternalCommand};
 use millpond_core::id::{MessageId, Sequence};
+use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_core::time::Timestamp;
 use millpond_store::{StoreFactory as _, StoreReader};
-use millpond_store_conformance::rows::{Owner, queue};
+use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
 use millpond_test_postgres::Cluster;
 
 use crate::factory;
@@ -76,9 +77,7 @@ fn a_message_sent_by_sql_is_in_the_intake_as_it_was_sent() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));
     let mut owner = Owner::open_named(&factory, DEFAULT);
-    owner.commit(|changes| {
-        changes.queues_put.push(millpond_core::row::QueueRow { name: "emails".into(), ..queue(1) })
-    });
+    owner.commit(|changes| changes.queues_put.push(QueueRow { name: "emails".into(), ..queue(1) }));
     let sql = |text: &str| cluster.sql("postgres", text);
     let id = sql("select millpond.send('emails', '{\"to\": \"a@b.c\"}')").expect("it is sent");
     let options = "'{\"delay\": \"1 minute\", \"priority\": -3, \"type\": \"t\", \"subject\": \"s\\\"\", \"id\": \"i\", \
@@ -112,7 +111,7 @@ fn what_is_wrong_with_a_call_is_said_and_nothing_is_stored() {
     let factory = factory(&cluster.url("postgres"));
     let mut owner = Owner::open_named(&factory, DEFAULT);
     owner.commit(|changes| {
-        changes.queues_put.push(millpond_core::row::QueueRow { name: "emails".into(), ..queue(1) });
+        changes.queues_put.push(QueueRow { name: "emails".into(), ..queue(1) });
     });
     for (call, expected) in [
         ("send('nowhere', '1')", "there is no queue 'nowhere'"),
@@ -158,7 +157,7 @@ fn transactions_stay_together_and_one_that_committed_before_another_began_comes_
     let factory = factory(&url);
     let mut owner = Owner::open_named(&factory, DEFAULT);
     owner.commit(|changes| {
-        changes.queues_put.push(millpond_core::row::QueueRow { name: "q".into(), ..queue(1) });
+        changes.queues_put.push(QueueRow { name: "q".into(), ..queue(1) });
     });
     let connect = || postgres::Client::connect(&url, postgres::NoTls).expect("the server runs");
     let (mut one, mut other) = (connect(), connect());
@@ -199,7 +198,7 @@ fn a_role_does_what_it_was_granted_and_sees_its_environments_only() {
     let mut other = Owner::open_named(&factory, "orgs/o/projects/p/envs/e");
     for owner in [&mut owner, &mut other] {
         owner.commit(|changes| {
-            changes.queues_put.push(millpond_core::row::QueueRow { name: "q".into(), ..queue(1) });
+            changes.queues_put.push(QueueRow { name: "q".into(), ..queue(1) });
             changes.counters.push(millpond_store_conformance::rows::counters(1, 1));
         });
     }
@@ -239,7 +238,7 @@ fn an_intake_that_waits_is_told_of_at_once_and_what_comes_later_too() {
     let factory = factory(&url);
     let mut owner = Owner::open_named(&factory, DEFAULT);
     owner.commit(|changes| {
-        changes.queues_put.push(millpond_core::row::QueueRow { name: "q".into(), ..queue(1) });
+        changes.queues_put.push(QueueRow { name: "q".into(), ..queue(1) });
     });
     cluster.sql("postgres", "select millpond.send('q', '1')").expect("it is sent");
     let (woken, wakes) = std::sync::mpsc::channel();
@@ -282,12 +281,7 @@ fn whoever_inserts_the_key_of_a_lease_first_ends_it() {
         ..millpond_store_conformance::rows::delivery(sequence)
     };
     owner.commit(|changes| {
-        let row = millpond_core::row::QueueRow {
-            name: "q".into(),
-            settled_by_sql: true,
-            deleted: false,
-            ..queue(1)
-        };
+        let row = QueueRow { name: "q".into(), settled_by_sql: true, deleted: false, ..queue(1) };
         changes.queues_put.push(row);
     });
     owner.send((1..=4).map(leased));
@@ -320,4 +314,52 @@ fn whoever_inserts_the_key_of_a_lease_first_ends_it() {
     let [ExternalCommand::Settle(settle)] = commands.as_slice() else { panic!("{commands:?}") };
     assert_eq!((settle.lease.message, settle.lease.delivery), (id(1), Sequence(1)));
     assert_eq!(settle.action, ExternalAction::Complete { output: None });
+}
+
+#[test]
+fn views_do_not_show_what_only_waits_to_be_removed() {
+    use DeliveryState::{Dead, Delayed, Leased, Ready};
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let factory = factory(&cluster.url("postgres"));
+    let mut owner = Owner::open_named(&factory, DEFAULT);
+    let whole = QueueRow {
+        purged_through: Sequence(0),
+        dead_purged_through: Sequence(0),
+        deleted: false,
+        ..queue(1)
+    };
+    for (number, state) in (1..).zip([Ready, Delayed, Leased, Dead, Ready]) {
+        let row = DeliveryRow { queue: whole.number, state, entered: Sequence(number), ..delivery(number) };
+        owner.commit(|changes| insert(changes, row));
+    }
+    for (row, shown) in [
+        (whole.clone(), "12345"),
+        (QueueRow { purged_through: Sequence(4), ..whole.clone() }, "345"),
+        (QueueRow { dead_purged_through: Sequence(5), ..whole.clone() }, "1235"),
+        (QueueRow { deleted: true, ..whole }, ""),
+    ] {
+        owner.commit(|changes| changes.queues_put.push(row));
+        let rows = cluster
+            .sql("postgres", "select delivery from millpond.deliveries order by 1")
+            .expect("it is a view");
+        assert_eq!(rows.into_iter().flatten().flatten().collect::<String>(), shown);
+    }
+}
+
+#[test]
+fn a_cancellation_by_an_older_transaction_comes_on_the_page_of_its_send() {
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let factory = factory(&cluster.url("postgres"));
+    let mut owner = Owner::open_named(&factory, DEFAULT);
+    owner.commit(|changes| changes.queues_put.push(QueueRow { name: "q".into(), ..queue(1) }));
+    let mut older = postgres::Client::connect(&cluster.url("postgres"), postgres::NoTls).expect("it runs");
+    older.batch_execute("begin; select pg_current_xact_id()").expect("it begins");
+    let send = || cluster.sql("postgres", "select millpond.send('q', '1')").expect("it is sent");
+    let (cancelled, _behind) = (send(), send());
+    older.execute("select millpond.cancel('q', $1)", &[&cancelled[0][0]]).expect("it may");
+    older.batch_execute("commit").expect("it commits");
+    assert!(taken(&mut owner, 1).is_empty(), "it is not taken where it stands");
+    let page = taken(&mut owner, 1);
+    assert!(matches!(page[..], [ExternalCommand::Send(_), ExternalCommand::Cancel(_)]), "{page:?}");
+    assert_eq!(taken(&mut owner, 9).len(), 1);
 }

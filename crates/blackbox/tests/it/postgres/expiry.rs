@@ -2,11 +2,14 @@
 
 use millpond_blackbox::client::{Client, Counts};
 use millpond_blackbox::server::Server;
+use postgres::IsolationLevel;
 
 use super::{LONG, QUEUE, World, complete, number, send, state, take};
 
 /// What a handler writes, beside its message.
 const EFFECTS: &str = "select count(*) from effect";
+/// Seconds of a lease within which a transaction can be begun.
+const SHORT: u64 = 3;
 
 fn with_effects() -> (World, Server, postgres::Client) {
     let (world, server) = World::with_queue();
@@ -101,4 +104,29 @@ fn a_lease_is_completed_by_one_transaction_only() {
     drop(second);
     settle_down(&mut session, &mut client);
     assert_eq!(number(&mut session, EFFECTS), 1);
+}
+
+#[test]
+fn with_one_snapshot_a_lease_is_completed_that_heartbeats_kept_and_none_that_was_lost() {
+    let (_world, server, mut session) = with_effects();
+    let mut client = server.client();
+    for level in [IsolationLevel::RepeatableRead, IsolationLevel::Serializable] {
+        send(&mut client, "one");
+        let lost = take(&mut client, SHORT);
+        let mut open = session.build_transaction().isolation_level(level).start().expect("it begins");
+        write(&mut open, &lost.lease.message_id);
+        let kept = take(&mut client, SHORT);
+        let refused = complete(&mut open, &lost).expect_err("another has it");
+        assert_eq!(state(&refused), "40001", "{refused:?}");
+        drop(open);
+
+        let mut open = session.build_transaction().isolation_level(level).start().expect("it begins");
+        write(&mut open, &kept.lease.message_id);
+        assert!(client.extend(QUEUE, std::slice::from_ref(&kept.lease), LONG).expect("an answer").is_empty());
+        client.pass(SHORT + 1);
+        complete(&mut open, &kept).expect("it is held beyond the end that the snapshot shows");
+        open.commit().expect("it commits");
+        settle_down(&mut session, &mut client);
+    }
+    assert_eq!(number(&mut session, EFFECTS), 2);
 }

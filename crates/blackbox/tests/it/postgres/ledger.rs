@@ -179,7 +179,7 @@ impl Run {
                 return Some(session);
             }
             // It dies before it commits.
-            Ok(false) => {}
+            Ok(false) => return None,
             Err(error) => match state(&error) {
                 UNIQUE_VIOLATION => panic!("{} came again although it is done", delivery.lease.message_id),
                 // The lease is over, or is held by whoever's end the database has not noticed yet.

@@ -3,7 +3,7 @@
 use millpond_test_postgres::{Cluster, Loss, Relay};
 use serde_json::json;
 
-use super::{LONG, QUEUE, World, look_up, number, take};
+use super::{LONG, QUEUE, World, look_up, number, take, until};
 
 const ROUNDS: u64 = 20;
 
@@ -17,8 +17,8 @@ fn without_notifications() -> (Relay, World) {
 }
 
 /// While the server is awake it looks all the time, and nobody notifies it.
-fn until_asleep(session: &mut postgres::Client) {
-    while number(session, "select count(*) from millpond.watcher where asleep") == 0 {}
+pub(super) fn until_asleep(session: &mut postgres::Client) {
+    until(&1, || Ok(number(session, "select count(*) from millpond.watcher where asleep")));
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn what_sql_sends_comes_within_a_second_although_no_notification_arrives() {
         until_asleep(&mut session);
         session.batch_execute(&format!("select millpond.send('{QUEUE}', '{round}')")).expect("it is sent");
         let committed = number(&mut session, now);
-        while number(&mut session, "select count(*) from millpond.intake") > 0 {}
+        until(&0, || Ok(number(&mut session, "select count(*) from millpond.intake")));
         delays.push(number(&mut session, now) - committed);
         let came = take(&mut client, LONG);
         assert_eq!(came.event["data"], round);

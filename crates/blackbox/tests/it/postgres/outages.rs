@@ -11,6 +11,7 @@ use millpond_test_postgres::Cluster;
 use serde_json::json;
 
 use super::ledger::assert_will_pass;
+use super::notifications::until_asleep;
 use super::{LONG, PATIENCE, QUEUE, World, number, send, take};
 
 const SENDERS: u64 = 3;
@@ -83,7 +84,7 @@ fn went_back_and_all_came() -> bool {
     let server = world.launch.start();
     let mut client = server.client();
     client.create_queue(QUEUE, json!({})).expect("the queue is made");
-    let drawn = "select last_value from millpond.intake_id";
+    let drawn = "select last_value from millpond.external_sequence";
     let version = "select current_setting('server_version_num')::bigint";
     let mut went_back = number(&mut world.session(), version) < 150_000;
     for round in 0..CRASHES {
@@ -95,7 +96,7 @@ fn went_back_and_all_came() -> bool {
         let undone = format!("begin; {} rollback", format!("{send};").repeat(UNDONE));
         session.batch_execute(&undone).expect("it is undone");
         let before = number(&mut session, drawn);
-        while number(&mut session, "select count(*) from millpond.watcher where asleep") == 0 {}
+        until_asleep(&mut session);
         world.cluster.kill().expect("it runs");
         world.cluster.run().expect("it can be started again");
         let mut session = world.session();

@@ -153,7 +153,7 @@ fn what_cannot_be_sent_any_more_is_found_as_cancelled_with_the_reason() {
     }
     let list = "select message_id, queue, reason, source from millpond.refused order by queue";
     let list: Vec<_> = session.query(list, &[]).expect("it can be asked").iter().map(listed).collect();
-    let expected = [(&to_nowhere, "gone", "queue deleted"), (&again, QUEUE, "deduplicated")];
+    let expected = [(&to_nowhere, "gone", "queue_deleted"), (&again, QUEUE, "deduplicated")];
     assert_eq!(list, expected.map(|(id, queue, reason)| [id, queue, reason, "sql"].map(str::to_owned)));
     for (reason, count) in [("deduplicated", 1), ("queue_deleted", 1), ("refused", 0)] {
         let line = format!("millpond_external_refused_total{{reason=\"{reason}\"}} {count}");
@@ -176,4 +176,23 @@ fn metrics(server: &Server) -> String {
     let request = Request { method: "GET", target: "/metrics", headers: &[], body: &[] };
     let page = connection.exchange(&request).expect("it answers");
     String::from_utf8(page.body).expect("it is text")
+}
+
+#[test]
+fn a_transaction_cancels_what_a_later_one_has_sent_however_much_waits_between_them() {
+    let (world, server) = World::with_queue();
+    server.stop();
+    let (mut older, mut later) = (world.session(), world.session());
+    older.batch_execute("begin; select pg_current_xact_id()").expect("it begins");
+    let send = format!("select millpond.send('{QUEUE}', '1') from generate_series(1, 300)");
+    later.batch_execute(&send).expect("more than a page is sent");
+    let sent: Vec<String> =
+        later.query(&send, &[]).expect("it is sent").iter().map(|row| row.get(0)).collect();
+    older
+        .execute("select millpond.cancel($1, id) from unnest($2::text[]) id", &[&QUEUE, &sent])
+        .expect("it may");
+    older.batch_execute("commit").expect("it commits");
+    let server = world.launch.start();
+    assert_eq!(server.client().counts(QUEUE).expect("counts").ready, 300);
+    assert_eq!(number(&mut later, "select count(*) from millpond.intake"), 0);
 }

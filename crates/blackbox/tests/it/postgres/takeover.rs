@@ -8,7 +8,7 @@ use millpond_blackbox::server::Server;
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::{LONG, QUEUE, World, send, take};
+use super::{LONG, QUEUE, World, send, take, until};
 
 #[test]
 fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
@@ -44,14 +44,8 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
 
     // With the place it has what the other one left, and nothing of what it remembered.
     second.stop();
-    let counts = loop {
-        match client.counts(QUEUE) {
-            Ok(counts) => break counts,
-            Err(CallError::Refused { status: 503, .. }) => {}
-            Err(error) => panic!("{error:?}"),
-        }
-    };
-    assert_eq!(counts, Counts { ready: 1, ..Counts::default() });
+    let left = Counts { ready: 1, ..Counts::default() };
+    until(&(), || client.counts(QUEUE).map(|counts| assert_eq!(counts, left)));
     assert_eq!(client.ack(QUEUE, std::slice::from_ref(&held.lease)).expect("an answer"), [held.lease]);
     let new = take(&mut client, LONG);
     assert_eq!([new.lease.message_id], *sent);

@@ -1,0 +1,46 @@
+//! Time is the database's, whatever the clock of a server's machine says (design-holes A12).
+
+use std::process::Command;
+
+use millpond_blackbox::server::Server;
+
+use super::{LONG, QUEUE, World, number, send, take};
+
+const MOVES: usize = 10;
+/// How far a server's time may be from the database's.
+const ERROR_MILLIS_MAX: i64 = 1_000;
+const NOW: &str = "select millpond.now_millis()";
+
+/// A server whose wall clock is off. `faketime` would stay as its parent, so only its library is taken.
+fn start_off_by(world: &World, offset: &str) -> Server {
+    let told = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
+    let library = String::from_utf8(told.expect("faketime is installed").stdout).expect("a path");
+    let (preload, offset) = (format!("LD_PRELOAD={}", library.trim()), format!("FAKETIME={offset}"));
+    world.launch.clone().run_by(&["env", &preload, &offset, "FAKETIME_DONT_FAKE_MONOTONIC=1"]).start()
+}
+
+#[test]
+fn servers_whose_clocks_are_off_take_turns_and_leases_end_by_the_databases() {
+    let (world, first) = World::with_queue();
+    first.stop();
+    let mut session = world.session();
+    let mut held = Vec::new();
+    for offset in ["+30s", "-30s"].into_iter().cycle().take(MOVES) {
+        let server = start_off_by(&world, offset);
+        let mut client = server.client();
+        if !held.is_empty() {
+            assert!(client.ack(QUEUE, &held).expect("an answer").is_empty(), "the lease lives on");
+        }
+        send(&mut client, "one");
+        let before = number(&mut session, NOW);
+        held = vec![take(&mut client, LONG).lease];
+        let between = before - ERROR_MILLIS_MAX..=number(&mut session, NOW) + ERROR_MILLIS_MAX;
+        let begun = number(
+            &mut session,
+            &format!("select due_at - {LONG} * 1000 from millpond.delivery where state = 2"),
+        );
+        assert!(between.contains(&begun), "{offset}: {begun} is not in {between:?}");
+        let log = server.stop().log;
+        assert!(log.contains("this machine's clock is off"), "{log}");
+    }
+}
