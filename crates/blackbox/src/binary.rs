@@ -47,7 +47,14 @@ fn built() -> &'static Path {
 fn build(profile_directory: &str) {
     let profile = if profile_directory == "debug" { "dev" } else { profile_directory };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let status = Command::new(cargo)
+    let mut command = Command::new(cargo);
+    // What cargo tells a test of its package: the build script of ring watches these, and all above it would be compiled again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
+            command.env_remove(name);
+        }
+    }
+    let status = command
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .args(["build", "--quiet", "--workspace", "--bin", "millpond", "--example", "unflushed"])
         .args(["--profile", profile])

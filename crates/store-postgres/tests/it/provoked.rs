@@ -15,9 +15,13 @@ fn settings_of_the_role_that_a_connection_makes_itself_stand_in_no_ones_way() {
     let cluster = cluster();
     // What is set counts for who logs in later.
     let mut before = postgres::Client::connect(&cluster.url(DATABASE), postgres::NoTls).expect("it runs");
+    // A time that is short enough to end a commit can also end the statement that turns it off: so each commit shows that it is off.
+    drop(factory(&cluster.url(DATABASE)));
+    let is_off = "alter table millpond.head add check (current_setting('statement_timeout') = '0')";
+    before.batch_execute(is_off).expect("the owner may");
     for setting in [
         "default_transaction_isolation = 'serializable'",
-        "statement_timeout = '1ms'",
+        "statement_timeout = '1min'",
         "lock_timeout = '1ms'",
         "idle_in_transaction_session_timeout = '1ms'",
         "search_path = 'pg_temp'",
