@@ -107,6 +107,8 @@ pub(crate) async fn send_binary(server: &Server, headers: &[(&str, &str)], body:
 pub(crate) async fn until_stored(server: &Server, is_so: impl Fn(&Stored) -> bool) {
     let begun = Instant::now();
     while !is_so(&server.stored()) {
+        // Looks block, and a tick can be answered at once: an upload on this thread would hardly get a turn.
+        tokio::task::yield_now().await;
         server.engine.submit(HOME, Command::Tick).await.expect("an answer");
         let (chunks, uploads) = (server.stored().chunks.len(), server.stored().uploads);
         assert!(begun.elapsed() < STORED_WITHIN, "{chunks} chunks, {uploads:?}");
