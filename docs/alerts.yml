@@ -1,4 +1,4 @@
-# Five alerts to begin with; docs/metrics.md says what the metrics mean. Numbers are for a server whose disk flushes within some
+# Five alerts to begin with; docs/reference/metrics.md says what the metrics mean. Numbers are for a server whose disk flushes within some
 # milliseconds and whose queues are worked off within minutes: set yours.
 groups:
   - name: millpond

@@ -7,7 +7,7 @@ use millpond_client::{Error, ErrorCode};
 
 use crate::output::safe;
 
-/// The exit codes, as `docs/cli.md` lists them.
+/// The exit codes, as `docs/reference/cli.md` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
     /// Done.
@@ -154,7 +154,7 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
             "use another --idempotency-key, or send exactly what was sent under it"
         }
         ErrorCode::InvalidField | ErrorCode::MissingField | ErrorCode::UnknownField => {
-            "correct it; docs/queues.md, docs/topics.md and docs/triggers.md list every field with its range"
+            "correct it; docs/reference/queues.md, docs/reference/topics.md and docs/reference/triggers.md list every field with its range"
         }
         ErrorCode::MessageNotFound => "it was acked, deleted or has expired, or is in another queue",
         ErrorCode::OutcomeUnknown => "look whether it has happened before you do it again",

@@ -1,4 +1,4 @@
-//! The `millpond` binary: reads arguments, runs a command, decides the exit code (`exit`, `docs/cli.md`).
+//! The `millpond` binary: reads arguments, runs a command, decides the exit code (`exit`, `docs/reference/cli.md`).
 
 mod arguments;
 mod bench;

@@ -55,7 +55,7 @@ pub struct QueueMeta {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// Policies of a queue: what each means, and its default and range, stands in `docs/queues.md`.
+/// Policies of a queue: what each means, and its default and range, stands in `docs/reference/queues.md`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueSpec {

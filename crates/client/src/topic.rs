@@ -34,7 +34,7 @@ impl Topic {
     }
 }
 
-/// Policies of a topic; `docs/topics.md` has defaults and ranges.
+/// Policies of a topic; `docs/reference/topics.md` has defaults and ranges.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicSpec {
@@ -88,7 +88,7 @@ impl Group {
     }
 }
 
-/// Policies of a group; `docs/topics.md` has defaults and ranges.
+/// Policies of a group; `docs/reference/topics.md` has defaults and ranges.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupSpec {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire;
 
-/// A trigger to make; `docs/triggers.md` has defaults and ranges.
+/// A trigger to make; `docs/reference/triggers.md` has defaults and ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct NewTrigger {
     /// The id of a topic, or the start of such ids and a `*` behind it.

@@ -1,4 +1,4 @@
-//! Moves an environment between stores of any kind, by a file of JSON lines (docs/backups.md).
+//! Moves an environment between stores of any kind, by a file of JSON lines (docs/operations/backups.md).
 //!
 //! [`export`] writes what a [`Snapshot`](millpond_store::Snapshot) yields, [`import`] commits it into an empty environment of
 //! a [`StoreFactory`](millpond_store::StoreFactory). Both hold one page at a time.

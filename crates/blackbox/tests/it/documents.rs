@@ -24,7 +24,9 @@ const GROUP_LEASE: &str = r#"{"message_id": "msg_…", "lease_generation": "…"
 fn s24_the_lines_of_the_documents_work() {
     let mut shell = Shell::new();
     // In this order: the second builds on the queue and the variable of the first.
-    for (document, commands_min) in [("README.md", 7), ("docs/queues.md", 1), ("docs/topics.md", 5)] {
+    for (document, commands_min) in
+        [("README.md", 7), ("docs/reference/queues.md", 1), ("docs/reference/topics.md", 5)]
+    {
         let text = fs::read_to_string(root().join(document)).expect("the document can be read");
         let commands = commands(&text);
         let run = commands.iter().filter(|command| command.contains("curl ")).count();

@@ -18,7 +18,7 @@ pub(crate) fn environment_name(text: &str) -> Result<String, String> {
 
 /// What to do about a database that refuses.
 pub(crate) const CHECK_DATABASE: &str = "check the address, the password (in a URL, %40 stands for @ and so on; PGPASSWORD and ~/.pgpass count \
-     too), the schema, and what the role may do there: docs/postgresql.md has it step by step";
+     too), the schema, and what the role may do there: docs/operations/postgresql.md has it step by step";
 
 /// Where environments are.
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use crate::value::{self, Assignment};
 /// What something is made with.
 #[derive(Debug, Args)]
 pub(crate) struct Made {
-    /// A policy, as visibility_timeout=30s, max_deliveries=5 or backoff.initial=1s (docs/queues.md, docs/topics.md); can be repeated
+    /// A policy, as visibility_timeout=30s, max_deliveries=5 or backoff.initial=1s (docs/reference/queues.md, docs/reference/topics.md); can be repeated
     #[arg(long = "set", value_name = "FIELD=VALUE", value_parser = value::assignment)]
     set: Vec<Assignment>,
 
@@ -59,7 +59,7 @@ impl Made {
 /// What is changed of something.
 #[derive(Debug, Args)]
 pub(crate) struct Changed {
-    /// A policy, as visibility_timeout=30s or backoff.initial=1s (docs/queues.md, docs/topics.md); can be repeated
+    /// A policy, as visibility_timeout=30s or backoff.initial=1s (docs/reference/queues.md, docs/reference/topics.md); can be repeated
     #[arg(long = "set", value_name = "FIELD=VALUE", value_parser = value::assignment)]
     set: Vec<Assignment>,
 
@@ -157,7 +157,7 @@ fn spec_of<Spec: DeserializeOwned>(fields: Map<String, Value>) -> Outcome<Spec> 
         let alone = Map::from_iter([(name.clone(), value.clone())]);
         if let Err(error) = serde_json::from_value::<Spec>(Value::Object(alone)) {
             let what = format!("cannot set {name} to {value}");
-            let advice = "docs/queues.md and docs/topics.md list every field";
+            let advice = "docs/reference/queues.md and docs/reference/topics.md list every field";
             return Err(Failure::usage(what, error.to_string()).advise(advice));
         }
     }

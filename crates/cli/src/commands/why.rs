@@ -158,14 +158,14 @@ mod tests {
     #[test]
     fn every_reason_that_is_documented_has_advice() {
         let group = Reader::Group { topic: "t".to_owned(), group: "g".to_owned(), partition: None };
-        let of_queues = reasons(include_str!("../../../../docs/queues.md"));
+        let of_queues = reasons(include_str!("../../../../docs/reference/queues.md"));
         assert!(of_queues.len() >= 9, "{of_queues:?}");
         for reason in of_queues {
             assert!(!advice_on_queue("q", reason).is_empty(), "{reason}");
             // A group has no dead letters.
             assert_eq!(advice(&group, reason).is_empty(), reason == "all_dead", "{reason}");
         }
-        let of_groups = reasons(include_str!("../../../../docs/topics.md"));
+        let of_groups = reasons(include_str!("../../../../docs/reference/topics.md"));
         assert_eq!(of_groups, ["target_down", "trigger_starts", "no_deployment"]);
         assert!(of_groups.iter().all(|reason| !advice(&group, reason).is_empty()));
     }

@@ -42,7 +42,7 @@ pub(crate) struct Work {
     partition: Option<String>,
 
     /// Command for each message, run by sh -c: the data on its stdin, attributes in its environment (MILLPOND_MESSAGE_ID,
-    /// MILLPOND_TYPE and so on, see docs/cli.md). Exit code 0 acks the message, any other nacks it
+    /// MILLPOND_TYPE and so on, see docs/reference/cli.md). Exit code 0 acks the message, any other nacks it
     #[arg(long, value_name = "COMMAND")]
     exec: String,
 

@@ -37,7 +37,7 @@ fn commands() -> Vec<(String, String)> {
 
 #[test]
 fn every_command_has_its_section_in_the_document_and_no_other() {
-    let page = include_str!("../../../../docs/cli.md");
+    let page = include_str!("../../../../docs/reference/cli.md");
     let described: BTreeSet<&str> =
         page.lines().filter_map(|line| line.strip_prefix("### millpond ")).collect();
     let commands = commands();
@@ -48,7 +48,7 @@ fn every_command_has_its_section_in_the_document_and_no_other() {
 
 #[test]
 fn every_option_is_named_in_the_section_of_its_command() {
-    let page = include_str!("../../../../docs/cli.md");
+    let page = include_str!("../../../../docs/reference/cli.md");
     let everywhere = ["--help", "--server", "--environment", "--json", "--version"];
     for (name, help) in commands() {
         let heading = format!("\n### millpond {name}\n");
@@ -85,7 +85,7 @@ fn every_command_has_its_schema_and_every_schema_its_command() {
 
 #[test]
 fn exit_codes_are_documented() {
-    let page = include_str!("../../../../docs/cli.md");
+    let page = include_str!("../../../../docs/reference/cli.md");
     let table = page.split("## Exit codes").nth(1).expect("the section");
     let codes: Vec<&str> = table
         .lines()

@@ -1,4 +1,4 @@
-//! The examples of `docs/cli.md` and of the README run as they stand. What they speak of is made before each of them: the queues, a message in
+//! The examples of `docs/reference/cli.md` and of the README run as they stand. What they speak of is made before each of them: the queues, a message in
 //! the place of `msg_…`, a lease in that of `msg_…@1048577`, files and programs.
 
 use std::fs;
@@ -14,7 +14,7 @@ use crate::triggers::deploy;
 #[test]
 fn the_examples_of_the_document_work() {
     let stage = Stage::new();
-    let page = include_str!("../../../../docs/cli.md");
+    let page = include_str!("../../../../docs/reference/cli.md");
     let mut run = 0;
     for section in page.split("\n### millpond ").skip(1) {
         let (name, text) = section.split_once('\n').expect("a heading");

@@ -61,7 +61,7 @@ fn the_one_of_the_readme_works() {
 
 #[test]
 fn the_one_of_the_page_completes_a_message_with_its_result() {
-    let page = include_str!("../../../../docs/postgresql.md");
+    let page = include_str!("../../../../docs/operations/postgresql.md");
     let shown = follow(&pasted(page, "\n## Quick start\n", "\n## "));
     assert!(shown.contains("post: 1 done, 0 failed, 0 lost"), "{shown}");
     assert!(shown.ends_with(" sale \n------\n    7\n(1 row)\n\n"), "{shown}");

@@ -105,10 +105,14 @@ fn a_refusal_of_the_server_is_told_with_its_code_and_what_to_do() {
         (&["why", "post"], "queue_not_found", "`millpond queue list`"),
         (&["work", "post", "--exec", "true"], "queue_not_found", "`millpond queue list`"),
         (&["queue", "create", "mail"], "queue_already_exists", "`millpond queue update`"),
-        (&["queue", "create", "Mail"], "invalid_field", "docs/queues.md"),
-        (&["queue", "create", "post", "--set", "max_deliveries=101"], "invalid_field", "docs/queues.md"),
-        (&["queue", "create", "post", "--set", "colour=red"], "unknown_field", "docs/queues.md"),
-        (&["lease", "mail", "--max", "101"], "invalid_field", "docs/queues.md"),
+        (&["queue", "create", "Mail"], "invalid_field", "docs/reference/queues.md"),
+        (
+            &["queue", "create", "post", "--set", "max_deliveries=101"],
+            "invalid_field",
+            "docs/reference/queues.md",
+        ),
+        (&["queue", "create", "post", "--set", "colour=red"], "unknown_field", "docs/reference/queues.md"),
+        (&["lease", "mail", "--max", "101"], "invalid_field", "docs/reference/queues.md"),
         (
             &["queue", "show", "mail", "--environment", "orgs/a/projects/b/envs/c"],
             "environment_not_found",

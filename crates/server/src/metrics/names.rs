@@ -1,4 +1,4 @@
-//! Every metric, once: name, how it behaves, what it says. `docs/metrics.md` has the same ones, which a test sees to.
+//! Every metric, once: name, how it behaves, what it says. `docs/reference/metrics.md` has the same ones, which a test sees to.
 
 use super::text::Family;
 use super::text::Kind::{self, Counter, Gauge, Histogram};

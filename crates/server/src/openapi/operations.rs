@@ -31,7 +31,7 @@ pub(super) fn others() -> Vec<Operation> {
         Operation::new("get", paths::METRICS, "server", "metrics")
             .says(
                 "What an operator watches",
-                "In the text format of Prometheus; docs/metrics.md names each value.",
+                "In the text format of Prometheus; docs/reference/metrics.md names each value.",
             )
             .answers_as(crate::metrics::MEDIA_TYPE, json!({ "type": "string" }))
             .codes(super::errors::QUERY)

@@ -142,7 +142,7 @@ async fn what_is_exported_is_documented_and_the_other_way_round() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1"]).await;
     let page = Page::of(&server).await;
-    let documented: BTreeMap<String, String> = document("metrics.md")
+    let documented: BTreeMap<String, String> = document("reference/metrics.md")
         .lines()
         .filter_map(|line| line.strip_prefix("| `"))
         .map(|row| {

@@ -151,7 +151,7 @@ impl Project<'_> {
         let is_program = !has_document && self.directory.join("vercel.ts").is_file();
         let advice = match is_program {
             true => "vercel.ts is not run: write what it makes to vercel.json",
-            false => "name the directory that holds them; docs/deploy.md shows both",
+            false => "name the directory that holds them; docs/guides/deploy-a-vercel-app.md shows both",
         };
         Failure::usage("cannot find triggers", why).advise(advice)
     }
