@@ -3,10 +3,10 @@
 use super::{Finding, SourceFile};
 
 /// Which of our crates each crate may name under `[dependencies]`. A new entry is a change of architecture.
-const ALLOWED: [(&str, &[&str]); 18] = [
+const ALLOWED: [(&str, &[&str]); 19] = [
     ("api", &[]),
     ("bench", &["core", "engine", "load", "store", "store-sqlite"]),
-    ("blackbox", &["api", "core", "store", "store-sqlite", "test-postgres"]),
+    ("blackbox", &["api", "core", "store", "store-sqlite", "test-postgres", "test-wait"]),
     (
         "cli",
         &[
@@ -34,8 +34,9 @@ const ALLOWED: [(&str, &[&str]); 18] = [
     ("store-conformance", &["core", "store"]),
     ("store-postgres", &["core", "store"]),
     ("store-sqlite", &["core", "store"]),
-    ("test-postgres", &[]),
+    ("test-postgres", &["test-wait"]),
     ("test-stores", &["core", "store", "store-postgres", "store-sqlite", "test-postgres"]),
+    ("test-wait", &[]),
 ];
 
 pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
