@@ -24,7 +24,7 @@ thread_local! {
     static FRAMES: Cell<u64> = const { Cell::new(0) };
 }
 
-fn note_frames(_: &Wal, frames: c_int) -> Result<(), Error> {
+fn note_frames(_: &mut Wal, frames: c_int) -> Result<(), Error> {
     FRAMES.set(u64::try_from(frames).unwrap_or(0));
     Ok(())
 }
@@ -56,8 +56,8 @@ impl Log {
     }
 
     /// Watches the commits of the writer's connection.
-    pub(crate) fn watch(connection: &Connection) {
-        connection.wal_hook(Some(note_frames));
+    pub(crate) fn watch(connection: &mut Connection) -> Result<(), Error> {
+        connection.wal_hook(Some(note_frames))
     }
 
     /// Bytes in the log.

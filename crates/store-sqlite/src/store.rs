@@ -48,7 +48,7 @@ impl SqliteStore {
     pub(crate) fn new(
         open: OpenStore,
         database: Database,
-        connection: Connection,
+        mut connection: Connection,
         epoch: i64,
         file: String,
         mark: Mark,
@@ -56,7 +56,7 @@ impl SqliteStore {
         let page_bytes = get(&connection, "page_size").map_err(before_commit("opening a database"))?;
         let page_bytes = page_bytes.cast_unsigned();
         let log = Log::new(database.clone(), page_bytes);
-        Log::watch(&connection);
+        Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
         let marked_at = Instant::now();
         let connection = Some(connection);
         Ok(Self {
@@ -115,9 +115,9 @@ impl SqliteStore {
     /// Claims the number of a lost commit on a new connection. The old one stays until that is done: it keeps the log's
     /// index, in which the lost commit is not, so that its half-flushed frames are written over and never read.
     fn claim(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
-        let (connection, _) =
+        let (mut connection, _) =
             self.database.open(Missing::IsLost, self.open.cache_kib, schema::ENVIRONMENT)?;
-        Log::watch(&connection);
+        Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
         begin(&connection)?;
         let claimed =
             claim_number(&connection, self.epoch, commit).map_err(before_commit("claiming a number"));
