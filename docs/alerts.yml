@@ -1,5 +1,5 @@
-# Five alerts to begin with; docs/reference/metrics.md says what the metrics mean. Numbers are for a server whose disk flushes within some
-# milliseconds and whose queues are worked off within minutes: set yours.
+# Starter Prometheus alerts; docs/reference/metrics.md describes the metrics. The thresholds assume that a disk
+# flush takes milliseconds and that queues drain within minutes. Adjust them for your workload.
 groups:
   - name: millpond
     rules:
@@ -9,8 +9,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} environments cannot be served: their store fails"
-          description: Calls are answered with storage_unavailable or storage_corrupt. The server's log names the environments and the errors.
+          summary: "{{ $value }} environments are unavailable because their store has failed"
+          description: Requests fail with storage_unavailable or storage_corrupt. See the server log for the cause.
 
       - alert: MillpondDiskFull
         expr: max by (instance, environment) (millpond_environment_space_low) == 1
@@ -18,8 +18,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.environment }} refuses sends: its store has no room"
-          description: Sends are answered with storage_full; leases and acks go on. Make room on the disk.
+          summary: "{{ $labels.environment }}: storage is full"
+          description: Sends fail with storage_full, while leases and acks continue. Free some disk space.
 
       - alert: MillpondMessagesWaitTooLong
         expr: |
@@ -30,7 +30,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.queue }}: the next message has waited for {{ $value | humanizeDuration }}"
-          description: Workers are too few or gone; the queue's "why" says more, and millpond_queue_consumer_age_seconds when one last asked.
+          description: Workers are down or too slow. Run "millpond why QUEUE" and check millpond_queue_consumer_age_seconds.
 
       - alert: MillpondDeadLetters
         expr: increase(millpond_queue_messages_dead_total[15m]) > 0
@@ -38,7 +38,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.queue }}: {{ $value | humanize }} messages ran out of attempts"
-          description: Their handler fails or dies. They are in the queue's dead letters, or in its dead-letter queue, unless it drops them.
+          description: The handler is failing or crashing. Run "millpond dead list QUEUE" or check the dead-letter queue, unless the queue drops failed messages.
 
       - alert: MillpondCommitsSlow
         expr: |
@@ -48,5 +48,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }}: the store does not keep up"
-          description: Every answer waits for a commit. millpond_commit_flush_seconds tells the medium's part, millpond_commit_wait_seconds the queue before it.
+          summary: "{{ $labels.instance }}: commits are slow or the server is overloaded"
+          description: Compare millpond_commit_flush_seconds (disk latency) with millpond_commit_wait_seconds (writer backlog).
