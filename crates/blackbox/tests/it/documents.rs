@@ -1,6 +1,5 @@
-//! What documents say is held against what there is. S24: the lines that they tell people to paste are run as they stand,
-//! by sh and curl, against the real binary; only what cannot stand in a document is put in: the server's address, and a
-//! message or lease where `msg_…` is written.
+//! Runs the documented curl examples against the real binary. Only the server's address and the `msg_…`
+//! placeholders for messages and leases are substituted.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -23,10 +22,12 @@ const GROUP_LEASE: &str = r#"{"message_id": "msg_…", "lease_generation": "…"
 #[test]
 fn s24_the_lines_of_the_documents_work() {
     let mut shell = Shell::new();
-    // In this order: the second builds on the queue and the variable of the first.
-    for (document, commands_min) in
-        [("README.md", 7), ("docs/reference/queues.md", 1), ("docs/reference/topics.md", 5)]
-    {
+    for (document, commands_min) in [
+        ("docs/guides/use-the-http-api.md", 8),
+        ("docs/reference/http.md", 4),
+        ("docs/reference/queues.md", 5),
+        ("docs/reference/topics.md", 5),
+    ] {
         let text = fs::read_to_string(root().join(document)).expect("the document can be read");
         let commands = commands(&text);
         let run = commands.iter().filter(|command| command.contains("curl ")).count();

@@ -1,58 +1,168 @@
-//! The quick starts on PostgreSQL, of the README and of its page, are pasted as they stand: in one terminal up to the server, in
-//! another from there on. Only ports are others.
+//! Runs the guides in `docs/guides` as a reader would, substituting only ports.
+//!
+//! A guide's `sh` blocks run in order in one shell. The lines of its `text` blocks must appear in the output in
+//! the same order; one `…` per line matches any text.
 
+use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
 
 use millpond_test_postgres::Cluster;
+use tempfile::TempDir;
 
 use crate::process::{Server, millpond};
 
-/// Where the pages have PostgreSQL, and where they have the server listen.
+/// The PostgreSQL port and the server address in the transaction guide.
 const DATABASE_PORT: &str = "5432";
 const ADDRESS: &str = "127.0.0.1:8410";
+/// Detects a hung endpoint.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The blocks for a shell, one after the other.
-fn pasted(page: &str, from: &str, to: &str) -> Vec<String> {
-    let (_, section) = page.split_once(from).expect("the section");
-    let section = section.split(to).next().unwrap_or_default();
-    let blocks = section.split("```sh\n").skip(1).filter_map(|block| block.split("```").next());
-    blocks.map(str::to_owned).collect()
+fn guide(name: &str) -> String {
+    let path = format!("{}/../../docs/guides/{name}.md", env!("CARGO_MANIFEST_DIR"));
+    std::fs::read_to_string(path).expect("the guide exists")
 }
 
-/// What a shell shows of them, its errors too. It stops at the first that fails, which a terminal would not.
-fn shown(directory: &Path, lines: &str) -> String {
+/// Returns the page's code blocks in one language. There must be at least one.
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    let fenced = page.split("```").skip(1).step_by(2);
+    let found: Vec<&str> =
+        fenced.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect();
+    assert!(!found.is_empty(), "no {language} block in {page}");
+    found
+}
+
+/// Creates a directory that has the binary where `make run` builds it.
+fn checkout() -> TempDir {
+    let directory = tempfile::tempdir().expect("a directory");
+    let programs = directory.path().join("target/release");
+    std::fs::create_dir_all(&programs).expect("created");
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_millpond"), programs.join("millpond")).expect("linked");
+    directory
+}
+
+/// Runs a script in which every command must succeed. Returns stdout and stderr, interleaved.
+fn run_script(directory: &Path, script: &str) -> String {
     let mut shell = Command::new("sh");
-    shell.args(["-euc", &format!("exec 2>&1\n{lines}")]).current_dir(directory);
+    shell.args(["-euc", &format!("exec 2>&1\n{script}")]).current_dir(directory);
     let output = shell.env_remove("MILLPOND_ENVIRONMENT").output().expect("sh runs");
     let shown = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{lines}\n{shown}");
+    assert!(output.status.success(), "{script}\n{shown}");
     shown
 }
 
-/// Does all of it; what the second terminal shows.
-fn follow(blocks: &[String]) -> String {
+fn run_page(directory: &Path, server: &Server, page: &str) -> String {
+    let setup = format!("export PATH=\"$PWD/target/release:$PATH\" MILLPOND_URL=http://{}\n", server.address);
+    run_script(directory, &(setup + &blocks(page, "sh").concat()))
+}
+
+fn assert_documented_output(page: &str, shown: &str) {
+    let mut lines = shown.lines();
+    for expected in blocks(page, "text").concat().lines() {
+        let found = lines.any(|line| match expected.split_once('…') {
+            Some((start, end)) => line.starts_with(start) && line.ends_with(end),
+            None => line == expected,
+        });
+        assert!(found, "{expected:?} is missing or out of order in:\n{shown}");
+    }
+}
+
+fn follow(name: &str) {
+    let (page, directory) = (guide(name), checkout());
+    let server = Server::start(&directory.path().join("data"));
+    assert_documented_output(&page, &run_page(directory.path(), &server, &page));
+}
+
+/// Follows a page whose first block ends by starting the server. Returns the output of the other blocks.
+fn follow_on_postgres(page: &str) -> String {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
-    let directory = tempfile::tempdir().expect("a directory");
-    let programs = directory.path().join("target/release");
-    std::fs::create_dir_all(&programs).expect("it is made");
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_millpond"), programs.join("millpond")).expect("linked");
+    let directory = checkout();
     let port = cluster.port().to_string();
+    let blocks = blocks(page, "sh");
     let (first, rest) = blocks.split_first().expect("a block");
     let first = first.replace(DATABASE_PORT, &port);
     let (before, serve) = first.trim_end().rsplit_once('\n').expect("lines");
-    shown(directory.path(), before);
+    run_script(directory.path(), before);
     let serve = serve.strip_prefix("millpond ").expect("the server comes last");
     let words = serve.split(' ').map(|word| if word == ADDRESS { "127.0.0.1:0" } else { word });
     let server = Server::start_by(millpond().args(words));
     let rest = rest.concat().replace(DATABASE_PORT, &port).replace(ADDRESS, &server.address);
-    shown(directory.path(), &rest)
+    run_script(directory.path(), &rest)
+}
+
+/// The push guide's Node handler, killed on drop.
+struct Endpoint {
+    child: Child,
+    lines: Receiver<String>,
+}
+
+impl Endpoint {
+    fn start(source: &str) -> Self {
+        let mut node = Command::new("node");
+        node.args(["--input-type=module", "--eval", source]).stdout(Stdio::piped());
+        let mut child = node.spawn().expect("Node is installed");
+        let stdout = BufReader::new(child.stdout.take().expect("stdout is piped"));
+        let (sender, lines) = mpsc::channel();
+        std::thread::spawn(move || {
+            stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
+        });
+        Self { child, lines }
+    }
+
+    fn next_line(&self) -> String {
+        self.lines.recv_timeout(OUTPUT_TIMEOUT).expect("the endpoint prints a line")
+    }
+}
+
+impl Drop for Endpoint {
+    fn drop(&mut self) {
+        // The process may already have exited.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
 }
 
 #[test]
-fn the_one_of_the_readme_works() {
-    let readme = include_str!("../../../../README.md");
-    let shown = follow(&pasted(readme, "\n**In PostgreSQL**", "\n**Keep it**"));
+fn the_worker_guide_works() {
+    follow("run-workers");
+}
+
+#[test]
+fn the_backoff_guide_works() {
+    follow("retry-with-backoff");
+}
+
+#[test]
+fn the_dead_letter_guide_works() {
+    follow("replay-dead-letters");
+}
+
+#[test]
+fn the_topic_guide_works() {
+    follow("fan-out-with-topics");
+}
+
+#[test]
+fn the_push_guide_delivers_and_acks() {
+    let (page, directory) = (guide("push-to-an-endpoint"), checkout());
+    let server = Server::start(&directory.path().join("data"));
+    let source = blocks(&page, "js")[0].replace("3000", "0").replace("127.0.0.1:8400", &server.address);
+    let endpoint = Endpoint::start(&source);
+    let listening = endpoint.next_line();
+    let port = listening.strip_prefix("listening on port ").expect("the port");
+    run_page(directory.path(), &server, &page.replace("3000", port));
+    // The handler prints this line only after its ack has succeeded.
+    assert_documented_output(&page, &endpoint.next_line());
+}
+
+#[test]
+fn the_transaction_guide_delivers_only_the_committed_message() {
+    let page = guide("enqueue-in-a-transaction");
+    let (sending, _) = page.split_once("\n## Complete in a transaction\n").expect("the section");
+    let shown = follow_on_postgres(sending);
+    assert_documented_output(sending, &shown);
     assert!(
         shown.contains("\n{\"order\": 7}\n") && shown.contains("mail: 1 done, 0 failed, 0 lost"),
         "{shown}"
@@ -60,9 +170,18 @@ fn the_one_of_the_readme_works() {
 }
 
 #[test]
-fn the_one_of_the_page_completes_a_message_with_its_result() {
-    let page = include_str!("../../../../docs/operations/postgresql.md");
-    let shown = follow(&pasted(page, "\n## Quick start\n", "\n## "));
+fn the_transaction_guide_completes_a_message_with_its_result() {
+    let shown = follow_on_postgres(&guide("enqueue-in-a-transaction"));
     assert!(shown.contains("post: 1 done, 0 failed, 0 lost"), "{shown}");
     assert!(shown.ends_with(" sale \n------\n    7\n(1 row)\n\n"), "{shown}");
+}
+
+/// The engine's own tests run the example program.
+#[test]
+fn the_embedding_guide_quotes_the_example_program() {
+    let unindented = |code: &str| code.lines().map(str::trim).collect::<Vec<_>>().join("\n");
+    let program = unindented(include_str!("../../../engine/examples/embed.rs"));
+    for excerpt in blocks(&guide("embed-the-engine"), "rust") {
+        assert!(program.contains(&unindented(excerpt)), "{excerpt}");
+    }
 }

@@ -1,4 +1,4 @@
-//! The SQL that `docs/operations/postgresql.md` tells people runs as it stands.
+//! Runs the examples in `docs/reference/sql.md` and checks that it covers every function and view.
 
 use millpond_core::id::{LeaseGeneration, QueueNumber, Sequence};
 use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow, Role};
@@ -9,7 +9,7 @@ use millpond_test_postgres::Cluster;
 
 use crate::factory;
 
-const PAGE: &str = include_str!("../../../../docs/operations/postgresql.md");
+const PAGE: &str = include_str!("../../../../docs/reference/sql.md");
 const DEFAULT: &str = "orgs/default/projects/default/envs/default";
 const OTHER: &str = "orgs/acme/projects/shop/envs/prod";
 /// The lease in the examples.
