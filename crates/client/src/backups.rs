@@ -1,4 +1,4 @@
-//! Backups that the server makes of its environments.
+//! Online backups of a server's environments.
 
 use std::time::SystemTime;
 
@@ -9,36 +9,36 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::wire;
 
-/// How a backup is doing.
+/// The state of a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupState {
-    /// It is being made.
+    /// The backup is in progress.
     Running,
-    /// It is whole.
+    /// The backup is complete.
     Done,
-    /// It was not made; nothing of it is left.
+    /// The backup failed and its files were removed.
     Failed,
 }
 
-/// A backup as it is answered.
+/// A backup and its progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backup {
     /// `backups/{id}`.
     pub name: String,
-    /// Where it is, or will be, on the server's machine.
+    /// The backup's directory on the server's machine.
     pub directory: String,
-    /// How it is doing.
+    /// The current state.
     pub state: BackupState,
-    /// When it was begun.
+    /// When the backup started.
     #[serde(with = "wire::time")]
     pub create_time: SystemTime,
-    /// Environments that are in it, whole and checked.
+    /// The environments that have been copied and verified.
     pub environments: Vec<BackedUpEnvironment>,
-    /// How far it is, while it runs.
+    /// Progress, while the backup is running.
     #[serde(default)]
     pub progress: Option<BackupProgress>,
-    /// Why it failed.
+    /// The error message, if the backup failed.
     #[serde(default)]
     pub error: Option<String>,
 }
@@ -46,52 +46,52 @@ pub struct Backup {
 /// An environment in a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackedUpEnvironment {
-    /// Its name.
+    /// The environment's name.
     pub name: String,
-    /// Queues, topics, groups, partitions and cursors.
+    /// The number of queues, topics, groups, partitions and cursors.
     #[serde(with = "wire::number")]
     pub queue_count: u64,
-    /// Deliveries of messages, in any state.
+    /// The number of deliveries, in any state.
     #[serde(with = "wire::number")]
     pub delivery_count: u64,
-    /// Bytes that it takes.
+    /// The size of the copy in bytes.
     #[serde(with = "wire::number")]
     pub bytes: u64,
 }
 
-/// How far a backup is.
+/// The progress of a running backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupProgress {
     /// The environment that is being copied.
     pub environment: String,
-    /// Environments that were copied.
+    /// The number of environments copied so far.
     #[serde(with = "wire::number")]
     pub done_count: u64,
-    /// Environments that there are to copy.
+    /// The total number of environments to copy.
     #[serde(with = "wire::number")]
     pub total_count: u64,
-    /// Pages of this one.
+    /// The number of database pages in the current environment.
     #[serde(with = "wire::number")]
     pub pages: u64,
-    /// Pages of it that are not copied yet.
+    /// The number of those pages still to copy.
     #[serde(with = "wire::number")]
     pub pages_left: u64,
 }
 
 impl Client {
-    /// Has the server begin a backup of these environments, by their whole names, or of all if there are none here. It is made where
-    /// the server was told to; [`Client::backup`] tells how it is doing.
+    /// Starts a backup in the server's backup directory. Poll [`Client::backup`] for its progress.
     ///
-    /// It is tried once: another try would find the backup that the first one began.
+    /// `environments` holds full environment names; an empty slice selects all. The request is never retried,
+    /// because a retry would conflict with the backup that the first attempt started.
     ///
     /// # Errors
-    /// `invalid_state`: another one is being made. `not_found`: the server makes none.
+    /// `invalid_state` if another backup is running; `not_found` if the server does not offer backups.
     pub async fn begin_backup(&self, environments: &[String]) -> Result<Backup, Error> {
         let names = (!environments.is_empty()).then(|| environments.join(","));
         self.fetch_once(Call::harmless("/v1/backups").query_option("environments", names.as_deref())).await
     }
 
-    /// A backup that was begun since the server was started, by its name.
+    /// Returns a backup by name. The server only knows backups begun since its own start.
     ///
     /// # Errors
     /// `not_found`.

@@ -1,4 +1,4 @@
-//! One logical call: what it asks for, and its tries.
+//! Builds an API request and sends it with retries.
 
 use std::time::Duration;
 

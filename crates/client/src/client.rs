@@ -1,4 +1,4 @@
-//! The client: which server, which environment, and how patiently.
+//! The client and its configuration: server URL, environment and retry policy.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use crate::error::Error;
 use crate::retry::RetryPolicy;
 use crate::transport::{Reply, Transport};
 
-/// Calls one server. Clones are cheap and share connections; a runtime of tokio's has to be there.
+/// A client for one Millpond server. Requires a Tokio runtime. Clones are cheap and share a connection pool.
 ///
-/// A queue is named by its id, in the client's environment, or by its whole name
-/// (`orgs/{org}/projects/{project}/envs/{env}/queues/{queue}`); a topic likewise.
+/// Methods accept a queue or topic either by ID, within the client's environment, or by full name
+/// (`orgs/{org}/projects/{project}/envs/{env}/queues/{queue}`).
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -27,7 +27,7 @@ struct Shared {
     environment: Option<String>,
 }
 
-/// Settings of a client that are not the usual ones.
+/// A builder for a [`Client`] with custom settings.
 #[derive(Clone, Debug)]
 pub struct ClientBuilder {
     url: String,
@@ -36,25 +36,25 @@ pub struct ClientBuilder {
 }
 
 impl ClientBuilder {
-    /// How often calls are tried.
+    /// Sets the retry policy. Default: three attempts with exponential backoff.
     #[must_use]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = retry;
         self
     }
 
-    /// The environment of queues that are named by their id, as `orgs/{org}/projects/{project}/envs/{env}`. Unless it is
-    /// set, the server's default environment.
+    /// Sets the environment in which IDs are resolved, as `orgs/{org}/projects/{project}/envs/{env}`.
+    /// Default: the server's default environment.
     #[must_use]
     pub fn environment(mut self, name: impl Into<String>) -> Self {
         self.environment = Some(name.into());
         self
     }
 
-    /// The client. Nothing is sent yet.
+    /// Builds the client without connecting to the server.
     ///
     /// # Errors
-    /// The address or the environment is none.
+    /// [`Error::InvalidArgument`] if the URL or the environment name is invalid.
     pub fn build(self) -> Result<Client, Error> {
         if let Some(name) = &self.environment
             && !is_environment(name)
@@ -72,33 +72,35 @@ impl ClientBuilder {
 }
 
 impl Client {
-    /// A client of the server at `http://HOST:PORT`, with usual settings.
+    /// Creates a client with default settings for the server at `http://HOST:PORT`.
+    ///
+    /// HTTPS is not supported. Use a local proxy to reach a server behind TLS.
     ///
     /// # Errors
-    /// It is no such address.
+    /// [`Error::InvalidArgument`] if the URL is invalid.
     pub fn new(url: impl Into<String>) -> Result<Self, Error> {
         Self::builder(url).build()
     }
 
-    /// A client with settings of its own.
+    /// Returns a builder for a client of the server at `url`.
     pub fn builder(url: impl Into<String>) -> ClientBuilder {
         ClientBuilder { url: url.into(), retry: RetryPolicy::default(), environment: None }
     }
 
-    /// The address of the server.
+    /// Returns the server's URL.
     pub fn url(&self) -> &str {
         self.shared.transport.base()
     }
 
-    /// How often calls are tried.
+    /// Returns the retry policy.
     pub fn retry_policy(&self) -> RetryPolicy {
         self.shared.retry
     }
 
-    /// Whether the server is there and takes calls.
+    /// Checks that the server is accepting requests.
     ///
     /// # Errors
-    /// It is not, or it is going down.
+    /// Fails if the server is unreachable, unhealthy or shutting down.
     pub async fn health(&self) -> Result<(), Error> {
         self.fetch::<Value>(Call::get("/healthz")).await.map(drop)
     }

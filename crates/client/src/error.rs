@@ -1,59 +1,59 @@
-//! Why a call failed: refused by the server ([`Problem`], RFC 9457), or never answered.
+//! Client errors: transport failures and error responses ([`Problem`], RFC 9457).
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Why a call has no result.
+/// The error returned by a failed request.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// An argument that no server would take.
+    /// An argument is invalid. No request was sent.
     #[error("{field} is {value:?}, expected {expected}")]
     InvalidArgument {
-        /// Which one.
+        /// The argument's name.
         field: &'static str,
-        /// What it was.
+        /// The rejected value.
         value: String,
-        /// What it should have been.
+        /// A description of the valid values.
         expected: &'static str,
     },
-    /// The server said why not.
+    /// The server returned an error response.
     #[error("{0}")]
     Refused(Box<Problem>),
-    /// The request went out and no whole answer came back: the call may or may not have happened.
+    /// The request was sent but no complete response arrived. It may or may not have taken effect.
     #[error("{url} gave no answer: {reason}")]
     Unanswered {
-        /// The server.
+        /// The server's URL.
         url: String,
-        /// What became of the connection.
+        /// The timeout or connection error.
         reason: String,
     },
-    /// An answer that Millpond would not give, as a proxy's own error page.
+    /// The response is not in Millpond's format; for example, a proxy's error page.
     #[error("{url} answered what is not Millpond's: {reason}")]
     Unexpected {
-        /// The server.
+        /// The server's URL.
         url: String,
         /// The HTTP status.
         status: u16,
-        /// What is wrong with it.
+        /// The start of the body, or the parse error.
         reason: String,
-        /// When to try again, if it says so.
+        /// The `Retry-After` header, if present.
         retry_after: Option<Duration>,
     },
-    /// There was no connection, so nothing has happened.
+    /// No connection could be established, so the request was not sent.
     #[error("cannot reach {url}: {reason}")]
     Unreachable {
-        /// The server.
+        /// The server's URL.
         url: String,
-        /// Why not.
+        /// The connection error.
         reason: String,
     },
 }
 
 impl Error {
-    /// The code, if the server refused.
+    /// Returns the error code, if the server sent one.
     pub fn code(&self) -> Option<&ErrorCode> {
         match self {
             Error::Refused(problem) => Some(&problem.code),
@@ -61,7 +61,7 @@ impl Error {
         }
     }
 
-    /// Whether the same call may succeed later, unchanged.
+    /// Returns whether the same request may succeed if retried.
     pub fn is_retryable(&self) -> bool {
         match self {
             Error::InvalidArgument { .. } => false,
@@ -71,7 +71,7 @@ impl Error {
         }
     }
 
-    /// Whether the call may have happened although it failed.
+    /// Returns whether the request may have taken effect despite the error.
     pub fn may_have_happened(&self) -> bool {
         match self {
             Error::InvalidArgument { .. } | Error::Unreachable { .. } => false,
@@ -80,7 +80,7 @@ impl Error {
         }
     }
 
-    /// When to try again, if the server said so.
+    /// Returns the retry delay that the server requested, if any.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
             Error::Refused(problem) => problem.retry_after(),
@@ -90,47 +90,47 @@ impl Error {
     }
 }
 
-/// The server's answer to a call that it did not carry out.
+/// An error response in the RFC 9457 problem details format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
-    /// The address of the code's page.
+    /// The URI of the error code's documentation.
     #[serde(rename = "type", default)]
     pub type_uri: String,
-    /// The same few words for each occurrence of the code.
+    /// A short summary, constant for each error code.
     #[serde(default)]
     pub title: String,
     /// The HTTP status.
     pub status: u16,
-    /// One sentence about this occurrence.
+    /// An explanation of this particular error.
     #[serde(default)]
     pub detail: String,
-    /// The id of the request, which the server's log carries too.
+    /// The request ID, which also appears in the server's log.
     #[serde(default)]
     pub instance: String,
-    /// What went wrong.
+    /// The machine-readable error code.
     pub code: ErrorCode,
-    /// Whether the same call may succeed later.
+    /// Whether the same request may succeed if retried.
     #[serde(default)]
     pub retryable: bool,
-    /// What the call has changed all the same.
+    /// Whether the request changed anything.
     #[serde(default)]
     pub effect: Effect,
-    /// When to try again, in milliseconds.
+    /// How long to wait before retrying, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_after_ms: Option<u64>,
-    /// Which field was refused.
+    /// The name of the invalid field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// What it held.
+    /// The rejected value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
-    /// The bound that was broken.
+    /// The limit that was exceeded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
 }
 
 impl Problem {
-    /// When to try again.
+    /// Returns the retry delay that the server requested, if any.
     pub fn retry_after(&self) -> Option<Duration> {
         self.retry_after_ms.map(Duration::from_millis)
     }
@@ -143,15 +143,15 @@ impl fmt::Display for Problem {
     }
 }
 
-/// What a refused call has changed.
+/// The effect of a failed request on stored data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
-    /// All of it is stored, although the answer is an error.
+    /// The request was committed in full despite the error.
     Applied,
     /// Nothing was stored.
     None,
-    /// It may be stored or not.
+    /// The request may or may not have been committed.
     #[default]
     #[serde(other)]
     Unknown,
@@ -159,7 +159,7 @@ pub enum Effect {
 
 macro_rules! error_codes {
     ($($variant:ident $code:literal,)+) => {
-        /// What went wrong. The set grows: match with a last arm for the rest.
+        /// A machine-readable error code. New codes may be added, so include a wildcard arm when matching.
         #[derive(Clone, Debug, PartialEq, Eq, Hash)]
         #[non_exhaustive]
         pub enum ErrorCode {
@@ -169,7 +169,7 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// The code as it stands in answers.
+            /// Returns the code as it appears in responses.
             pub fn as_str(&self) -> &str {
                 match self { $(ErrorCode::$variant => $code,)+ ErrorCode::Other(code) => code }
             }

@@ -1,9 +1,9 @@
-//! A CloudEvent: what a message carries.
+//! CloudEvents, the content of every message.
 //!
-//! It is written in Millpond's own form (`event_time`, `data_content_type`, `extensions`) and read in that one or in
-//! CloudEvents' JSON format, which has `specversion`.
+//! Events serialize to Millpond's format (`event_time`, `data_content_type`, `extensions`). They deserialize
+//! from that format or from the CloudEvents JSON format, which is recognized by `specversion`.
 //!
-//! Invariant: data is passed on as it is. JSON keeps its text, so no number loses a digit.
+//! Payloads pass through unchanged. JSON is kept as text, so numbers never lose precision.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,38 +16,38 @@ use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-/// One event.
+/// A CloudEvent: attributes and an optional payload.
 #[derive(Clone, Debug, Default)]
 pub struct Event {
-    /// Names the event within its source.
+    /// The event's ID, unique within its source.
     pub id: String,
-    /// Where it comes from.
+    /// The producer of the event, such as `/signup`.
     pub source: String,
-    /// What kind it is of.
+    /// The event type (`type` in JSON).
     pub kind: String,
-    /// What it is about.
+    /// The subject of the event within its source.
     pub subject: Option<String>,
-    /// When it happened, in RFC 3339, as its sender wrote it.
+    /// When the event occurred, in RFC 3339, exactly as the producer wrote it.
     pub time: Option<String>,
-    /// The media type of the data; none is JSON.
+    /// The payload's media type. `None` means JSON.
     pub data_content_type: Option<String>,
-    /// The schema of the data.
+    /// The URI of the payload's schema.
     pub data_schema: Option<String>,
-    /// Further attributes: names of lower-case letters and digits.
+    /// Extension attributes. Names consist of lower-case letters and digits.
     pub extensions: BTreeMap<String, AttributeValue>,
-    /// The data. None is none at all, which is not the same as `null`.
+    /// The payload. `None` means no payload, which is distinct from JSON `null`.
     pub data: Option<Data>,
 }
 
-/// The value of an extension.
+/// The value of an extension attribute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum AttributeValue {
-    /// True or false.
+    /// A boolean.
     Boolean(bool),
-    /// 32 bits, signed.
+    /// A signed 32-bit integer.
     Integer(i32),
-    /// Characters.
+    /// A string.
     String(String),
 }
 
@@ -61,21 +61,22 @@ impl fmt::Display for AttributeValue {
     }
 }
 
-/// The data of an event.
+/// The payload of an event.
 #[derive(Clone, Debug)]
 pub enum Data {
-    /// Bytes that are neither JSON nor text.
+    /// Binary data.
     Bytes(Vec<u8>),
-    /// JSON, as its sender wrote it.
+    /// JSON, exactly as the producer wrote it.
     Json(Box<RawValue>),
-    /// Text, under a content type that is not JSON.
+    /// Text with a non-JSON content type.
     Text(String),
-    /// Too large for an answer: to be had with `Client::message_data`. Never sent.
+    /// The URL of a payload too large to inline in a response. Download it with
+    /// [`crate::Client::message_data`]. Not valid in a send.
     Url(String),
 }
 
 impl Data {
-    /// The bytes as they were sent, or none if they are elsewhere.
+    /// Returns the payload's bytes, or `None` for [`Data::Url`].
     pub fn bytes(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             Data::Bytes(bytes) => Some(Cow::Borrowed(bytes)),
@@ -87,7 +88,7 @@ impl Data {
 }
 
 impl Event {
-    /// An event with a new id and no data.
+    /// Creates an event with a generated ID and no payload.
     pub fn new(source: impl Into<String>, kind: impl Into<String>) -> Self {
         Self {
             id: uuid::Uuid::now_v7().to_string(),
@@ -97,10 +98,10 @@ impl Event {
         }
     }
 
-    /// The same event with JSON data.
+    /// Sets a JSON payload.
     ///
     /// # Panics
-    /// The value cannot be written as JSON, as a map whose keys are no strings.
+    /// Panics if the value cannot be serialized as JSON, such as a map with non-string keys.
     #[must_use]
     pub fn json<T: Serialize + ?Sized>(mut self, value: &T) -> Self {
         let raw = serde_json::value::to_raw_value(value).expect("the value can be written as JSON");
@@ -108,7 +109,7 @@ impl Event {
         self
     }
 
-    /// The same event with text data.
+    /// Sets a `text/plain` payload.
     #[must_use]
     pub fn text(mut self, text: impl Into<String>) -> Self {
         self.data_content_type = Some("text/plain".to_owned());
@@ -116,7 +117,7 @@ impl Event {
         self
     }
 
-    /// The same event with data of any kind.
+    /// Sets a binary payload and its content type.
     #[must_use]
     pub fn bytes(mut self, content_type: impl Into<String>, bytes: impl Into<Vec<u8>>) -> Self {
         self.data_content_type = Some(content_type.into());
@@ -124,10 +125,10 @@ impl Event {
         self
     }
 
-    /// The data read from JSON.
+    /// Deserializes the payload from JSON. A missing payload is read as `null`.
     ///
     /// # Errors
-    /// It is not JSON, or not of this type. No data at all is read as `null`.
+    /// Fails if the payload is not valid JSON for `T`, or is a [`Data::Url`].
     pub fn data_as<'de, T: Deserialize<'de>>(&'de self) -> serde_json::Result<T> {
         match &self.data {
             None => serde_json::from_str("null"),

@@ -1,4 +1,4 @@
-//! A client of Millpond's native API, and a worker.
+//! An async client and worker for Millpond's native HTTP API.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), millpond_client::Error> {
@@ -16,20 +16,19 @@
 //! # }
 //! ```
 //!
-//! Every call that may be made again is tried three times ([`RetryPolicy`]). A call that changes something carries one
-//! idempotency key through all its tries, so that it happens once; those on triggers and deployments carry none, and a second try does
-//! what the first did, or is refused.
+//! Requests that are safe to retry are attempted up to three times by default ([`RetryPolicy`]). A mutating
+//! request carries the same idempotency key on every attempt, so it takes effect once. Trigger and deployment
+//! requests have no key: a retry either produces the same result or is rejected.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`backups`], [`client`], `queues`, `topics`, [`triggers`], `messages` | the calls |
-//! | [`event`], [`message`], [`queue`], [`topic`], [`trigger`], [`request`] | what is sent and answered |
-//! | [`source`] | from where and to where |
-//! | [`error`] | why a call failed |
-//! | [`retry`], `call`, `transport` | tries, requests, connections |
-//! | [`worker`] | takes messages, has them worked on, settles them |
+//! | [`client`], [`triggers`], [`backups`] | API methods |
+//! | [`worker`] | A worker that leases messages, runs a handler and settles them |
+//! | [`event`], [`message`], [`queue`], [`topic`], [`trigger`], [`request`] | Request and response types |
+//! | [`source`] | Sources and destinations of messages |
+//! | [`error`], [`retry`] | Errors and the retry policy |
 //!
-//! Invariant: nothing here depends on the server's crates; `tests/it` holds the two together.
+//! This crate does not depend on the server's crates. The tests in `tests/it` check that the two agree.
 #![warn(missing_docs)]
 
 pub mod backups;
@@ -54,7 +53,7 @@ pub mod worker;
 
 pub use tokio_util::sync::CancellationToken;
 
-/// A new idempotency key, for a send that may have to be made again later: a UUID of version 7.
+/// Generates an idempotency key (a UUIDv7) for a send that the application may need to repeat later.
 pub fn new_idempotency_key() -> String {
     uuid::Uuid::now_v7().to_string()
 }

@@ -1,4 +1,4 @@
-//! Messages as they are answered.
+//! Messages and leases as returned by the server.
 
 use std::time::SystemTime;
 
@@ -8,50 +8,50 @@ use serde::{Deserialize, Serialize};
 use crate::event::Event;
 use crate::wire;
 
-/// One hold on one message. Whoever settles a message names it.
+/// A lease on one message. Pass it to ack, nack or extend.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lease {
-    /// Which message.
+    /// The ID of the leased message.
     pub message_id: String,
-    /// Which hold on it; rises with each, is never used again.
+    /// The fencing token. It increases with each lease of the message and is never reused.
     #[serde(with = "wire::number")]
     pub lease_generation: u64,
-    /// Which delivery of it, if it was leased by a group.
+    /// The delivery number, for a message leased through a consumer group.
     #[serde(default, with = "wire::optional_number", skip_serializing_if = "Option::is_none")]
     pub delivery: Option<u64>,
 }
 
-/// A message that was handed out.
+/// A message together with its lease.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LeasedMessage {
-    /// The id that its send answered.
+    /// The ID returned when the message was sent.
     pub message_id: String,
-    /// What was sent.
+    /// The message's attributes and payload.
     pub event: Event,
-    /// Names this lease.
+    /// The lease with which to settle the message.
     pub lease: Lease,
-    /// How often it was handed out, this time included.
+    /// The number of deliveries, including this one.
     pub delivery_count: u64,
-    /// When the lease runs out, by the server's clock.
+    /// When the lease expires, by the server's clock.
     #[serde(with = "wire::time")]
     pub lease_expire_time: SystemTime,
 }
 
-/// Where a message stands.
+/// The state of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MessageState {
-    /// Ended before it was done.
+    /// Cancelled before completion.
     Cancelled,
-    /// Acked, and kept for a while.
+    /// Acknowledged, and kept for the queue's `finished_retention`.
     Completed,
-    /// Out of attempts.
+    /// Out of attempts: a dead letter.
     Dead,
-    /// Hidden until its time.
+    /// Waiting for a delay or backoff to end.
     Delayed,
-    /// Being worked on.
+    /// Leased to a worker.
     Leased,
-    /// Could be handed out.
+    /// Available for delivery.
     Ready,
     /// A state that is newer than this client.
     #[serde(other)]
@@ -59,7 +59,7 @@ pub enum MessageState {
 }
 
 impl MessageState {
-    /// The state as it stands in calls.
+    /// Returns the state's name in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             MessageState::Cancelled => "cancelled",
@@ -73,77 +73,79 @@ impl MessageState {
     }
 }
 
-/// A message that was looked at. Looking changes nothing.
+/// A read-only view of a stored message.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Message {
-    /// The id that its send answered.
+    /// The ID returned when the message was sent.
     pub message_id: String,
-    /// The queue that it is in; empty if it is in a topic.
+    /// The queue that holds the message; empty for a topic message.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub queue: String,
-    /// The topic that it is in. Such a message has no priority, and what counts is its groups'.
+    /// The topic that holds the message. Topic messages have no priority, and each group keeps its own
+    /// counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// Where it stands.
+    /// The current state.
     pub state: MessageState,
-    /// What was sent.
+    /// The message's attributes and payload.
     pub event: Event,
-    /// Higher is handed out first.
+    /// The priority. Higher values are delivered first.
     #[serde(default)]
     pub priority: i32,
-    /// Leases granted.
+    /// The number of leases granted.
     #[serde(default)]
     pub delivery_count: u64,
-    /// Attempts spent.
+    /// The number of failed attempts.
     #[serde(default)]
     pub failure_count: u64,
-    /// Leases that ran out, in a row.
+    /// The number of consecutive expired leases.
     #[serde(default)]
     pub lost_lease_count: u64,
-    /// When it was sent.
+    /// When the message was sent.
     #[serde(with = "wire::time")]
     pub send_time: SystemTime,
-    /// When it becomes ready, if it is delayed.
+    /// When a delayed message becomes ready.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub visible_time: Option<SystemTime>,
-    /// When its lease runs out, if it is leased.
+    /// When the current lease expires.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub lease_expire_time: Option<SystemTime>,
-    /// When its life ends.
+    /// When the message expires.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub expire_time: Option<SystemTime>,
-    /// When it ran out of attempts.
+    /// When the message was dead-lettered.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub dead_letter_time: Option<SystemTime>,
-    /// Why it ran out of attempts.
+    /// Why the message was dead-lettered, such as `attempts_spent` or `leases_lost`. The handler's last error
+    /// is not recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_reason: Option<String>,
-    /// The queue in which it ran out of attempts.
+    /// The queue in which the message ran out of attempts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_queue: Option<String>,
-    /// When it was acked.
+    /// When the message was acknowledged.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub finish_time: Option<SystemTime>,
-    /// Bytes of attributes and data.
+    /// The size of the attributes and payload in bytes.
     #[serde(default, with = "wire::optional_number", skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<u64>,
 }
 
-/// Some messages of a longer list.
+/// One page of messages.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MessagePage {
-    /// Those.
+    /// The messages on this page.
     pub messages: Vec<Message>,
-    /// Asks for the next ones; empty at the end.
+    /// The token for the next page; empty on the last page.
     #[serde(default)]
     pub next_page_token: String,
 }
 
-/// The data of a message, or a part of it.
+/// A message's payload, or a byte range of it.
 #[derive(Clone, Debug)]
 pub struct MessageData {
-    /// The media type that it was sent with.
+    /// The media type given when the message was sent.
     pub content_type: Option<String>,
-    /// The bytes.
+    /// The requested bytes.
     pub bytes: Bytes,
 }

@@ -1,4 +1,4 @@
-//! Calls about messages.
+//! Client methods that send, lease, settle and inspect messages.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -110,9 +110,9 @@ struct Stale {
     stale_leases: Vec<Lease>,
 }
 
-/// Each call fails as [`Error`] says; a code that only one call has stands with it.
+/// Message operations. Any method can return an [`Error`]; each lists the codes specific to it.
 impl Client {
-    /// Sends 1 to 100 events, all or none; returns their message ids in the same order.
+    /// Sends 1 to 100 events atomically and returns their message IDs in the same order.
     ///
     /// # Errors
     /// `queue_not_found`, `topic_not_found`, `payload_too_large`, `storage_full`, `idempotency_key_reused`.
@@ -126,8 +126,8 @@ impl Client {
         self.fetch::<Sent>(call).await.map(|answer| answer.message_ids)
     }
 
-    /// Sends one event with data of up to 100 MB; returns its message id. What the event itself holds as data is not
-    /// sent.
+    /// Sends one event with a payload of up to 100 MiB and returns its message ID. `data` is the payload;
+    /// `event.data` is ignored.
     ///
     /// # Errors
     /// As for [`Client::send`], and `upload_limit`.
@@ -171,10 +171,11 @@ impl Client {
         }
     }
 
-    /// Takes messages, after waiting for them if it is told to. Dropping the call gives up the wait.
+    /// Leases messages, long-polling for up to [`LeaseOptions::wait`]. Dropping the future cancels the poll.
     ///
     /// # Errors
-    /// `queue_not_found`, `topic_not_found`; `concurrency_limit` of a group with as many messages in flight as its reader wants.
+    /// `queue_not_found`, `topic_not_found`; `concurrency_limit` if a group has reached the reader's
+    /// `max_in_flight`.
     pub async fn lease(
         &self,
         from: impl Into<Source>,
@@ -195,9 +196,10 @@ impl Client {
         self.fetch::<Leased>(call).await.map(|answer| answer.messages)
     }
 
-    /// Ends 1 to 100 leases, the work being done; returns those that were not held any more.
+    /// Acknowledges 1 to 100 messages and returns the leases that were stale (no longer held).
     ///
-    /// A lease is also listed if an earlier try of this very call ended it and its answer was lost.
+    /// If a response is lost and the request is retried, leases that the first attempt acknowledged are also
+    /// reported as stale.
     ///
     /// # Errors
     /// `queue_not_found`.
@@ -207,8 +209,8 @@ impl Client {
         self.settle_leases(&from, "ack", &body).await
     }
 
-    /// Ends 1 to 100 leases, the work having failed; returns those that were not held any more. The messages come back
-    /// after `delay`, or by the queue's backoff.
+    /// Reports failure for 1 to 100 messages and returns the leases that were stale. The messages are retried
+    /// after `delay`, which defaults to the queue's backoff.
     ///
     /// # Errors
     /// `queue_not_found`.
@@ -223,10 +225,11 @@ impl Client {
         self.settle_leases(&from, "nack", &body).await
     }
 
-    /// Has 1 to 100 leases last so long from now, or the queue's timeout; returns those that were not held any more.
+    /// Extends 1 to 100 leases to `visibility_timeout` from now, and returns those that were stale. The
+    /// timeout defaults to the queue's.
     ///
     /// # Errors
-    /// `queue_not_found`.
+    /// `queue_not_found`. The whole request is rejected if any lease would last more than 12 hours in total.
     pub async fn extend(
         &self,
         from: impl Into<Source>,
@@ -303,18 +306,21 @@ impl Client {
         self.fetch_once::<Stale>(call).await.map(|answer| answer.stale_leases)
     }
 
-    /// Settles and sends in one commit: all of it or, with sends, none.
+    /// Settles leases and sends messages in one commit.
     ///
     /// # Errors
-    /// `queue_not_found`; `lease_stale` if a lease is and there are sends or all are required.
+    /// `queue_not_found`; `lease_stale` if a lease is stale and the request has sends or sets
+    /// [`Settle::require_all`]. Nothing is applied in that case.
     pub async fn settle(&self, from: impl Into<Source>, what: &Settle) -> Result<Settled, Error> {
         let from = from.into();
         let call = Call::change(Method::POST, &format!("{}:settle", self.path_from(&from)));
         self.fetch(call.json(&SettleAll { group: from.group(), what })).await
     }
 
-    /// Looks at 1 to 100 messages in a state, in the order in which they would be handed out. Nothing is leased. Of a topic,
-    /// those of the partition, or those that were sent to none; they are ready or delayed.
+    /// Returns up to `max_messages` (1 to 100) messages in `state`, in delivery order, without leasing them.
+    ///
+    /// For a topic, `state` must be ready or delayed. Only the given partition is read, or only unpartitioned
+    /// messages if none is given.
     ///
     /// # Errors
     /// `queue_not_found`, `topic_not_found`, `partition_not_found`.
@@ -333,7 +339,7 @@ impl Client {
         self.fetch::<Peeked>(call).await.map(|answer| answer.messages)
     }
 
-    /// A page of a queue's dead letters, in the order in which they died.
+    /// Returns a page of a queue's dead letters, in the order in which they were dead-lettered.
     ///
     /// # Errors
     /// `queue_not_found`, `page_token_invalid`.
@@ -351,7 +357,7 @@ impl Client {
         self.fetch(call).await
     }
 
-    /// A message. Of a topic it may be in any partition.
+    /// Returns a message by ID. For a topic, the message may be in any partition.
     ///
     /// # Errors
     /// `queue_not_found`, `topic_not_found`, `message_not_found`.
@@ -368,7 +374,8 @@ impl Client {
         self.fetch::<Value>(call).await.map(drop)
     }
 
-    /// The data of a message, or a range of its bytes. For a leased message its holder names the generation.
+    /// Downloads a message's payload, or a byte range of it. A leased message requires its
+    /// `lease_generation`.
     ///
     /// # Errors
     /// `queue_not_found`, `topic_not_found`, `message_not_found`, `lease_stale`, `range_not_satisfiable`.

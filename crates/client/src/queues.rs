@@ -1,4 +1,4 @@
-//! Calls about queues as resources.
+//! Client methods that manage environments, queues and dead letters.
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};
@@ -36,18 +36,18 @@ struct Redrive<'a> {
     selection: &'a Selection,
 }
 
-/// Each call fails as [`Error`] says; a code that only one call has stands with it.
+/// Queue management. Any method can return an [`Error`]; each lists the codes specific to it.
 impl Client {
-    /// Makes an environment. Making it again is no error and changes nothing.
+    /// Creates an environment. Succeeds without changes if it already exists.
     ///
     /// # Errors
-    /// See above.
+    /// See [`Error`].
     pub async fn create_environment(&self, org: &str, project: &str, env: &str) -> Result<(), Error> {
         let path = format!("/v1/orgs/{}/projects/{}/envs", encode(org), encode(project));
         self.fetch::<Value>(Call::change(Method::POST, &path).query("env_id", env)).await.map(drop)
     }
 
-    /// Makes a queue.
+    /// Creates a queue.
     ///
     /// # Errors
     /// `queue_already_exists`, `queue_limit`.
@@ -56,7 +56,7 @@ impl Client {
         self.fetch(call.json(&body)).await
     }
 
-    /// A page of the environment's queues.
+    /// Returns a page of the environment's queues.
     ///
     /// # Errors
     /// `page_token_invalid`.
@@ -64,7 +64,7 @@ impl Client {
         self.fetch(query.to_call(&self.queues_path())).await
     }
 
-    /// A queue, with exact counts in its status.
+    /// Returns a queue with its exact message counts.
     ///
     /// # Errors
     /// `queue_not_found`.
@@ -72,7 +72,7 @@ impl Client {
         self.fetch(Call::get(&self.queue_path(queue))).await
     }
 
-    /// Changes a queue.
+    /// Updates a queue's policies or metadata.
     ///
     /// # Errors
     /// `queue_not_found`, `etag_mismatch`.
@@ -80,15 +80,15 @@ impl Client {
         self.fetch(update.to_call(&self.queue_path(queue))).await
     }
 
-    /// Deletes a queue and all that is in it.
+    /// Deletes a queue and all its messages.
     ///
     /// # Errors
-    /// `queue_not_found`, `etag_mismatch`, `invalid_state` if another queue's dead letters go to it.
+    /// `queue_not_found`, `etag_mismatch`; `invalid_state` if it is another queue's dead-letter queue.
     pub async fn delete_queue(&self, queue: &str, how: &DeleteQueue) -> Result<(), Error> {
         self.fetch::<Value>(how.to_call(&self.queue_path(queue))).await.map(drop)
     }
 
-    /// Stops handing messages out.
+    /// Pauses delivery. Sends, settlements and expiry continue.
     ///
     /// # Errors
     /// `queue_not_found`.
@@ -96,7 +96,7 @@ impl Client {
         self.fetch(self.verb(queue, "pause")).await
     }
 
-    /// Hands messages out again.
+    /// Resumes delivery.
     ///
     /// # Errors
     /// `queue_not_found`.
@@ -104,7 +104,7 @@ impl Client {
         self.fetch(self.verb(queue, "resume")).await
     }
 
-    /// Removes messages; returns how many. What is leased stays.
+    /// Deletes the messages selected by `target` and returns their number. Current leases remain valid.
     ///
     /// # Errors
     /// `queue_not_found`.
@@ -117,18 +117,18 @@ impl Client {
         self.fetch::<Purged>(call).await.map(|answer| answer.purged_count)
     }
 
-    /// Makes dead letters ready again where they are; returns how many. A call that is cut off has done a part and can
-    /// be made again.
+    /// Makes dead letters ready again in the same queue and returns their number. An interrupted replay keeps
+    /// its progress and can be repeated.
     ///
     /// # Errors
-    /// `queue_not_found`, `invalid_state` if the queue's dead letters go elsewhere.
+    /// `queue_not_found`; `invalid_state` if the queue has a `dead_letter_queue`.
     pub async fn replay(&self, queue: &str, which: &Selection) -> Result<u64, Error> {
         let call = self.verb(queue, "replay").json(which).within(BULK_ANSWER_MAX);
         self.fetch::<Replayed>(call).await.map(|answer| answer.replayed_count)
     }
 
-    /// Moves dead letters to `destination`, or to the queues that they came from. A call that is cut off has done a part
-    /// and can be made again.
+    /// Moves dead letters to `destination`, or by default back to their source queues. An interrupted redrive
+    /// keeps its progress and can be repeated.
     ///
     /// # Errors
     /// `queue_not_found`.
@@ -142,7 +142,7 @@ impl Client {
         self.fetch(self.verb(queue, "redrive").json(&body).within(BULK_ANSWER_MAX)).await
     }
 
-    /// Why nothing is handed out.
+    /// Explains why a queue is or is not delivering messages.
     ///
     /// # Errors
     /// `queue_not_found`.

@@ -1,4 +1,4 @@
-//! What calls take.
+//! Request parameters and options.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -14,39 +14,40 @@ use crate::queue::QueueSpec;
 use crate::topic::{GroupSpec, TopicSpec};
 use crate::wire;
 
-/// A queue to make. Its id is 1 to 63 of `a-z`, `0-9` and `-`, neither first nor last a `-`.
+/// A queue to create. The ID is 1 to 63 characters from `a-z`, `0-9` and `-`, and cannot start or end with
+/// `-`.
 pub type NewQueue = New<QueueSpec>;
-/// A topic to make. Its id is 1 to 255 of `A-Z`, `a-z`, `0-9`, `_` and `-`.
+/// A topic to create. The ID is 1 to 255 characters from `A-Z`, `a-z`, `0-9`, `_` and `-`.
 pub type NewTopic = New<TopicSpec>;
-/// A group to make. Its id is like a topic's.
+/// A consumer group to create. The ID follows the rules for topics.
 pub type NewGroup = New<GroupSpec>;
 
-/// A change of a queue.
+/// An update to a queue.
 pub type QueueUpdate = Update<QueueSpec>;
-/// A change of a topic.
+/// An update to a topic.
 pub type TopicUpdate = Update<TopicSpec>;
-/// A change of a group.
+/// An update to a consumer group.
 pub type GroupUpdate = Update<GroupSpec>;
 
-/// Something to make, with its policies.
+/// A queue, topic or group to create.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct New<Spec> {
-    /// Its id.
+    /// The resource's ID.
     pub id: String,
-    /// Its policies; what is not set gets the default.
+    /// The policies. Unset fields take their defaults.
     pub spec: Spec,
-    /// For people.
+    /// A human-readable name.
     pub display_name: Option<String>,
-    /// For selecting.
+    /// Key-value pairs that list filters can match.
     pub labels: BTreeMap<String, String>,
-    /// For tools.
+    /// Key-value pairs for tools to store their own data.
     pub annotations: BTreeMap<String, String>,
-    /// Check everything and make nothing.
+    /// Validates the request without applying it. Default: `false`.
     pub validate_only: bool,
 }
 
 impl<Spec: Default> New<Spec> {
-    /// One with default policies.
+    /// Returns a request with the given ID and default policies.
     pub fn named(id: impl Into<String>) -> Self {
         Self { id: id.into(), ..Self::default() }
     }
@@ -72,16 +73,16 @@ impl<Spec: Serialize> New<Spec> {
     }
 }
 
-/// Which queues, topics, groups or partitions to list.
+/// Options for listing queues, topics, groups or partitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueQuery {
-    /// At most so many, up to 1,000; none is 50.
+    /// The maximum number of results, up to 1,000. Default: 50.
     pub page_size: Option<u32>,
-    /// `next_page_token` of the page before; empty for the first.
+    /// The previous page's `next_page_token`; empty for the first page.
     pub page_token: String,
-    /// AIP-160, such as `labels.team = "mail" AND paused = true`; empty for all.
+    /// An AIP-160 filter, such as `labels.team = "mail" AND paused = true`. Default: no filter.
     pub filter: String,
-    /// `name` or `name desc`.
+    /// The sort order: `name` (default) or `name desc`.
     pub order_by: String,
 }
 
@@ -98,24 +99,25 @@ impl QueueQuery {
     }
 }
 
-/// A change of something with policies.
+/// An update to a queue, topic or group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Update<Spec> {
-    /// New policies: those that are set, or that the mask names.
+    /// The new policies. `update_mask` determines which fields apply.
     pub spec: Spec,
-    /// New labels, all of them.
+    /// Replaces all labels.
     pub labels: Option<BTreeMap<String, String>>,
-    /// New annotations, all of them.
+    /// Replaces all annotations.
     pub annotations: Option<BTreeMap<String, String>>,
-    /// A new display name; empty for none.
+    /// Replaces the display name. An empty string clears it.
     pub display_name: Option<String>,
-    /// What to change, such as `spec.backoff`; a field that is named and not set gets its default. None: what is set.
+    /// The fields to update, such as `spec.backoff`. A listed field that is unset is reset to its default.
+    /// Default: every field that is set.
     pub update_mask: Option<Vec<String>>,
-    /// Only if it has this etag.
+    /// Fails with `etag_mismatch` unless the resource has this etag. Default: no check.
     pub etag: Option<String>,
-    /// Make it if it is not there.
+    /// Creates the resource if it does not exist. Default: `false`.
     pub allow_missing: bool,
-    /// Check everything and change nothing.
+    /// Validates the request without applying it. Default: `false`.
     pub validate_only: bool,
 }
 
@@ -145,16 +147,16 @@ impl<Spec: Serialize> Update<Spec> {
     }
 }
 
-/// How to delete a queue, a topic or a group.
+/// Options for deleting a queue, topic or group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteQueue {
-    /// Only if it has this etag.
+    /// Fails with `etag_mismatch` unless the resource has this etag. Default: no check.
     pub etag: Option<String>,
-    /// If it is not there, that is no error.
+    /// Succeeds even if the resource does not exist. Default: `false`.
     pub allow_missing: bool,
-    /// Also if another queue names it as its dead-letter queue; only for queues.
+    /// Deletes a queue even if it is another queue's dead-letter queue. Queues only. Default: `false`.
     pub force: bool,
-    /// Check everything and delete nothing.
+    /// Validates the request without applying it. Default: `false`.
     pub validate_only: bool,
 }
 
@@ -169,31 +171,33 @@ impl DeleteQueue {
     }
 }
 
-/// Options of a send.
+/// Options for sending messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SendOptions {
-    /// How long the messages stay hidden; none is the queue's delay.
+    /// The delay before the messages become visible. Range: 0 to 12 h. Default: the queue's delay.
     pub delay: Option<Duration>,
-    /// Higher is handed out first; none is 0.
+    /// The priority. Higher values are delivered first. Default: 0.
     pub priority: Option<i32>,
-    /// The messages live at most so long; none is the queue's retention.
+    /// The time to live, capped by the queue's retention. Range: 1 s to 14 days. Default: the retention.
     pub ttl: Option<Duration>,
-    /// The same key again gets the first answer for 24 hours. None: a new one for each send.
+    /// A key of 1 to 255 bytes that makes the send safe to repeat. A repeat returns the first response for up
+    /// to 24 hours. Default: a generated key, kept for ten minutes.
     pub idempotency_key: Option<String>,
 }
 
-/// Options of a lease call. The default takes one message, if there is one.
+/// Options for leasing messages. The default leases one message without waiting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseOptions {
-    /// At most so many, 1 to 100.
+    /// The maximum number of messages. Range: 1 to 100. Default: 1.
     pub max_messages: u32,
-    /// Wait for so many.
+    /// The number of messages to wait for. Range: 1 to `max_messages`. Default: 1.
     pub min_messages: u32,
-    /// How long the leases last; none is the queue's timeout.
+    /// The lease duration. Range: 1 s to 12 h. Default: the queue's visibility timeout.
     pub visibility_timeout: Option<Duration>,
-    /// How long to wait for a message, up to 20 s.
+    /// How long to long-poll for messages. Range: 0 to 20 s. Default: 0.
     pub wait: Duration,
-    /// Once something is there, how long to wait for `min_messages`; none is `wait`.
+    /// How long to keep waiting for `min_messages` once one message is available. Range: 0 to 20 s. Default:
+    /// the rest of `wait`.
     pub max_wait: Option<Duration>,
 }
 
@@ -209,22 +213,23 @@ impl Default for LeaseOptions {
     }
 }
 
-/// What is settled and sent in one commit.
+/// Settlements and sends to apply in one commit.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Settle {
-    /// Done.
+    /// The leases to acknowledge.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub acks: Vec<Lease>,
-    /// Failed.
+    /// The leases to nack.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nacks: Vec<SettleNack>,
-    /// To last longer.
+    /// The leases to extend.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub extends: Vec<SettleExtend>,
-    /// To be sent.
+    /// The messages to send.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sends: Vec<SettleSend>,
-    /// One stale lease refuses everything (`lease_stale`). Always so if there are sends.
+    /// Rejects the whole request with `lease_stale` if any lease is stale. Implied if there are sends.
+    /// Default: `false`.
     #[serde(rename = "require", serialize_with = "require_all", skip_serializing_if = "std::ops::Not::not")]
     pub require_all: bool,
 }
@@ -233,118 +238,118 @@ fn require_all<S: serde::Serializer>(_: &bool, serializer: S) -> Result<S::Ok, S
     serializer.serialize_str("all")
 }
 
-/// A lease whose message is to come back.
+/// A nack within a [`Settle`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SettleNack {
-    /// Which.
+    /// The lease to nack.
     #[serde(flatten)]
     pub lease: Lease,
-    /// After so long; none is the queue's backoff.
+    /// The delay before the retry. Range: 0 to 12 h. Default: the queue's backoff.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
 }
 
-/// A lease that is to last longer.
+/// A lease extension within a [`Settle`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SettleExtend {
-    /// Which.
+    /// The lease to extend.
     #[serde(flatten)]
     pub lease: Lease,
-    /// So long from now; none is the queue's timeout.
+    /// The new lease duration, from now. Range: 1 s to 12 h. Default: the queue's visibility timeout.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub visibility_timeout: Option<Duration>,
 }
 
-/// A send within a settle.
+/// A send within a [`Settle`].
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct SettleSend {
-    /// To which queue; none is the queue or topic that is settled.
+    /// The destination queue. Default: the queue or topic being settled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
-    /// Or to which topic.
+    /// The destination topic, instead of `queue`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<String>,
-    /// To which partition of the topic.
+    /// The partition of the destination topic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<String>,
-    /// What.
+    /// The events to send.
     pub events: Vec<Event>,
-    /// How long the messages stay hidden; none is the queue's delay.
+    /// The delay before the messages become visible. Range: 0 to 12 h. Default: the queue's delay.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
-    /// Higher is handed out first; none is 0.
+    /// The priority. Higher values are delivered first. Default: 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub priority: Option<i32>,
-    /// The messages live at most so long; none is the queue's retention.
+    /// The time to live, capped by the queue's retention. Range: 1 s to 14 days. Default: the retention.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Duration>,
 }
 
-/// The answer to a settle.
+/// The response to a [`Settle`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Settled {
-    /// Leases that were not held any more, to which nothing was done.
+    /// The leases that were skipped because they were no longer held.
     #[serde(default)]
     pub stale_leases: Vec<Lease>,
-    /// The ids of what was sent, send by send.
+    /// The message IDs for each send, in request order.
     #[serde(default)]
     pub sends: Vec<SentIds>,
 }
 
-/// The ids of one send, in the order of its events.
+/// The result of one send within a [`Settle`].
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct SentIds {
-    /// Those.
+    /// The message IDs, in the order of the events.
     pub message_ids: Vec<String>,
 }
 
-/// Which dead letters to list.
+/// Options for listing dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetterQuery {
-    /// At most so many, up to 100; none is 50.
+    /// The maximum number of results, up to 100. Default: 50.
     pub page_size: Option<u32>,
-    /// `next_page_token` of the page before; empty for the first.
+    /// The previous page's `next_page_token`; empty for the first page.
     pub page_token: String,
-    /// Dead since then, inclusive.
+    /// Selects messages dead-lettered at or after this time.
     pub start_time: Option<SystemTime>,
-    /// Dead before then.
+    /// Selects messages dead-lettered before this time.
     pub end_time: Option<SystemTime>,
 }
 
-/// Which dead letters to bring back or move; the default is all.
+/// The dead letters to replay or redrive. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Selection {
-    /// Dead since then, inclusive.
+    /// Selects messages dead-lettered at or after this time.
     #[serde(with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub start_time: Option<SystemTime>,
-    /// Dead before then.
+    /// Selects messages dead-lettered before this time.
     #[serde(with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub end_time: Option<SystemTime>,
-    /// Only these, 1 to 100.
+    /// Selects 1 to 100 messages by ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message_ids: Option<Vec<String>>,
 }
 
-/// What a redrive did.
+/// The result of a redrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Redriven {
-    /// Messages that were moved.
+    /// The number of messages moved.
     #[serde(with = "wire::number")]
     pub redriven_count: u64,
-    /// Messages that have no home, or whose home is gone.
+    /// The number of messages skipped because they have no source queue or it was deleted.
     #[serde(with = "wire::number")]
     pub skipped_count: u64,
 }
 
-/// What a purge removes. What is leased stays.
+/// The messages that a purge deletes. Current leases remain valid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PurgeTarget {
-    /// What is waiting, and the dead letters.
+    /// Ready and delayed messages, and dead letters.
     All,
-    /// The dead letters.
+    /// Dead letters only.
     DeadLetters,
-    /// What is ready or delayed.
+    /// Ready and delayed messages.
     #[default]
     Waiting,
 }

@@ -1,21 +1,21 @@
-//! When a call is made again, and after what wait: full jitter, so that clients that failed together do not come back
+//! Request retries with exponential backoff. Full jitter keeps clients that failed together from retrying
 //! together.
 
 use std::time::Duration;
 
 use crate::error::Error;
 
-/// A server that asks for a longer pause than this gets no further try: whoever calls should decide.
+/// The longest `Retry-After` that the client waits for. Above it, the error is returned to the caller.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 
-/// How often and how patiently calls are tried.
+/// The number of attempts per request and the backoff between them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RetryPolicy {
-    /// Tries in all, 1 at least.
+    /// The total number of attempts, at least 1. Default: 3.
     pub tries: u32,
-    /// The longest wait after the first try; it doubles with each.
+    /// The maximum backoff after the first attempt. It doubles with each attempt. Default: 250 ms.
     pub base: Duration,
-    /// The longest wait after any try.
+    /// The maximum backoff after any attempt, added to the server's `Retry-After`. Default: 8 s.
     pub cap: Duration,
 }
 
@@ -26,7 +26,7 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// One try only.
+    /// Returns a policy that never retries.
     pub fn never() -> Self {
         Self { tries: 1, ..Self::default() }
     }

@@ -1,33 +1,34 @@
-//! Where messages are taken from, and where they are sent to.
+//! Sources to lease messages from and destinations to send them to.
 
 use serde::{Deserialize, Serialize};
 
-/// What messages are taken from: a queue, or a topic on behalf of one of its groups. A plain string is a queue.
+/// A queue or consumer group to lease from. A string converts to a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// A queue, by id or whole name.
+    /// A queue, by ID or full name.
     Queue(String),
-    /// A group of a topic.
+    /// A consumer group of a topic.
     Group(GroupReader),
 }
 
-/// A group, and how it is read.
+/// A consumer group and the options for reading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReader {
-    /// The topic, by id or whole name.
+    /// The topic's ID or full name.
     pub topic: String,
-    /// The id of the group; its first lease makes it.
+    /// The group's ID. The first lease request creates the group.
     pub group: String,
-    /// Only messages of the partition with this id.
+    /// Reads only this partition. Default: all messages of the topic.
     pub partition: Option<String>,
-    /// Where the group begins if it is made.
+    /// The initial position if the group has to be created. Default: [`Start::Earliest`].
     pub start: Start,
-    /// A lease is refused (`concurrency_limit`) unless fewer messages of the group are leased.
+    /// Rejects a lease request with `concurrency_limit` if the group already has this many messages in
+    /// flight. At least 1. Default: only the group's own limits apply.
     pub max_in_flight: Option<u32>,
 }
 
 impl GroupReader {
-    /// All partitions, from the oldest message on, as many at once as the group allows.
+    /// Creates a reader with default options.
     pub fn new(topic: impl Into<String>, group: impl Into<String>) -> Self {
         Self {
             topic: topic.into(),
@@ -39,38 +40,38 @@ impl GroupReader {
     }
 }
 
-/// Where a new group begins.
+/// The initial position of a new consumer group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Start {
-    /// At the oldest message that is there.
+    /// Starts at the oldest retained message.
     #[default]
     Earliest,
-    /// Behind all messages that are visible by now.
+    /// Skips all messages that are already visible.
     Latest,
 }
 
-/// Where messages are sent to, or looked for: a queue, or a topic. A plain string is a queue.
+/// A queue or topic to send to or inspect. A string converts to a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
-    /// A queue, by id or whole name.
+    /// A queue, by ID or full name.
     Queue(String),
     /// A topic.
     Topic {
-        /// By id or whole name.
+        /// The topic's ID or full name.
         topic: String,
-        /// The id of a partition; the first send makes it.
+        /// The partition's ID. The first send creates the partition.
         partition: Option<String>,
     },
 }
 
 impl Destination {
-    /// A topic, and none of its partitions.
+    /// Returns a topic destination without a partition.
     pub fn topic(topic: impl Into<String>) -> Self {
         Self::Topic { topic: topic.into(), partition: None }
     }
 
-    /// A partition of a topic.
+    /// Returns a destination for one partition of a topic.
     pub fn partition(topic: impl Into<String>, partition: impl Into<String>) -> Self {
         Self::Topic { topic: topic.into(), partition: Some(partition.into()) }
     }

@@ -1,4 +1,4 @@
-//! Topics, groups and partitions as resources.
+//! The topic, consumer group and partition resources.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,39 +9,39 @@ use serde_json::Value;
 use crate::queue::{Backoff, Condition, LostLease, QueueMeta, Why};
 use crate::wire;
 
-/// A topic as it is answered.
+/// A topic as returned by the server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Topic {
     /// `orgs/{org}/projects/{project}/envs/{env}/topics/{topic}`.
     pub name: String,
-    /// Never used again, not even for a later topic of the same name.
+    /// A unique ID that is never reused, even if the resource is recreated with the same name.
     pub uid: String,
-    /// About the resource.
+    /// The resource's metadata.
     pub meta: QueueMeta,
-    /// Its policies, defaults filled in.
+    /// The policies, with defaults filled in.
     pub spec: TopicSpec,
-    /// How it is going.
+    /// Message counts and health.
     pub status: TopicStatus,
 }
 
-/// A partition of a topic: a topic of its own, with the policies of the one that it belongs to.
+/// A partition: a separate log within a topic, with that topic's policies.
 pub type Partition = Topic;
 
 impl Topic {
-    /// The last part of the name.
+    /// Returns the ID, the last segment of the name.
     pub fn id(&self) -> &str {
         self.name.rsplit('/').next().unwrap_or(&self.name)
     }
 }
 
-/// Policies of a topic; `docs/reference/topics.md` has defaults and ranges.
+/// The policies of a topic. On creation, `None` selects the default. See also `docs/reference/topics.md`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TopicSpec {
-    /// How long a message lives from its send.
+    /// How long a message is kept after it is sent. Range: 60 s to 14 days. Default: 7 days.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub retention: Option<Duration>,
-    /// Delay of a send that names none.
+    /// The delay for sends that specify none. Range: 0 to 12 h, and less than `retention`. Default: 0.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub delay: Option<Duration>,
     /// Fields that are newer than this client.
@@ -49,74 +49,76 @@ pub struct TopicSpec {
     pub others: BTreeMap<String, Value>,
 }
 
-/// How a topic is going. Counts are exact, over all its partitions.
+/// The status of a topic. Counts are exact and cover all partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicStatus {
-    /// The generation of the spec that is in force.
+    /// The generation of the spec in effect.
     #[serde(with = "wire::number")]
     pub observed_generation: u64,
-    /// Aspects of its health.
+    /// Health conditions.
     #[serde(default)]
     pub conditions: Vec<Condition>,
-    /// Messages that are visible.
+    /// The number of visible messages.
     #[serde(with = "wire::number")]
     pub ready_count: u64,
-    /// Messages hidden until a time.
+    /// The number of messages waiting for a delay to end.
     #[serde(with = "wire::number")]
     pub delayed_count: u64,
 }
 
-/// A group of a topic as it is answered.
+/// A consumer group as returned by the server.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Group {
     /// `orgs/{org}/projects/{project}/envs/{env}/topics/{topic}/groups/{group}`.
     pub name: String,
-    /// Never used again, not even for a later group of the same name.
+    /// A unique ID that is never reused, even if the resource is recreated with the same name.
     pub uid: String,
-    /// About the resource.
+    /// The resource's metadata.
     pub meta: QueueMeta,
-    /// Its policies, defaults filled in.
+    /// The policies, with defaults filled in.
     pub spec: GroupSpec,
-    /// How it is going.
+    /// Message counts and health.
     pub status: GroupStatus,
 }
 
 impl Group {
-    /// The last part of the name.
+    /// Returns the ID, the last segment of the name.
     pub fn id(&self) -> &str {
         self.name.rsplit('/').next().unwrap_or(&self.name)
     }
 }
 
-/// Policies of a group; `docs/reference/topics.md` has defaults and ranges.
+/// The policies of a consumer group. On creation, `None` selects the default. See also
+/// `docs/reference/topics.md`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct GroupSpec {
-    /// How long a lease lasts.
+    /// The lease duration, unless a lease request overrides it. Range: 1 s to 12 h. Default: 60 s.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub visibility_timeout: Option<Duration>,
-    /// At this count a message is out of attempts and leaves the group; none is no limit.
+    /// The number of attempts after which the group drops a message. Range: 1 to 100. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u32>,
-    /// What `max_deliveries` counts: `deliveries` or `failures`.
+    /// What `max_deliveries` counts: `deliveries` (default) or `failures`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_counts: Option<String>,
-    /// What a lease that ran out means.
+    /// How expired leases are handled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_lease: Option<LostLease>,
-    /// How long a failed message waits.
+    /// The delay before a failed message is retried. Default: retry immediately.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff: Option<Backoff>,
-    /// Which of two ready messages goes first: `visible` or `sent`.
+    /// Whether ready messages are ordered by when they became `visible` (default) or were `sent`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<String>,
-    /// Never-delivered messages before retried ones.
+    /// Whether to deliver new messages before retries. Default: `true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fresh_first: Option<bool>,
-    /// So many leased at once, exactly.
+    /// The maximum number of messages in flight across all workers, enforced exactly. Range: 1 to 1,000,000.
+    /// Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_max: Option<u32>,
-    /// Bound on leases held at once.
+    /// A cap on concurrent leases that bounds server memory. Range: 1 to 1,000,000. Default: 100,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leased_max: Option<u32>,
     /// Fields that are newer than this client.
@@ -124,64 +126,64 @@ pub struct GroupSpec {
     pub others: BTreeMap<String, Value>,
 }
 
-/// How a group is going. Counts are exact and include the caller's own writes.
+/// The status of a consumer group. Counts are exact, with read-your-writes consistency.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupStatus {
-    /// The generation of the spec that is in force.
+    /// The generation of the spec in effect.
     #[serde(with = "wire::number")]
     pub observed_generation: u64,
-    /// Aspects of its health.
+    /// Health conditions.
     #[serde(default)]
     pub conditions: Vec<Condition>,
-    /// Messages that could be handed out now.
+    /// The number of messages available for delivery.
     #[serde(with = "wire::number")]
     pub ready_count: u64,
-    /// Messages being worked on.
+    /// The number of messages in flight.
     #[serde(with = "wire::number")]
     pub leased_count: u64,
-    /// Messages that failed and wait for their next try.
+    /// The number of failed messages waiting for a retry.
     #[serde(with = "wire::number")]
     pub delayed_count: u64,
-    /// Whether nothing is handed out, on request.
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// Why nothing is handed out.
+    /// Why messages are or are not being delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<Why>,
 }
 
 impl GroupStatus {
-    /// Messages that are still to be done: ready, delayed or leased.
+    /// Returns the number of ready, delayed and leased messages.
     pub fn unfinished_count(&self) -> u64 {
         self.ready_count + self.delayed_count + self.leased_count
     }
 }
 
-/// Some topics of a longer list.
+/// One page of topics.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TopicPage {
-    /// Those.
+    /// The topics on this page.
     pub topics: Vec<Topic>,
-    /// Asks for the next ones; empty at the end.
+    /// The token for the next page; empty on the last page.
     #[serde(default)]
     pub next_page_token: String,
 }
 
-/// Some groups of a longer list.
+/// One page of consumer groups.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct GroupPage {
-    /// Those.
+    /// The groups on this page.
     pub groups: Vec<Group>,
-    /// Asks for the next ones; empty at the end.
+    /// The token for the next page; empty on the last page.
     #[serde(default)]
     pub next_page_token: String,
 }
 
-/// Some partitions of a longer list.
+/// One page of partitions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PartitionPage {
-    /// Those.
+    /// The partitions on this page.
     pub partitions: Vec<Partition>,
-    /// Asks for the next ones; empty at the end.
+    /// The token for the next page; empty on the last page.
     #[serde(default)]
     pub next_page_token: String,
 }

@@ -1,4 +1,4 @@
-//! Calls about topics, groups and partitions as resources.
+//! Client methods that manage topics, consumer groups and partitions.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -11,10 +11,10 @@ use crate::request::{DeleteQueue, GroupUpdate, NewGroup, NewTopic, QueueQuery, T
 use crate::source::Start;
 use crate::topic::{Group, GroupPage, PartitionPage, Topic, TopicPage};
 
-/// Each call fails as [`Error`] says; a code that only one call has stands with it. A topic is named by its id, in the client's
-/// environment, or by its whole name; groups and partitions by their ids.
+/// Topic management. Topics are given by ID or full name, groups and partitions by ID. Any method can return
+/// an [`Error`]; each lists the codes specific to it.
 impl Client {
-    /// Makes a topic.
+    /// Creates a topic.
     ///
     /// # Errors
     /// `topic_already_exists`, `queue_limit`.
@@ -23,7 +23,7 @@ impl Client {
         self.fetch(call.json(&body)).await
     }
 
-    /// A page of the environment's topics.
+    /// Returns a page of the environment's topics.
     ///
     /// # Errors
     /// `page_token_invalid`.
@@ -31,7 +31,7 @@ impl Client {
         self.fetch(query.to_call(&self.topics_path())).await
     }
 
-    /// A topic, with exact counts in its status.
+    /// Returns a topic with its exact message counts.
     ///
     /// # Errors
     /// `topic_not_found`.
@@ -39,7 +39,7 @@ impl Client {
         self.fetch(Call::get(&self.topic_path(topic))).await
     }
 
-    /// Changes a topic.
+    /// Updates a topic's policies or metadata.
     ///
     /// # Errors
     /// `topic_not_found`, `etag_mismatch`.
@@ -55,7 +55,7 @@ impl Client {
         self.fetch::<Value>(how.to_call(&self.topic_path(topic))).await.map(drop)
     }
 
-    /// Makes a group. The first lease of a group does so as well.
+    /// Creates a consumer group. A lease request also creates its group if necessary.
     ///
     /// # Errors
     /// `topic_not_found`, `group_already_exists`, `queue_limit`.
@@ -65,7 +65,7 @@ impl Client {
         self.fetch(call.json(&body)).await
     }
 
-    /// A page of a topic's groups.
+    /// Returns a page of a topic's groups.
     ///
     /// # Errors
     /// `topic_not_found`, `page_token_invalid`.
@@ -73,7 +73,7 @@ impl Client {
         self.fetch(query.to_call(&format!("{}/groups", self.topic_path(topic)))).await
     }
 
-    /// A group, with exact counts in its status.
+    /// Returns a group with its exact message counts.
     ///
     /// # Errors
     /// `group_not_found`.
@@ -81,7 +81,7 @@ impl Client {
         self.fetch(Call::get(&self.group_path(topic, group))).await
     }
 
-    /// Changes a group.
+    /// Updates a group's policies or metadata.
     ///
     /// # Errors
     /// `group_not_found`, `etag_mismatch`.
@@ -89,7 +89,7 @@ impl Client {
         self.fetch(update.to_call(&self.group_path(topic, group))).await
     }
 
-    /// Deletes a group; its leases end.
+    /// Deletes a group and invalidates its leases.
     ///
     /// # Errors
     /// `group_not_found`, `etag_mismatch`.
@@ -97,7 +97,7 @@ impl Client {
         self.fetch::<Value>(how.to_call(&self.group_path(topic, group))).await.map(drop)
     }
 
-    /// Stops handing messages out to a group.
+    /// Pauses delivery to a group.
     ///
     /// # Errors
     /// `group_not_found`.
@@ -106,7 +106,7 @@ impl Client {
         self.fetch(Call::change(Method::POST, &path)).await
     }
 
-    /// Hands messages out to a group again.
+    /// Resumes delivery to a group.
     ///
     /// # Errors
     /// `group_not_found`.
@@ -115,7 +115,7 @@ impl Client {
         self.fetch(Call::change(Method::POST, &path)).await
     }
 
-    /// Why nothing is handed out to a group.
+    /// Explains why a group is or is not receiving messages.
     ///
     /// # Errors
     /// `group_not_found`.
@@ -123,7 +123,7 @@ impl Client {
         self.why_at(&self.group_path(topic, group)).await
     }
 
-    /// A page of a topic's partitions.
+    /// Returns a page of a topic's partitions.
     ///
     /// # Errors
     /// `topic_not_found`, `page_token_invalid`.

@@ -1,4 +1,4 @@
-//! Requests and answers over pooled HTTP/1.1 connections; one try each.
+//! Sends single requests over pooled HTTP/1.1 connections. Retries are in `call.rs`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Triggers, deployments, what became of pushes, and what they are signed with.
+//! Push delivery resources: triggers, deployments, push history and the signing secret.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,192 +6,194 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire;
 
-/// A trigger to make; `docs/reference/triggers.md` has defaults and ranges.
+/// A trigger to create. See also `docs/reference/triggers.md`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct NewTrigger {
-    /// The id of a topic, or the start of such ids and a `*` behind it.
+    /// A topic ID, or an ID prefix followed by `*`.
     pub topic: String,
-    /// The id of the group.
+    /// The consumer group's ID.
     pub group: String,
-    /// Where to: an `http` or `https` URL.
+    /// The `http` or `https` URL to push to, up to 2,048 bytes.
     pub target: String,
-    /// How long a message waits whose push failed.
+    /// The delay before a failed push is retried. Range: 1 ms to 24 h. Default: 60 s.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub retry_after: Option<Duration>,
-    /// For how long nothing is pushed at first.
+    /// The delay between creating the trigger and its first push. Range: 0 to 24 h. Default: 0.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub initial_delay: Option<Duration>,
-    /// After so many deliveries a message leaves the group; none is no limit.
+    /// The maximum number of deliveries per message. Range: 1 to 1,000,000. Default: retry until the message
+    /// expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u32>,
-    /// So many messages of the group in flight at once, exactly; none is no limit of the trigger's.
+    /// The maximum number of the group's messages in flight, enforced exactly. Range: 1 to 1,000,000.
+    /// Default: only the group's own limits apply.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_concurrency: Option<u32>,
-    /// Takes messages that are out of deliveries: the id or whole name of a queue.
+    /// The ID or full name of a queue that receives messages after `max_deliveries`. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter_queue: Option<String>,
-    /// How long the lease of a push lasts.
+    /// The lease duration for each push. Range: 1 s to 12 h. Default: 300 s.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub visibility_timeout: Option<Duration>,
 }
 
 impl NewTrigger {
-    /// One with default policies.
+    /// Returns a trigger definition with default policies.
     pub fn new(topic: impl Into<String>, group: impl Into<String>, target: impl Into<String>) -> Self {
         Self { topic: topic.into(), group: group.into(), target: target.into(), ..Self::default() }
     }
 }
 
-/// A trigger as it is answered.
+/// A trigger as returned by the server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trigger {
     /// `orgs/{org}/projects/{project}/envs/{env}/triggers/{trigger}`.
     pub name: String,
-    /// Its id.
+    /// The trigger's ID.
     pub trigger_id: String,
-    /// Never used again, not even for a later trigger of the same id.
+    /// A unique ID that is never reused, even if the trigger is recreated with the same `trigger_id`.
     pub uid: String,
-    /// The deployment that it belongs to.
+    /// The deployment that the trigger belongs to, if any.
     pub deployment: Option<String>,
-    /// Its deployment is the one deployed last.
+    /// Whether that deployment is the current one.
     pub current: bool,
-    /// The id of a topic, or the start of such ids and a `*` behind it.
+    /// A topic ID, or an ID prefix followed by `*`.
     pub topic: String,
-    /// The id of the group.
+    /// The consumer group's ID.
     pub group: String,
-    /// Where to.
+    /// The URL to push to.
     pub target: String,
-    /// How long a message waits whose push failed.
+    /// The delay before a failed push is retried.
     #[serde(with = "wire::some_duration")]
     pub retry_after: Duration,
-    /// For how long nothing is pushed at first.
+    /// The delay between creating the trigger and its first push.
     #[serde(with = "wire::some_duration")]
     pub initial_delay: Duration,
-    /// After so many deliveries a message leaves the group.
+    /// The maximum number of deliveries per message.
     pub max_deliveries: Option<u32>,
-    /// So many messages of the group in flight at once.
+    /// The maximum number of the group's messages in flight.
     pub max_concurrency: Option<u32>,
-    /// The whole name of the queue that takes messages out of deliveries.
+    /// The full name of the queue that receives messages after `max_deliveries`.
     pub dead_letter_queue: Option<String>,
-    /// How long the lease of a push lasts.
+    /// The lease duration for each push.
     #[serde(with = "wire::some_duration")]
     pub visibility_timeout: Duration,
-    /// Nothing is pushed before.
+    /// When the initial delay ends.
     #[serde(with = "wire::time")]
     pub starts_at: SystemTime,
-    /// When it was made.
+    /// When the trigger was created.
     #[serde(with = "wire::time")]
     pub create_time: SystemTime,
     /// `active`, `down` or `starting`.
     pub state: String,
-    /// What is wrong with its target.
+    /// The current outage, if the target is unreachable.
     pub trouble: Option<TriggerTrouble>,
-    /// What became of its pushes since the server was started. None: the server does not push it.
+    /// Push statistics since the server started; `None` if the server is not running this trigger.
     pub pushes: Option<PushCounts>,
 }
 
-/// What is wrong with a target.
+/// An outage of a push target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerTrouble {
-    /// Since when.
+    /// When the outage began.
     #[serde(with = "wire::time")]
     pub since: SystemTime,
-    /// What the last try said.
+    /// The error from the last attempt.
     pub error: String,
-    /// When it is tried again.
+    /// When the next attempt is due.
     #[serde(with = "wire::time")]
     pub next_try: SystemTime,
 }
 
-/// A set of triggers that are put and removed together.
+/// A set of triggers that are replaced and removed together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deployment {
     /// `orgs/{org}/projects/{project}/envs/{env}/deployments/{deployment}`.
     pub name: String,
-    /// Its id.
+    /// The deployment's ID.
     pub deployment_id: String,
-    /// It is the one deployed last, which reads what was sent by none.
+    /// Whether this is the most recent deployment, which also receives messages sent without a partition.
     pub current: bool,
     /// When it was last deployed.
     #[serde(with = "wire::time")]
     pub create_time: SystemTime,
-    /// Its triggers, in the order in which they were given.
+    /// The triggers, in the order given at deployment.
     pub triggers: Vec<Trigger>,
 }
 
-/// Pushes of a trigger since the server was started.
+/// A trigger's push statistics since the server started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushCounts {
-    /// Pushes that ended.
+    /// Finished pushes, with any outcome.
     #[serde(with = "wire::number")]
     pub total: u64,
-    /// The answer was 2xx.
+    /// Pushes that received a 2xx response.
     #[serde(with = "wire::number")]
     pub succeeded: u64,
-    /// The answer was another one.
+    /// Pushes that received any other response.
     #[serde(with = "wire::number")]
     pub failed: u64,
-    /// The connection broke before an answer.
+    /// Pushes whose connection broke before a response arrived.
     #[serde(with = "wire::number")]
     pub broken: u64,
-    /// There was no answer while the lease lasted.
+    /// Pushes whose lease expired before a response arrived.
     #[serde(with = "wire::number")]
     pub gave_up: u64,
-    /// There was no connection.
+    /// Pushes that could not connect to the target.
     #[serde(with = "wire::number")]
     pub unreachable: u64,
-    /// The message cannot be written as a push.
+    /// Pushes whose message could not be encoded as an HTTP request.
     #[serde(with = "wire::number")]
     pub unwritable: u64,
-    /// Pushes that have no answer yet.
+    /// Pushes awaiting a response.
     #[serde(with = "wire::number")]
     pub in_flight: u64,
-    /// Half of the last pushes that reached their target took at most so many milliseconds.
+    /// The median duration of recent pushes that reached the target, in milliseconds.
     pub duration_p50_ms: Option<u64>,
-    /// Of a hundred of them 99 did.
+    /// The 99th percentile of those durations, in milliseconds.
     pub duration_p99_ms: Option<u64>,
 }
 
-/// One push.
+/// The record of one push attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushRecord {
-    /// When it ended.
+    /// When the push finished.
     #[serde(with = "wire::time")]
     pub at: SystemTime,
-    /// The message.
+    /// The ID of the pushed message.
     pub message_id: String,
-    /// Deliveries of the message to the group, this one included.
+    /// The number of deliveries of the message to the group, including this one.
     pub delivery_count: u32,
-    /// The data went with it; otherwise its handler fetches the message by its id.
+    /// Whether the request carried the payload. If not, the handler fetches the message by ID.
     pub inline: bool,
-    /// How long it took, in milliseconds.
+    /// The duration in milliseconds.
     pub duration_ms: u64,
     /// `broken`, `failed`, `gave_up`, `succeeded`, `unreachable` or `unwritable`.
     pub outcome: String,
-    /// The status of the answer, if there was one.
+    /// The HTTP status, if there was a response.
     pub status: Option<u16>,
-    /// What went wrong: how an answer that is not 2xx begins, or why there was none.
+    /// The start of a non-2xx response body, or the reason why there was no response.
     pub error: Option<String>,
 }
 
-/// The pushes of one trigger.
+/// The push history of one trigger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TriggerPushes {
-    /// What became of them since the server was started. None: the server does not push the trigger.
+    /// Push statistics since the server started; `None` if the server is not running this trigger.
     pub pushes: Option<PushCounts>,
-    /// The last ones, newest first.
+    /// The most recent pushes, up to 100, newest first.
     pub last: Vec<PushRecord>,
 }
 
-/// What an environment's pushes are signed with.
+/// The secret that signs an environment's pushes.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SigningSecret {
-    /// `whsec_` and base64, as Standard Webhooks write it.
+    /// The secret in Standard Webhooks format: `whsec_` followed by base64.
     pub secret: String,
-    /// Since when it signs.
+    /// When this secret took effect.
     #[serde(with = "wire::time")]
     pub since: SystemTime,
-    /// Until when the one before signs as well. None: there is none.
+    /// When the previous secret's grace period ends, if there is one.
     #[serde(default, with = "wire::optional_time")]
     pub previous_until: Option<SystemTime>,
 }

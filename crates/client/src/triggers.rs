@@ -1,4 +1,4 @@
-//! Calls about triggers, deployments and the signing secret.
+//! Client methods that manage triggers, deployments and the signing secret.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use crate::error::Error;
 use crate::trigger::{Deployment, NewTrigger, SigningSecret, Trigger, TriggerPushes};
 use crate::wire;
 
-/// Calls about the triggers of the client's environment. Each fails as [`Error`] says; a code that only one call has stands with it.
+/// Trigger operations in the client's environment. Any method can return an [`Error`]; each lists the codes
+/// specific to it.
 #[derive(Clone, Copy, Debug)]
 pub struct Triggers<'c>(&'c Client);
 
-/// Calls about its deployments, likewise.
+/// Deployment operations in the client's environment.
 #[derive(Clone, Copy, Debug)]
 pub struct Deployments<'c>(&'c Client);
 
@@ -31,31 +32,32 @@ struct DeploymentList {
 }
 
 impl Client {
-    /// What pushes messages.
+    /// Returns the API for triggers, which push messages to HTTP endpoints.
     pub fn triggers(&self) -> Triggers<'_> {
         Triggers(self)
     }
 
-    /// Triggers that are put and removed together.
+    /// Returns the API for deployments, which replace and remove sets of triggers together.
     pub fn deployments(&self) -> Deployments<'_> {
         Deployments(self)
     }
 
-    /// What pushes of the client's environment are signed with. It is made when it is first asked for.
+    /// Returns the secret that signs the environment's pushes, creating it on first use.
     ///
     /// # Errors
-    /// None of its own.
+    /// See [`Error`].
     pub async fn signing_secret(&self) -> Result<SigningSecret, Error> {
         self.fetch(Call::get(&self.collection_path("signing-secret"))).await
     }
 
-    /// Replaces the secret; the one so far signs as well for the time of `grace`, up to 30 days, 24 hours if it is none.
+    /// Rotates the signing secret. For the `grace` period, pushes are signed with the previous secret too.
+    /// Range: 0 to 30 days. Default: 24 hours.
     ///
-    /// It is tried once: another try would replace what the first one made. When an answer is lost, [`Client::signing_secret`] tells
-    /// what became of it.
+    /// The request is never retried, because a retry would rotate the secret again. If the response is lost,
+    /// check the result with [`Client::signing_secret`].
     ///
     /// # Errors
-    /// None of its own.
+    /// See [`Error`].
     pub async fn rotate_signing_secret(&self, grace: Option<Duration>) -> Result<SigningSecret, Error> {
         let call = Call::harmless(&format!("{}:rotate", self.collection_path("signing-secret")));
         let call = match grace {
@@ -67,11 +69,12 @@ impl Client {
 }
 
 impl Triggers<'_> {
-    /// Makes a trigger, under an id that the server makes unless there is one; with `validate_only` it only checks whether it could.
+    /// Creates a trigger, or only validates it if `validate_only` is set. The server generates an ID if `id`
+    /// is `None`.
     ///
     /// # Errors
-    /// `target_not_allowed`, `trigger_already_exists`, `trigger_limit`, `trigger_overlaps`. A try whose answer was lost may have made
-    /// the trigger, so that the next one says that it exists or overlaps.
+    /// `target_not_allowed`, `trigger_already_exists`, `trigger_limit`, `trigger_overlaps`. After a lost
+    /// response, the retry may report a conflict with the trigger that the first attempt created.
     pub async fn create(
         &self,
         id: Option<&str>,
@@ -82,16 +85,16 @@ impl Triggers<'_> {
         self.0.fetch(call.query_flag("validate_only", validate_only).json(trigger)).await
     }
 
-    /// All triggers of the environment, in the order of their ids.
+    /// Returns all triggers in the environment, ordered by ID.
     ///
     /// # Errors
-    /// None of its own.
+    /// See [`Error`].
     pub async fn list(&self) -> Result<Vec<Trigger>, Error> {
         let call = Call::get(&self.0.collection_path("triggers"));
         self.0.fetch::<TriggerList>(call).await.map(|answer| answer.triggers)
     }
 
-    /// A trigger, and how it is doing.
+    /// Returns a trigger and its status.
     ///
     /// # Errors
     /// `trigger_not_found`.
@@ -99,7 +102,7 @@ impl Triggers<'_> {
         self.0.fetch(Call::get(&self.path(id))).await
     }
 
-    /// Its last pushes.
+    /// Returns a trigger's recent pushes.
     ///
     /// # Errors
     /// `trigger_not_found`.
@@ -107,8 +110,8 @@ impl Triggers<'_> {
         self.0.fetch(Call::get(&format!("{}/pushes", self.path(id)))).await
     }
 
-    /// Deletes a trigger: nothing is pushed by it any more when this is answered. With `allow_missing` it is no error if it is not
-    /// there.
+    /// Deletes a trigger. It starts no more pushes once this returns. With `allow_missing`, a missing trigger
+    /// is not an error.
     ///
     /// # Errors
     /// `trigger_not_found`.
@@ -122,8 +125,8 @@ impl Triggers<'_> {
 }
 
 impl Deployments<'_> {
-    /// Puts triggers in the place of those of a deployment, and makes it the current one; with `validate_only` it only checks whether
-    /// it could.
+    /// Replaces a deployment's triggers and makes it the current deployment, or only validates the request if
+    /// `validate_only` is set.
     ///
     /// # Errors
     /// `target_not_allowed`, `trigger_already_exists`, `trigger_limit`, `trigger_overlaps`.
@@ -138,16 +141,16 @@ impl Deployments<'_> {
         self.0.fetch(call.json(&json!({ "triggers": triggers }))).await
     }
 
-    /// All deployments of the environment, in the order of their ids.
+    /// Returns all deployments in the environment, ordered by ID.
     ///
     /// # Errors
-    /// None of its own.
+    /// See [`Error`].
     pub async fn list(&self) -> Result<Vec<Deployment>, Error> {
         let call = Call::get(&self.0.collection_path("deployments"));
         self.0.fetch::<DeploymentList>(call).await.map(|answer| answer.deployments)
     }
 
-    /// A deployment with its triggers.
+    /// Returns a deployment and its triggers.
     ///
     /// # Errors
     /// `deployment_not_found`.
@@ -155,8 +158,8 @@ impl Deployments<'_> {
         self.0.fetch(Call::get(&self.path(id))).await
     }
 
-    /// Removes a deployment with its triggers: nothing is pushed by them any more when this is answered. With `allow_missing` it is
-    /// no error if it is not there.
+    /// Deletes a deployment and its triggers. They start no more pushes once this returns. With
+    /// `allow_missing`, a missing deployment is not an error.
     ///
     /// # Errors
     /// `deployment_not_found`.

@@ -1,6 +1,6 @@
-//! ProtoJSON's habits: durations as `"30s"`, 64-bit numbers as strings, times in RFC 3339.
+//! Serde adapters for ProtoJSON: durations as `"30s"`, 64-bit integers as strings and times in RFC 3339.
 //!
-//! What the server adds later does not break an older client: unknown fields are passed over when they are read.
+//! Unknown response fields are ignored, so an older client keeps working with a newer server.
 
 use std::time::Duration;
 

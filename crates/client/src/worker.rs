@@ -1,4 +1,4 @@
-//! A worker: takes messages, has a function work on them, and settles them.
+//! A worker that leases messages, runs a handler on each and settles them.
 //!
 //! ```no_run
 //! # async fn example(client: millpond_client::Client) -> Result<(), millpond_client::Error> {
@@ -16,12 +16,14 @@
 //! # }
 //! ```
 //!
-//! - While the function runs its lease is extended, at a third of the timeout, so a slow function keeps its message and a
-//!   dead process gives it back soon.
-//! - A lease that is lost all the same cancels [`Delivery::lost`]: somebody else may be at work on the message.
-//! - Stopped, the worker takes nothing more, lets what runs finish, and gives back what it took and did not begin.
+//! - While a handler runs, its lease is extended every third of the visibility timeout. A slow handler keeps
+//!   its message, while the messages of a crashed process are soon redelivered.
+//! - If the lease is lost anyway, [`Delivery::lost`] is cancelled: another worker may now have the message.
+//! - On shutdown the worker stops leasing, waits for running handlers and returns messages it has not
+//!   started.
 //!
-//! The work is done at least once: a lease that was granted in the very moment of the stop comes back when it runs out.
+//! Delivery is at least once. A message leased at the moment of shutdown is redelivered when its lease
+//! expires.
 
 mod holds;
 mod patience;
@@ -42,7 +44,7 @@ use crate::source::Source;
 /// The longest wait of a lease call that the server takes.
 const WAIT: Duration = Duration::from_secs(20);
 
-/// Takes messages from one queue, or for one group of a topic. See the [module](self).
+/// A worker for one queue or consumer group. See the [module documentation](self) for an example.
 #[derive(Clone)]
 pub struct Worker {
     client: Client,
@@ -66,7 +68,7 @@ impl fmt::Debug for Worker {
 }
 
 impl Worker {
-    /// A worker that has one message worked on at a time.
+    /// Creates a worker that processes one message at a time.
     pub fn new(client: Client, source: impl Into<Source>) -> Self {
         Self {
             client,
@@ -80,60 +82,61 @@ impl Worker {
         }
     }
 
-    /// How many messages are worked on at once, 1 at least.
+    /// Sets the maximum number of concurrent handlers. Zero is treated as 1. Default: 1.
     #[must_use]
     pub fn concurrency(mut self, count: usize) -> Self {
         self.concurrency = count.max(1);
         self
     }
 
-    /// How long leases last between extensions, 1 s to 12 h. Unless it is set, the timeout that the queue has when the
-    /// worker begins; what the queue is given later counts for later workers.
+    /// Sets the lease duration. Range: 1 s to 12 h. Default: the queue's visibility timeout, read once at
+    /// startup. Restart the worker to pick up a change to the queue.
     #[must_use]
     pub fn visibility_timeout(mut self, timeout: Duration) -> Self {
         self.visibility_timeout = Some(timeout);
         self
     }
 
-    /// Ends when the queue is empty: nothing ready, delayed, or leased by anybody. Of a group, when it has had everything, of
-    /// whichever partition.
+    /// Stops the worker once no messages are ready, delayed or leased by any worker. For a group this covers
+    /// all partitions. Default: run until stopped.
     #[must_use]
     pub fn until_empty(mut self) -> Self {
         self.until_empty = true;
         self
     }
 
-    /// Ends with an error when the server could not be reached, or took no calls, for so long. Unless it is set the
-    /// worker goes on trying.
+    /// Stops the worker with an error once the server has been unavailable for this long. Default: retry
+    /// forever.
     #[must_use]
     pub fn give_up_after(mut self, patience: Duration) -> Self {
         self.give_up_after = Some(patience);
         self
     }
 
-    /// Ends the run at once when the token is cancelled: functions are dropped where they wait, nothing more is settled, and
-    /// the messages come back when their leases run out.
+    /// Aborts the run as soon as `token` is cancelled. Handlers are dropped at their next await point and
+    /// nothing more is settled. Their messages are redelivered when the leases expire.
     #[must_use]
     pub fn abandon_on(mut self, token: CancellationToken) -> Self {
         self.abandon = token;
         self
     }
 
-    /// Is told what happens. It must not block: while it does, no lease is extended.
+    /// Sets a callback for [`WorkerEvent`]s. It must not block, because no lease is extended while it runs.
     #[must_use]
     pub fn observe(mut self, observer: impl Fn(WorkerEvent<'_>) + Send + Sync + 'static) -> Self {
         self.observer = Arc::new(observer);
         self
     }
 
-    /// Works until `stop` is cancelled, or until the queue is empty if that was asked for.
+    /// Runs until `stop` is cancelled or, with [`Worker::until_empty`], until the queue is empty.
     ///
-    /// A function that returns `Ok` has its message acked; one that returns [`Nack`], or panics, has it nacked. A message
-    /// whose function was told that the lease is lost counts as lost, whatever the function returns.
+    /// A message is acked if the handler returns `Ok`, and nacked if it returns [`Nack`] or panics. Once
+    /// [`Delivery::lost`] is cancelled, the message counts as lost whatever the handler returns.
     ///
     /// # Errors
-    /// The queue or group cannot be read at the start, a call is refused for good (`queue_not_found`, say), or the worker gave up. What
-    /// ran was finished and settled, as far as that was possible.
+    /// Fails if the queue or group cannot be read at startup, on a non-retryable error such as
+    /// `queue_not_found`, or after [`Worker::give_up_after`]. Running handlers finish first, and their
+    /// messages are settled if possible.
     pub async fn run<F, Fut>(self, stop: CancellationToken, function: F) -> Result<Tally, Error>
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
@@ -143,31 +146,31 @@ impl Worker {
     }
 }
 
-/// A message to work on.
+/// The argument of a handler.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    /// What it is.
+    /// The message to process.
     pub message: LeasedMessage,
-    /// Cancelled when the lease is lost. The function should end soon then; what it returns no longer matters.
+    /// Cancelled if the lease is lost. The handler should then return promptly.
     pub lost: CancellationToken,
 }
 
-/// Why a message was not done. Any error becomes one by `?`.
+/// A handler failure. The `?` operator converts any error into one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nack {
-    /// For people.
+    /// A human-readable reason, passed to the observer.
     pub reason: String,
-    /// When the message comes back; none is the queue's backoff.
+    /// The delay before the retry. Range: 0 to 12 h. Default: the queue's backoff.
     pub delay: Option<Duration>,
 }
 
 impl Nack {
-    /// The message comes back by the queue's backoff.
+    /// Creates a failure that is retried after the queue's backoff.
     pub fn new(reason: impl Into<String>) -> Self {
         Self { reason: reason.into(), delay: None }
     }
 
-    /// The message comes back after so long.
+    /// Sets the delay before the retry.
     #[must_use]
     pub fn after(mut self, delay: Duration) -> Self {
         self.delay = Some(delay);
@@ -181,55 +184,55 @@ impl<E: std::error::Error> From<E> for Nack {
     }
 }
 
-/// What a worker did.
+/// Message counts for one run of a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Messages whose work is done.
+    /// Messages processed successfully.
     pub acked: u64,
-    /// Messages whose work failed.
+    /// Messages whose handler failed.
     pub nacked: u64,
-    /// Messages that were given back without being begun.
+    /// Messages returned unprocessed at shutdown.
     pub returned: u64,
     /// Messages whose lease was lost before they were settled.
     pub lost: u64,
 }
 
-/// What a worker tells its observer.
+/// An event passed to the [`Worker::observe`] callback.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum WorkerEvent<'a> {
-    /// A message is done, and the server knows.
+    /// The server confirmed an ack.
     Acked {
-        /// Which.
+        /// The message's ID.
         message_id: &'a str,
     },
-    /// The lease of a message was lost: its function was told, or what it returned came too late.
+    /// A lease was lost before its message could be settled.
     Lost {
-        /// Which.
+        /// The message's ID.
         message_id: &'a str,
     },
-    /// A message failed, and the server knows.
+    /// The server confirmed a nack.
     Nacked {
-        /// Which.
+        /// The message's ID.
         message_id: &'a str,
-        /// What the function said.
+        /// The handler's failure reason.
         reason: &'a str,
     },
-    /// Something is left in the queue, but it is paused. Only told by a worker that waits for it to be empty.
+    /// The queue is paused but still has messages. Only reported with [`Worker::until_empty`].
     Paused,
-    /// So many leases were extended.
+    /// Leases were extended.
     Renewed {
-        /// Which.
+        /// The leases in the extend request.
         leases: &'a [crate::message::Lease],
     },
-    /// A message was taken and its function begins.
+    /// A message was leased and its handler is starting.
     Taken {
-        /// Which.
+        /// The leased message.
         message: &'a LeasedMessage,
     },
-    /// A call failed; the worker tries again.
+    /// A request failed. The worker retries it if the error is retryable.
     Trouble {
-        /// Why.
+        /// The request's error.
         error: &'a Error,
     },
 }

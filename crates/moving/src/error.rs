@@ -1,4 +1,4 @@
-//! Why something could not be moved.
+//! Export and import errors.
 
 use millpond_store::StoreError;
 

@@ -1,4 +1,4 @@
-//! Writes an environment as lines.
+//! Exports an environment as JSON Lines.
 
 use std::io::Write;
 

@@ -1,5 +1,7 @@
-//! The lines of an export that are no rows, and the checksum that runs through all of them. Persisted: what is written by
-//! one version is read by the next. What is added has a default (`#[serde(default)]`); any other change needs another [`VERSION`].
+//! The framing lines of an export file and its running checksum.
+//!
+//! Later versions must be able to read this format. A new field needs `#[serde(default)]`; any other change
+//! needs a new [`VERSION`].
 
 use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
 use millpond_core::row::EnvironmentRow;

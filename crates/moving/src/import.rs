@@ -1,7 +1,18 @@
-//! Reads lines and commits their rows into an empty environment.
+//! Imports an export file into an empty environment.
 //!
-//! A page is committed when its checksum was right, and with it how far the import is, in a remembered call that no caller can
-//! have made. Until the last commit the environment's incarnation is [`Incarnation::IMPORTING`], which nobody serves.
+//! Each page is committed after its checksum is verified. The same commit saves the import's progress in an
+//! idempotency record that no client can create. Until the last commit, the incarnation is
+//! [`Incarnation::IMPORTING`] and servers refuse to open the environment.
+//!
+//! # Caveats
+//!
+//! - A resumed import rereads and checksums the file from the start.
+//! - Counters are not checked against the rows. A file edited along with its checksums can produce an
+//!   environment that returns errors.
+//! - If the target's clock is behind the source's, it can issue lower lease generations than the source did
+//!   after the export. Those leases belong to the source only.
+//! - Importing messages sent from SQL reserves the target's sequence numbers a million at a time, out of
+//!   2^47.
 
 use std::io::{BufRead, Read as _};
 

@@ -1,10 +1,10 @@
-//! Moves an environment between stores of any kind, by a file of JSON lines (docs/operations/backups.md).
+//! Export and import of environments between any two stores, as JSON Lines (`docs/operations/backups.md`).
 //!
-//! [`export`] writes what a [`Snapshot`](millpond_store::Snapshot) yields, [`import`] commits it into an empty environment of
-//! a [`StoreFactory`](millpond_store::StoreFactory). Both hold one page at a time.
+//! [`export`] writes out a [`Snapshot`](millpond_store::Snapshot). [`import`] loads it into an empty
+//! environment of a [`StoreFactory`](millpond_store::StoreFactory). Both keep one page in memory at a time.
 //!
-//! Invariant: nothing is committed whose checksum was not right, and an environment whose import is not finished is served
-//! by nobody.
+//! Invariant: only pages with a valid checksum are committed, and a partly imported environment is never
+//! served.
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]

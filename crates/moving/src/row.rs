@@ -1,4 +1,5 @@
-//! Rows as lines. Codes and texts within are those that stores persist (`millpond_store::persisted`); bytes are base64.
+//! The export encoding of rows. Codes and embedded JSON match `millpond_store::persisted`; binary data is
+//! base64.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -1,10 +1,10 @@
-//! One call of a target over pooled HTTP/1.1 connections, and what became of it.
+//! Sends one request to a target over pooled HTTP/1.1 connections.
 //!
-//! The outcomes are told apart by what the target can have had of the request: all of it ([`Reply`]), perhaps
-//! ([`CallError::Broken`]), surely nothing ([`CallError::Unreachable`]). A pooled connection that turns out to be closed before
-//! the request was begun is replaced by hyper. Redirects are replies like any other; proxies are not used.
+//! Outcomes are classified by whether the target received the request: yes ([`Reply`]), possibly
+//! ([`CallError::Broken`]) or no ([`CallError::Unreachable`]). Hyper replaces a pooled connection that closed
+//! before the request started. Redirects are not followed and proxies are not used.
 //!
-//! A call takes as long as its target does. To end it, drop it: the connection is closed.
+//! There is no response timeout here. Drop the future to cancel the request and close its connection.
 
 use std::fmt;
 use std::sync::Arc;

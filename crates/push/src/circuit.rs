@@ -1,7 +1,7 @@
-//! A target that cannot be reached is left alone for a while: 1 s, then twice as long each time, to 60 s, half of it by chance. Then
-//! one push tries.
+//! A circuit breaker for unreachable targets. It backs off exponentially from 1 s to 60 s with 50% jitter,
+//! then admits one probe.
 //!
-//! Time and chance are given; nothing here waits.
+//! The caller supplies the time and randomness; this module never sleeps.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// A push that tries and is not heard of for so long is not waited for: it may have been dropped.
 const PROBE_MAX: Duration = Duration::from_secs(10);
 
-/// Whether a target may be called.
+/// Whether the circuit breaker admits a push.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Admission {
-    /// It may.
+    /// The circuit is closed: pushes proceed.
     Open,
-    /// By one push, which begins with [`Circuit::begin_probe`].
+    /// The circuit is half-open: one push may proceed, after calling [`Circuit::begin_probe`].
     Probe,
-    /// Not before this time, unless something changes.
+    /// The circuit is open or a probe is in flight: wait until this time or a state change.
     Wait(Timestamp),
 }
 

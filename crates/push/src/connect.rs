@@ -1,7 +1,7 @@
-//! Connections to targets: resolved, checked against the allow-list and made to the very addresses that were checked.
+//! Resolves a target, checks its addresses against the allow-list and connects to them.
 //!
-//! Invariant: between the check of an address and the connection to it nothing is looked up again, and there is no other way
-//! from a URL to a socket.
+//! Invariant: there is no second lookup between the check and the connection, which prevents DNS rebinding.
+//! All push connections go through this module.
 
 use std::future::Future;
 use std::io;

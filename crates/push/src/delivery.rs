@@ -1,7 +1,7 @@
-//! One push: the call, and what its reply means for the lease.
+//! Performs one push and applies its outcome to the lease.
 //!
-//! A reply of 2xx is no ack: the handler has made its own calls by then. Anything else gives the lease back, if it is held still. A
-//! target that was not reached has not had the message.
+//! A 2xx response is not an ack: the handler settles the message with its own requests. Any other response
+//! releases the lease if it is still held. A push that never reached its target does not count as a delivery.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

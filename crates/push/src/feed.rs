@@ -1,4 +1,4 @@
-//! One trigger as it pushes: how it reads, how its target stands, and the tasks that lease for it, one a topic.
+//! A running trigger: its read options, its target's health and one leasing task per topic.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

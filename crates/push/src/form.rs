@@ -1,8 +1,9 @@
-//! How a push looks: its headers and its body, but for what vouches for it ([`crate::signature`]).
+//! The headers and body of a push request, apart from its signature ([`crate::signature`]).
 //!
-//! One form so far, that of Vercel Queues' triggers of type `queue/v2beta`: a CloudEvent in binary mode. Inline it carries the data
-//! and the lease; by reference it only names the message, which its handler then takes by its id. That `ce-vqsreceipthandle` is
-//! there is what tells the two apart, so a push by reference has nothing of a lease.
+//! The only format is that of Vercel Queues `queue/v2beta` triggers, a binary-mode CloudEvent. An inline push
+//! carries the payload and the lease. A push by reference only identifies the message, and the handler leases
+//! it by ID. Handlers distinguish the two by the `ce-vqsreceipthandle` header, so a push by reference must
+//! have no lease headers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Leases what one trigger pushes of one topic, as fast as its target and the room for pushes under way allow.
+//! The lease loop for one trigger and topic, throttled by the circuit breaker and the push concurrency
+//! limits.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,17 +1,17 @@
-//! Pushes: calls that carry messages to the targets of triggers.
+//! Push delivery: sends messages to the HTTP targets of triggers.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`call`] | one HTTP call, and what became of it |
-//! | [`form`] | how a push looks |
-//! | [`signature`] | what vouches for it |
-//! | [`target`] | URLs, and addresses that an operator allows |
-//! | [`record`] | what became of pushes |
-//! | [`token`] | the credential for the calls that its handler makes |
+//! | [`call`] | One HTTP request and its outcome |
+//! | [`form`] | The request format |
+//! | [`signature`] | Webhook signatures |
+//! | [`target`] | Target URLs and the address allow-list |
+//! | [`record`] | Push history and statistics |
+//! | [`token`] | The credential for the handler's own requests |
 //!
-//! Nothing here decides what is pushed when: triggers and leases are the core's.
+//! The core owns triggers and leases, and decides which message is delivered when.
 //!
-//! Invariant: no connection is made to an address that the allow-list does not have.
+//! Invariant: connections are only opened to addresses on the allow-list.
 #![warn(missing_docs)]
 
 pub mod call;

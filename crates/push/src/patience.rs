@@ -1,4 +1,4 @@
-//! Waits between tries of what failed: longer each time, half of it by chance so that many do not come at once.
+//! Exponential backoff with 50% jitter, which spreads out simultaneous retries.
 
 use std::time::Duration;
 

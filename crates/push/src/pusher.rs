@@ -1,7 +1,11 @@
-//! Who pushes: for each environment the triggers that it has, for each trigger and topic one lease call that waits.
+//! Runs every environment's triggers, with one long poll per trigger and matching topic.
 //!
-//! It holds no state that counts: what it forgets is leases, which run out. The engine tells when triggers change and when topics
-//! are made; then the environment is looked at anew, by one task at a time.
+//! The pusher has no durable state: after a crash its leases simply expire. The engine notifies it when
+//! triggers change or topics are created, and one task at a time then reconciles the environment.
+//!
+//! The cost grows with triggers × topics: 1,000 `*` triggers over 20,000 topics mean 20 million polls and
+//! groups. Creating a trigger lists all topics, and changing the current deployment restarts the polls of
+//! both the old and the new one.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

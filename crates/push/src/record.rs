@@ -1,4 +1,5 @@
-//! What became of a trigger's pushes: the last hundred, and totals. In memory, since the server was started.
+//! A trigger's last 100 pushes and its totals. They are kept in memory and reset by a restart or
+//! redeployment.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What an environment's pushes are signed with at a time.
+//! Selects the signing secrets that are valid for an environment at a given time.
 
 use millpond_core::row::SecretRow;
 use millpond_core::time::Timestamp;

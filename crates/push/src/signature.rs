@@ -1,6 +1,6 @@
-//! Signatures of pushes as Standard Webhooks 1.0 has them: HMAC-SHA256 over `id.timestamp.body`, one for each secret.
+//! Standard Webhooks 1.0 signatures: one HMAC-SHA256 of `id.timestamp.body` per secret.
 //!
-//! What is signed are the id of the message, the time of the push and its body, nothing else of its headers.
+//! A signature covers the message ID, the push time and the body, but no other headers.
 
 use std::fmt;
 

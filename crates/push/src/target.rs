@@ -1,8 +1,8 @@
-//! Where pushes go: addresses that an operator allows, and URLs.
+//! Target URLs and the operator's allow-list of addresses.
 //!
-//! Invariant: an address is judged as the machine would connect to it, so a mapped IPv6 address (`::ffff:10.0.0.1`) as the
-//! IPv4 address that it stands for. Whatever a URL spells otherwise (`0x7f.1`, names) is a name, and judged by what it
-//! resolves to.
+//! Invariant: the address checked is the one the machine would connect to. An IPv4-mapped address
+//! (`::ffff:10.0.0.1`) is checked as IPv4. Any other spelling, such as `0x7f.1`, is treated as a host name
+//! and checked after resolution.
 
 use std::fmt;
 use std::io;

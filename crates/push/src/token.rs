@@ -1,11 +1,11 @@
-//! The credential that goes with a push, for the calls that its handler makes: a JSON Web Token (HS256) over a secret of the
-//! environment.
+//! The credential sent with a push for the handler's own requests: a JSON Web Token (HS256) signed with the
+//! environment's secret.
 //!
-//! It names what was pushed; what it is good for is decided by who verifies it. Vercel's Python client takes a token
-//! from the push only if it has three parts and ends more than 15 minutes from now.
+//! The token identifies what was pushed; the verifier decides what it authorizes. Vercel's Python client only
+//! accepts a token that has three parts and is valid for more than 15 minutes.
 //!
-//! Invariant: only tokens whose header is, byte for byte, the one written here are verified, so no other algorithm can be asked
-//! for, and nothing that is signed as a push (it begins with a message's id) can pass for a token.
+//! Invariant: a token's header must match ours byte for byte. This rules out other algorithms, and stops a
+//! push signature, whose input starts with a message ID, from passing as a token.
 
 use std::time::Duration;
 

@@ -1,18 +1,18 @@
-//! The contract of [`millpond_store::Store`] as a suite: a backend is right when [`exercise`] passes over it.
+//! The conformance suite for the [`millpond_store::Store`] contract.
 //!
-//! A backend's `tests/` implements [`Place`] and calls [`exercise`]; each rule gets a place of its own and is a
-//! function named for what it demands. [`lifecycle`] is the load under which backends are measured.
+//! A backend's tests implement [`Place`] and call [`exercise`]. Each rule is a function named for its
+//! requirement and runs on fresh storage. [`lifecycle`] is the workload for benchmarking backends.
 //!
-//! Not covered, and to be shown by each backend itself:
-//! - loss of power and torn writes (design-holes A1): a dropped store loses nothing that the page cache holds;
-//! - a full disk and the reserve (B15), an unreachable or damaged place, and an `Unknown` that the backend itself answers
-//!   ([`Store::resolve`](millpond_store::Store::resolve) is exercised after commits whose outcome is known here);
-//! - bounds on memory, on the log, and on the time of any call;
-//! - that a scan of the first page costs the same however many rows were removed in front of it (only that it is right);
-//! - how soon whoever watches is woken (only that it is), what a `complete` waits for, and transactions under other isolation levels
-//!   than the backend's default, or with snapshots that are older than a claim;
-//! - commits of two owners at the very same moment: owners here take turns;
-//! - values outside their type's promise: sequences above 2^40, counters and numbers in a log above 2^63.
+//! Each backend must test the following itself:
+//! - power loss and torn writes, since dropping a store leaves the page cache intact;
+//! - a full disk and the reserve, unreachable or damaged storage, and real `Unknown` outcomes (the suite
+//!   calls [`Store::resolve`](millpond_store::Store::resolve) only after commits with a known outcome);
+//! - bounds on memory, log size and latency;
+//! - that the cost of scanning the first page does not grow with the rows deleted before it;
+//! - wake-up latency, what `complete` waits for, non-default isolation levels, and snapshots older than a
+//!   claim;
+//! - simultaneous commits by two owners, which take turns here;
+//! - extreme values: sequences above 2^40, and counters and log numbers above 2^63.
 
 #![warn(missing_docs)]
 
@@ -27,16 +27,16 @@ pub use beside::Beside;
 use rows::ENVIRONMENT;
 pub use rules::{Rule, rules};
 
-/// Where a backend keeps environments, for one rule. Empty at first; whatever it needs is gone when it is dropped.
+/// A backend's storage for one rule. It starts empty and is cleaned up when dropped.
 pub trait Place {
-    /// A factory over what the place holds now. Asked for again when everything that came of the last one is dropped,
-    /// it stands for the next process.
+    /// Opens a factory on the current data. Calling it again after all earlier handles are dropped simulates
+    /// a restart.
     fn factory(&mut self) -> Box<dyn StoreFactory>;
 
-    /// Takes a copy of the data as a backup would. Nothing of the place is open.
+    /// Copies the data as a backup would. No store is open.
     fn back_up(&mut self);
 
-    /// Puts the copy in place of the data. Nothing of the place is open.
+    /// Replaces the data with the copy. No store is open.
     fn restore(&mut self);
 
     /// Begins a transaction beside the owner of an environment that is known; `None`: nobody writes here beside the owner. Several may
@@ -47,11 +47,11 @@ pub trait Place {
     }
 }
 
-/// Holds a backend to every rule, each over a new place. Answers the names of those that are left out: all about what is written beside
-/// the owner, where nobody can.
+/// Runs every rule on fresh storage. Returns the names of the skipped rules: those about external commands,
+/// if the backend does not support them.
 ///
 /// # Panics
-/// When a rule is broken; the last name printed is the rule's.
+/// Panics if a rule fails. The last name printed identifies it.
 pub fn exercise(new_place: impl Fn() -> Box<dyn Place>) -> Vec<&'static str> {
     let mut probe = new_place();
     probe.factory().create_environment(ENVIRONMENT).expect("an environment can be made");

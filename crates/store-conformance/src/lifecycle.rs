@@ -1,7 +1,7 @@
-//! The load under which backends are measured: messages sent, claimed and removed, so many operations a commit.
+//! The benchmark workload for backends: send, lease and delete messages, with N operations per commit.
 //!
-//! It writes what the engine would write for a queue in steady state (the message, its delivery, the counters, the
-//! environment's row) and nothing else is done: this is the bare loop that design.md, section 10, compares with.
+//! It writes only what the engine would write for a queue in steady state: the message, its delivery, the
+//! counters and the environment's row. This is the baseline for measuring the engine's overhead.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

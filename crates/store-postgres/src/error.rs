@@ -1,4 +1,6 @@
-//! The driver's errors as the store's kinds. Nothing else in this crate looks at a driver's code.
+//! Maps PostgreSQL errors to store errors. No other module inspects the driver's error codes.
+//!
+//! Out of memory (SQLSTATE 53200) is mapped, but no test provokes it on a real server.
 
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Error;

@@ -1,7 +1,16 @@
-//! What SQL wrote, as commands: reads of the intake.
+//! Reads commands sent from SQL out of the intake table.
 //!
-//! A page is in the order of the transactions that wrote it, each with all that it wrote. One that committed before another began has a
-//! lower number, and so comes first.
+//! A page is grouped by transaction and ordered by transaction ID. A transaction that committed before
+//! another began has the lower ID and comes first.
+//!
+//! # Caveats
+//!
+//! - Rows restored from a dump into a cluster with lower transaction IDs can be applied after rows sent there
+//!   before the server's first start.
+//! - A row made undecodable by manual editing stops its environment until it is deleted. The log reports
+//!   this; `/healthz` does not.
+//! - Reuse of command numbers after a database crash is tested on PostgreSQL 15 and later. It could not be
+//!   reproduced on 14 in 120 crashes.
 
 use std::sync::Arc;
 use std::time::Duration;

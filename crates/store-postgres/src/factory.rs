@@ -1,4 +1,4 @@
-//! The environments of one schema, and how one is taken over.
+//! Opens a schema and takes ownership of its environments.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -25,13 +25,13 @@ use crate::upkeep::Upkeep;
 use crate::watcher::Watcher;
 use crate::{pooling, schema, text};
 
-/// Environments kept in one schema of a PostgreSQL database. A clone is another handle to the same.
+/// A [`StoreFactory`] backed by one PostgreSQL schema. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct PostgresFactory {
     place: Arc<Place>,
 }
 
-/// What all open stores share; the server's place is held until the last of them is gone.
+/// State shared by all open stores. The ownership lease is held until the last of them is dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     pub(crate) pool: Arc<Pool>,
@@ -59,11 +59,11 @@ const FULL_FOR: Duration = Duration::from_secs(5);
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 impl PostgresFactory {
-    /// Takes a schema for this process, making it if there is none, and bringing it up to date.
+    /// Connects, creates or migrates the schema, and acquires its ownership lease.
     ///
     /// # Errors
-    /// `Unavailable`: the database is not reachable, read-only, or another server serves the schema. `Corrupt`: the server
-    /// is too old, or the schema is of a later version.
+    /// `Unavailable` if the database is unreachable or read-only, or another server owns the schema;
+    /// `Corrupt` if PostgreSQL is too old or the schema is from a newer version of Millpond.
     pub fn open(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
         let target = Target::parse(url)?;
         check_schema_name(&settings.schema)?;
@@ -91,7 +91,8 @@ impl PostgresFactory {
         Ok(Self { place: Arc::new(place) })
     }
 
-    /// How far the database's clock is ahead of this machine's, in milliseconds; negative: it is behind. Looked at each second.
+    /// Returns how far the database's clock is ahead of the local one, in milliseconds; negative if it is
+    /// behind. Measured once a second.
     #[must_use]
     pub fn clock_offset_millis(&self) -> i64 {
         self.place.presence.clock_offset_millis()
@@ -191,7 +192,7 @@ impl StoreFactory for PostgresFactory {
 }
 
 impl Place {
-    /// Whether what is read may be told to anybody.
+    /// Checks that this server holds the ownership lease and may therefore serve reads.
     pub(crate) fn check_held(&self) -> Result<(), StoreError> {
         self.presence.hold().map(drop).ok_or_else(not_held)
     }

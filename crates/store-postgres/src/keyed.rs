@@ -1,8 +1,9 @@
-//! Rows by their keys.
+//! SQL for key lookups whose plan does not depend on table statistics.
 //!
-//! A join of keys with a table is planned by how many rows the table is thought to have; right after it was empty that is wrong by orders
-//! of magnitude, and the plan may well walk over the whole environment for each commit. In these forms there is one plan only: each key
-//! is looked up for itself (`offset 0` keeps a subquery from being merged into a join), and what is found is written by its place.
+//! Just after a table was empty, its row estimate can be wrong by orders of magnitude, and a join against a
+//! list of keys may scan the whole environment on every commit. These forms allow only one plan: each key is
+//! looked up separately (`offset 0` stops the subquery from being flattened into a join) and the row is
+//! written by `ctid`.
 
 /// Rows of a table as `t`, one lookup a key: `from` this. `$keys` is a list of keys, such as `unnest($2::bigint[]) n(sequence)`.
 macro_rules! lookup {

@@ -1,22 +1,21 @@
-//! The PostgreSQL store: every environment of one schema in a user's own database, beside the user's data.
+//! The PostgreSQL store: all environments live in one schema of the application's own database.
 //!
-//! ```text
-//! factory.rs   opens environments; the catalogue          store.rs    the right to write one
-//! target.rs    the connection string, TLS                 write.rs    one change set as one pipelined transaction
-//! session.rs   one connection                             reader.rs   reads, each in one snapshot
-//! pool.rs      connections that are free                  scan.rs     ordered scans
-//! presence.rs  one server at a time                       row.rs      rows as columns
-//! lineage.rs   a restart or a restored copy               schema.rs   migrations
-//! watcher.rs   notices what SQL wrote                     external.rs what SQL wrote, as commands; claims
-//! upkeep.rs    vacuums tables                           sweep.rs    removes keys of leases that ended
-//! pooling.rs   refuses poolers that share connections   snapshot.rs all rows of an environment, for an export
-//! password.rs  passwords kept elsewhere
-//! ```
+//! | Module | Purpose |
+//! | --- | --- |
+//! | `factory`, `schema` | Opening environments; migrations |
+//! | `target`, `password` | Connection strings, TLS and password files |
+//! | `session`, `pool`, `pooling` | Connections, the pool, and rejecting transaction-mode poolers |
+//! | `presence`, `lineage` | The ownership lease; distinguishing a restart from a restore |
+//! | `store`, `write` | Commits |
+//! | `reader`, `scan`, `row`, `snapshot` | Reads, index scans, row decoding and export |
+//! | `watcher`, `external`, `sweep` | Commands sent from SQL, lease claims and their cleanup |
+//! | `upkeep` | Vacuuming |
 //!
-//! A [`ChangeSet`](millpond_core::ChangeSet) is one transaction, sent as a whole: the fence first, then one statement a
-//! kind of row over arrays. Nobody but the owner writes what the owner writes, so no statement waits for another.
+//! Each [`ChangeSet`](millpond_core::ChangeSet) is one pipelined transaction: the fence, then one statement
+//! with array parameters per kind of row. Only the owner writes these rows, so the statements do not contend
+//! for locks.
 //!
-//! Invariant: nothing is answered `Ok` before PostgreSQL has said that the transaction is committed, without a warning.
+//! Invariant: a commit returns `Ok` only after PostgreSQL has confirmed it without a warning.
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]

@@ -1,9 +1,11 @@
-//! Tells a restart from a restored copy (design-holes A3).
+//! Distinguishes a restart, which keeps leases, from a restore, which voids them.
 //!
-//! What is not copied with a database: the cluster's system identifier, its timeline and the database's number. A dump that is
-//! loaded gets another number, another cluster has another identifier. A raised timeline may be a failover, where everything
-//! goes on, or a recovery to a point in time. A data directory that was put back under a running server looks the same; that
-//! server remembers what it saw.
+//! A database is identified by its cluster's system identifier, its timeline and its OID. A restored dump has
+//! a new OID, and another cluster has another identifier. A higher timeline can mean a failover, where leases
+//! continue, or a point-in-time recovery.
+//!
+//! Cluster files restored in place keep their identity. A running server detects this from the commits it
+//! remembers. Without one the restore looks like a restart, and its leases last until they expire.
 
 use millpond_core::id::CommitSequence;
 use millpond_store::{Lineage, StoreError};

@@ -1,7 +1,8 @@
-//! The password of a connection string that has none, from where libpq's users keep it: a variable, or the password file.
+//! Supplies a missing password the way libpq does, from an environment variable or a password file. The
+//! caller reads the process environment and passes in the values.
 //!
-//! Who calls reads the environment and says where to look. The file has a line for each password,
-//! `HOST:PORT:DATABASE:USER:PASSWORD`; the first line that fits counts, `*` fits everything, and a `\` takes the next letter as it is.
+//! Each line of the file is `HOST:PORT:DATABASE:USER:PASSWORD`. The first match wins, `*` matches anything
+//! and `\` escapes the next character.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -18,11 +19,11 @@ use crate::target::{PORT, invalid, is_url, read_config};
 /// Directories of sockets that libpq is built with; in the password file `localhost` stands for them.
 const SOCKETS: [&str; 2] = ["/tmp", "/var/run/postgresql"];
 
-/// The connection string with a password, if it has none: the one that is given, or else that of the password file. Without either it
-/// stays as it is, and so does one that cannot be read.
+/// Adds a password to a connection string that has none: `given` if present, otherwise the match in `file`.
+/// Returns the string unchanged if there is neither, or if it cannot be parsed.
 ///
 /// # Errors
-/// The password is in a file that others may read, or that cannot be read.
+/// Fails if the password file is unreadable or other users can read it.
 pub fn with_password(url: &str, given: Option<&str>, file: Option<&Path>) -> Result<String, StoreError> {
     let Ok(config) = read_config(url) else { return Ok(url.to_owned()) };
     if config.get_password().is_some_and(|password| !password.is_empty()) {

@@ -1,4 +1,4 @@
-//! The plans of what the server asks again and again: the same whatever the planner thinks of a table.
+//! Tests that frequent queries keep their plans regardless of table statistics.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Connections that nobody uses right now. There are never more than threads that ask at once.
+//! A pool of idle connections. Its size never exceeds the peak number of threads using it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

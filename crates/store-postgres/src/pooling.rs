@@ -1,5 +1,8 @@
-//! A pooler between us and the database has to leave each of our connections its own: what is set, prepared and listened to on
-//! one has to be there for its next transaction.
+//! Rejects connection poolers that are not in session mode. Settings, prepared statements and `LISTEN` must
+//! persist between transactions.
+//!
+//! The check runs only at startup, not for an export, and uses two connections. It does not detect a pool
+//! that is too small or a later switch to transaction mode.
 
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::SimpleQueryMessage;

@@ -1,15 +1,17 @@
-//! One server at a time, as the database sees it (design-holes A7, B9).
+//! The ownership lease, which lets one server at a time serve a schema. Fencing stops a replaced server's
+//! writes; the lease also stops it from serving stale reads.
 //!
-//! A server has one row, which it renews each second. Its place is free when the row is five seconds old by the database's
-//! clock, when it says that it stopped, or when its process was on this machine and is gone. A server that has not renewed for
-//! four seconds, counted from before the renewal was sent, answers nothing until it has the place again; what was
-//! opened before is opened anew then.
+//! The owner renews its row every second. The lease is free once the row is five seconds old by the
+//! database's clock, is marked as stopped, or names a process on this machine that has exited. A server that
+//! has not renewed for four seconds, timed from before it sent the renewal, stops serving until it reacquires
+//! the lease. It then reopens its environments.
 //!
-//! A row's age says nothing in a database that is itself there for less than five seconds: it may have gone back in time while
-//! somebody still holds the place. Then the row is watched for five seconds.
+//! The row's age is unreliable if the database has been up for less than five seconds, because the data may
+//! have been rolled back while a server still holds the lease. In that case the row is watched for five
+//! seconds.
 //!
-//! A server that finds its own row older than it left it, or finds it in another database, on another timeline or without commits
-//! that it saw durable, opens all anew: what it remembers is not there any more.
+//! A server also reopens its environments if its own row is older than it left it, or if it finds a different
+//! database, a different timeline or missing commits. Its in-memory state is then out of date.
 
 mod clock;
 mod memory;

@@ -1,4 +1,4 @@
-//! Which process this is, so that another one of the same machine can tell that it is gone.
+//! Identifies this process so that a successor on the same machine can detect that it has exited.
 
 use std::fs;
 

@@ -1,5 +1,5 @@
-//! Reads on connections of the pool. Each call is one transaction with one snapshot that also reads the commit number,
-//! sent as a whole, so no snapshot outlives a call.
+//! Reads on pooled connections. Each call is one pipelined transaction that reads its rows and the commit
+//! number from the same snapshot. No snapshot outlives a call.
 
 use std::collections::HashMap;
 use std::sync::Arc;

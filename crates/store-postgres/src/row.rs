@@ -1,4 +1,5 @@
-//! Rows as columns. The codes are persisted (`migrations/`); unsigned numbers are kept by their bits.
+//! Converts between typed rows and columns. The codes are part of the stored format (`migrations/`). Unsigned
+//! integers are stored as signed ones with the same bits.
 
 use millpond_core::id::{Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
 use millpond_core::remembered::{Remembered, SentIds};

@@ -1,5 +1,5 @@
-//! The ordered scans. Each walks one index from one key on, by a comparison of rows, and reads one row more than asked for, so
-//! that the end is exact.
+//! Index scans with keyset pagination by row comparison. A scan reads one extra row to detect the end
+//! exactly.
 
 use millpond_core::row::DueKey;
 use millpond_core::{Page, Scan};

@@ -1,4 +1,4 @@
-//! The schema, step by step. A step that was released is never changed: what comes later is another step.
+//! Schema migrations. Never edit a released migration; add a new one.
 
 use millpond_store::{StoreError, StoreErrorKind};
 

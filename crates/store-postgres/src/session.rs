@@ -1,4 +1,5 @@
-//! One connection, for one thread at a time: the driver runs only while somebody waits for an answer.
+//! A blocking connection, used by one thread at a time. The async driver runs only while a caller awaits a
+//! result.
 
 use std::collections::HashMap;
 use std::future::Future;

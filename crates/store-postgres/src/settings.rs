@@ -1,21 +1,21 @@
-//! What can be set. Defaults are those of a server.
+//! Settings of the PostgreSQL store. The defaults suit a server.
 
 use std::time::Duration;
 
 /// Settings of a [`crate::PostgresFactory`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PostgresSettings {
-    /// The schema, made if it is not there: 1 to 63 bytes, not beginning with `pg_`. Default: `millpond`.
+    /// The schema to use, created if necessary. 1 to 63 bytes, not starting with `pg_`. Default: `millpond`.
     pub schema: String,
-    /// Take what is found for what the last owner left, whatever the lineage says: for a cluster that was moved. Default:
-    /// off.
+    /// Treats this start as a restart, not a restore, so existing leases stay valid. Use it after moving a
+    /// cluster. Default: `false`.
     pub assume_restart: bool,
-    /// A connection that is not made within this time failed. Default: 5 s.
+    /// The timeout for establishing a connection. Default: 5 s.
     pub connect_timeout: Duration,
-    /// A statement or commit that is not answered within this time failed, and its connection is given up. Default: 30 s.
+    /// The timeout for a statement or commit, after which its connection is discarded. Default: 30 s.
     pub answer_timeout: Duration,
-    /// A table is vacuumed by the server when so many of its rows, and a fifth of those that are there, are dead. Default:
-    /// 100,000.
+    /// The number of dead rows at which the server vacuums a table, provided they also amount to a fifth of
+    /// its rows. Default: 100,000.
     pub vacuum_after: u64,
 }
 

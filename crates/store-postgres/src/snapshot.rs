@@ -1,5 +1,7 @@
-//! All rows of one environment, in one read transaction on a connection of its own. It takes nobody's place, and neither
-//! waits for a server that serves the schema nor keeps it waiting; a standby will do.
+//! Reads a whole environment in one transaction on a dedicated connection.
+//!
+//! A snapshot needs no ownership lease, neither blocks nor waits for a running server, and works on a
+//! standby. It counts the rows first, which reads every index once.
 
 use std::time::{Duration, Instant};
 
@@ -33,7 +35,7 @@ const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(10);
 const PREPARATION: &str =
     "set idle_in_transaction_session_timeout = 0; set enable_mergejoin = on; set enable_hashjoin = on";
 
-/// Environments of one schema, which a server may serve meanwhile.
+/// Snapshots of the environments in one schema. A server may be running at the same time.
 #[derive(Debug)]
 pub struct PostgresSnapshots {
     target: Target,
@@ -41,11 +43,11 @@ pub struct PostgresSnapshots {
 }
 
 impl PostgresSnapshots {
-    /// Looks whether the schema is there.
+    /// Connects and checks the schema's version.
     ///
     /// # Errors
-    /// `Unavailable`: the database is not reachable, there is no such schema, or a server has yet to bring it up to date.
-    /// `Corrupt`: it is of a later version.
+    /// `Unavailable` if the database is unreachable, or the schema is missing or not yet migrated; `Corrupt`
+    /// if the schema is from a newer version of Millpond.
     pub fn open(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
         let settings = PostgresSettings { answer_timeout: ANSWER_TIMEOUT, ..settings };
         let snapshots = Self { target: Target::parse(url)?, settings };

@@ -1,4 +1,5 @@
-//! The right to write one environment: one transaction a change set, and what becomes of it when it fails.
+//! The write handle for one environment: commits each change set as one transaction and handles failed
+//! commits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +21,7 @@ pub(crate) struct PostgresStore {
     place: Arc<Place>,
     environment: i32,
     epoch: i64,
-    /// The hold of the server's place under which it was opened.
+    /// The acquisition of the ownership lease under which this store was opened.
     hold: u64,
     /// The last commit that is known to be durable.
     durable: Arc<AtomicU64>,
@@ -32,7 +33,7 @@ pub(crate) struct PostgresStore {
     claim_sent: bool,
     /// Whether the database knows the environment as one that is being imported; none: that was not looked at.
     importing: Option<bool>,
-    /// Last, so that all is over when the place learns of it.
+    /// Declared last, so the environment counts as open until the other fields are dropped.
     open: OpenStore,
 }
 

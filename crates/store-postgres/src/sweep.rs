@@ -1,6 +1,7 @@
-//! Removes what was stored of leases that ended, once no transaction is open that could still see them held.
+//! Deletes the claims of ended leases once no open transaction could still see those leases as held.
 //!
-//! It goes by pages, between two looks of the watcher, so that no look is late, and on until nothing is left to do.
+//! The sweep runs one page at a time between the watcher's polls, so that it does not delay them, until
+//! nothing is left.
 
 use std::time::{Duration, Instant};
 

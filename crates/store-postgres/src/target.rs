@@ -1,8 +1,11 @@
-//! Where the database is, and how the connection to it is protected.
+//! Connection strings and TLS configuration.
 //!
-//! The connection string is libpq's URL or `key=value` form. Beyond what the driver reads, `sslmode` may be `verify-ca` or
-//! `verify-full`, and `sslrootcert` a file of PEM certificates or `system` for the public authorities. A host that begins with `/` is
-//! the directory of a Unix socket, which has no TLS.
+//! Both libpq formats are accepted: URL and `key=value`. In addition to the driver's options, `sslmode` can
+//! be `verify-ca` or `verify-full`, and `sslrootcert` can be a PEM file or `system` for the public
+//! authorities. A host that starts with `/` is a Unix socket directory and does not use TLS.
+//!
+//! Client certificates are not supported. Neither is SCRAM channel binding, because tokio-postgres-rustls
+//! 0.13.0 parses certificates incorrectly for it. Use `verify-full` to prevent interception.
 
 use std::path::Path;
 use std::str::FromStr as _;
@@ -135,10 +138,10 @@ pub(crate) fn is_url(url: &str) -> bool {
     url.starts_with("postgres://") || url.starts_with("postgresql://")
 }
 
-/// Which database a connection string leads to, for people: without user and password.
+/// Returns a description of the database in a connection string, without the user and password.
 ///
 /// # Errors
-/// The connection string cannot be read.
+/// Fails if the connection string is invalid.
 pub fn database_of(url: &str) -> Result<String, StoreError> {
     let config = read_config(url)?;
     let ports = config.get_ports();

@@ -1,6 +1,7 @@
-//! Any text as what PostgreSQL can store: it has no U+0000. Persisted.
+//! Escapes U+0000, which PostgreSQL text cannot contain. This is part of the stored format.
 //!
-//! U+10FFFF, which no text should hold, announces: followed by `0` it stands for U+0000, twice for itself.
+//! The escape character is the noncharacter U+10FFFF. Followed by `0` it encodes U+0000; doubled, it encodes
+//! itself.
 
 use std::borrow::Cow;
 

@@ -1,12 +1,12 @@
-//! Tables are kept in shape by the server itself.
+//! Vacuums Millpond's tables from the server.
 //!
-//! Each message leaves two dead deliveries and a dead message behind. The database's own vacuum comes once a minute, and slowly, so that
-//! it may be gentle to others: at full speed tables grow to gigabytes meanwhile, and each commit pays for pages that are not in memory.
-//! The server knows how much it removes, so it looks after some hundred thousand rows, and vacuums what has become a fifth dead.
-//! Small tables are vacuumed in a fraction of a second.
+//! Each message leaves three dead tuples: two deliveries and the message. Autovacuum runs once a minute and
+//! is throttled, so under full load the tables grow to gigabytes and commits pay for cache misses. The server
+//! counts the rows it removes, checks at half of `vacuum_after`, and vacuums tables that are one-fifth
+//! dead. While tables stay small this takes a fraction of a second.
 //!
-//! A transaction that is open keeps all that was removed since from being vacuumed. As long as the oldest one is the same as before,
-//! another vacuum would find nothing, so there is none.
+//! An open transaction keeps vacuum from reclaiming newer dead tuples, so a vacuum is not repeated until the
+//! oldest transaction has changed.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};

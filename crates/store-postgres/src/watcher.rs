@@ -1,10 +1,12 @@
-//! Notices what SQL wrote (design-holes B11), and tells the engine which environments have something waiting.
+//! Polls for commands sent from SQL and wakes their environments.
 //!
-//! A look asks for what transactions wrote that the look before it did not see: those that were open then and have ended, and those that
-//! began since. A snapshot tells which these are. So a look never walks over what was taken, or over what an open transaction writes.
+//! Each poll covers only the transactions that the previous snapshot could not see: those that were open and
+//! have since ended, and those that began later. It never rescans consumed or uncommitted rows.
 //!
-//! While commands come it looks every 10 ms. After 50 ms without it says that it sleeps, so that who writes next notifies it. A
-//! notification that is lost costs [`LOOK_AT_LEAST_EVERY`].
+//! `NOTIFY` serializes commits, so senders use it only while the watcher is idle. While commands arrive, the
+//! watcher polls every 10 ms. After 50 ms without any it marks itself asleep, and the next sender notifies
+//! it. A notification that is lost, or a send that races with falling asleep, adds up to
+//! [`LOOK_AT_LEAST_EVERY`] of latency.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};

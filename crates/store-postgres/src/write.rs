@@ -1,8 +1,8 @@
-//! One change set as one transaction, sent as a whole: `begin`, the fence, a statement a kind of row, `commit`. The answers
-//! come in the same order; the first that is an error tells what went wrong, and makes of the commit a rollback.
+//! Writes a change set as one pipelined transaction: `begin`, the fence, one statement per kind of row,
+//! `commit`. Results arrive in order. The first error is the cause, and turns the commit into a rollback.
 //!
-//! A kind of row is written by one statement over arrays, one array a column. What has to be there is demanded inside
-//! the statement (`demand` in `migrations/`), so nobody has to look between two statements.
+//! Each statement takes one array per column and checks its own preconditions (`demand` in `migrations/`), so
+//! no round trip is needed between statements.
 
 pub(crate) mod messages;
 pub(crate) mod queues;
@@ -114,7 +114,8 @@ pub(crate) fn commit(
         Some(Ok(answers)) => answers,
     };
     match answers.into_iter().find_map(Result::err) {
-        // It is committed here, and perhaps nowhere else (design-holes B9).
+        // A cancelled wait for synchronous replication succeeds with a warning. The commit may exist only on
+        // the primary, and a failover would lose it.
         None if session.take_warning() => Err(unknown("the database warned")),
         None => Ok(()),
         Some(error) if is_refusal(&error) => Err(before_commit("committing")(error)),

@@ -1,7 +1,8 @@
-//! A backup: a directory with a database for each environment, and `backup.json`, which says what they are.
+//! Writes backups: a directory with one database per environment and a `backup.json` manifest.
 //!
-//! It is made under another name, flushed, and renamed when it is whole. Nobody serves it: `restore.rs` puts its databases
-//! into a data directory, `snapshot.rs` reads them.
+//! A backup is written under a temporary name, flushed, and renamed once complete. It is never served
+//! directly: `restore.rs` copies it into a data directory and `snapshot.rs` reads it for export. Verifying a
+//! copy (`integrity_check` and SHA-256) reads it twice.
 
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -29,7 +30,7 @@ const FORMAT: &str = "millpond backup, sqlite, version 1";
 /// Its name in the directory.
 pub(crate) const MANIFEST: &str = "backup.json";
 
-/// What is added to the name of a backup while it is not whole.
+/// The suffix of a backup directory's name until the backup is complete.
 pub const UNFINISHED: &str = ".part";
 
 /// Pages that are copied at once where nobody waits.

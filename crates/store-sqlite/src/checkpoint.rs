@@ -1,8 +1,8 @@
-//! Moving the log into the database, off the writer's path.
+//! Background WAL checkpoints, on one thread for all of a factory's environments.
 //!
-//! One thread serves all environments of a factory. While commits follow each other it never catches up, so the log
-//! would grow for ever: at a second threshold the writer itself moves the small remainder between two commits, and
-//! the next commit begins the log anew.
+//! Under continuous writes the thread never fully catches up, so the WAL would grow without bound. At a
+//! second threshold the writer therefore checkpoints the small remainder between two commits, and the next
+//! commit resets the WAL.
 
 use std::cell::Cell;
 use std::os::raw::c_int;

@@ -1,7 +1,6 @@
-//! Chunks and uploads of one change set as statements.
+//! Writes a change set's chunks and uploads.
 //!
-//! A row of 256 KiB takes 64 pages that nothing else shares, so each is a statement of its own: there is nothing to win by
-//! doing several at once.
+//! Each chunk has its own statement. A 256 KiB row fills 64 pages by itself, so batching would save nothing.
 
 use millpond_core::ChangeSet;
 use millpond_core::id::Sequence;

@@ -1,5 +1,7 @@
-//! A copy of a database, page by page, on the connection that writes it: SQLite then copies again what that connection
-//! changes meanwhile, where a copy on any other connection would begin anew with every commit (design-holes B15).
+//! Incremental online copy of a database.
+//!
+//! The copy uses the writer's connection, so SQLite recopies only the pages that change. On any other
+//! connection, every commit would restart it.
 #![allow(
     unsafe_code,
     reason = "rusqlite's binding borrows the connection that has to commit between two steps"

@@ -1,4 +1,7 @@
-//! The data directory: whose it is, which layout it has, and that one process serves it.
+//! The data directory's format marker and process lock.
+//!
+//! Deleting a running server's `lock` file lets a second server start. The two then fence each other: no data
+//! is lost, but both keep failing.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::Write as _;

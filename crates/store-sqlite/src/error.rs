@@ -1,4 +1,4 @@
-//! SQLite's errors as the store's kinds. Nothing else in this crate looks at a driver's code.
+//! Maps SQLite errors to store errors. No other module inspects the driver's error codes.
 
 use millpond_store::{StoreError, StoreErrorKind};
 use rusqlite::{Error, ErrorCode};

@@ -1,4 +1,7 @@
-//! The environments of one data directory, and how one is taken over.
+//! Opens a data directory and takes ownership of its environments.
+//!
+//! After a failed flush, the page cache can still show WAL frames that never reached the disk. The factory
+//! guards against building on them within one process (see `unresolved`), but not across a process restart.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -23,13 +26,13 @@ use crate::space::{FileSpace, Space};
 use crate::store::SqliteStore;
 use crate::{directory, schema, segment, trigger};
 
-/// Environments kept in SQLite files of one data directory. A clone is another handle to the same.
+/// A [`StoreFactory`] backed by SQLite files in one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct SqliteFactory {
     place: Arc<Place>,
 }
 
-/// What all open stores share; the data directory is held until the last of them is gone.
+/// State shared by all open stores. The directory stays locked until the last of them is dropped.
 #[derive(Debug)]
 pub(crate) struct Place {
     pub(crate) settings: SqliteSettings,
@@ -64,11 +67,11 @@ pub(crate) struct OpenStore {
 }
 
 impl SqliteFactory {
-    /// Takes a data directory for this process, making it if there is none.
+    /// Opens and locks a data directory, creating it if necessary.
     ///
     /// # Errors
-    /// `Unavailable`: another process serves it, or the file system says no. `Corrupt`: it is not a data directory, or
-    /// one of another version. `Full`.
+    /// `Unavailable` if another process holds the lock or on an I/O error; `Corrupt` if the path is not a
+    /// data directory or its version is unsupported; `Full`.
     pub fn open(path: &Path, settings: SqliteSettings) -> Result<Self, StoreError> {
         let lock = directory::take(path)?;
         let catalogue =
@@ -95,10 +98,10 @@ impl SqliteFactory {
         Self { place: Arc::new(place) }
     }
 
-    /// The same for a directory that has to be there.
+    /// Opens and locks an existing data directory.
     ///
     /// # Errors
-    /// As [`SqliteFactory::open`]. `Unavailable`: there is none.
+    /// As [`SqliteFactory::open`], and `Unavailable` if the directory does not exist.
     pub fn open_existing(path: &Path, settings: SqliteSettings) -> Result<Self, StoreError> {
         // Taken again by the next line: a directory is never unmade, so that what was looked at stays.
         drop(directory::take_existing(path)?);

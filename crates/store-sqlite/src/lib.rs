@@ -1,20 +1,20 @@
-//! The SQLite store: one database file per environment, in a data directory that one process owns.
+//! The SQLite store: one database file per environment, in a data directory owned by one process.
 //!
-//! ```text
-//! DATA_DIR/format                         says that this is Millpond's, and which layout (`directory.rs`)
-//! DATA_DIR/lock                           held by the process that serves the directory
-//! DATA_DIR/catalogue.sqlite               names of environments, their files, when closed ones are due
-//! DATA_DIR/environments/<random>.sqlite   the rows of one environment (`schema.rs`)
-//! DATA_DIR/lineage/<random>               tells a restart from a restored copy (`lineage.rs`)
-//! DATA_DIR/reserve                        room given up when the disk is full (`space.rs`)
-//! DATA_DIR/backups/                       where a server puts backups unless it is told (`backup.rs`)
-//! ```
+//! | Path in the data directory | Purpose |
+//! | --- | --- |
+//! | `format` | Identifies the directory and its layout (`directory.rs`) |
+//! | `lock` | Locked by the process that serves the directory |
+//! | `catalogue.sqlite` | Environment names, their files and their next due times |
+//! | `environments/<random>.sqlite` | One environment's rows (`schema.rs`) |
+//! | `lineage/<random>` | Distinguishes a restart from a restore (`lineage.rs`) |
+//! | `reserve` | Space that is released when the disk fills up (`space.rs`) |
+//! | `backups/` | The server's default backup directory (`backup.rs`) |
 //!
-//! One [`ChangeSet`](millpond_core::ChangeSet) is one transaction in WAL mode with `synchronous=FULL`, whose first
-//! statement moves the fence. Readers have connections of their own; checkpoints run on a thread of the factory.
+//! Each [`ChangeSet`](millpond_core::ChangeSet) is one transaction, in WAL mode with `synchronous=FULL`,
+//! whose first statement advances the fence. Readers have their own connections, and checkpoints run on a
+//! background thread.
 //!
-//! Invariant: nothing is answered `Ok` before SQLite has flushed it (shown by `tests/power_cut.rs`, with the feature
-//! `power-cut`).
+//! Invariant: a commit returns `Ok` only after SQLite has flushed it (tested in `tests/power_cut.rs`).
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]

@@ -1,10 +1,14 @@
-//! Tells a restart from a restored copy (design-holes A3).
+//! Distinguishes a restart, which keeps leases, from a restore, which voids them.
 //!
-//! A database holds a random lineage, and a file beside it holds the same lineage, the highest commit that was seen
-//! durable, and which file it is itself: its inode and when it was made, which a copy cannot have. A database copied
-//! back alone is behind that commit; one copied back with its file finds that the file is another one, or, if it was
-//! written over in place, that the kernel saw it change at another time than it says. Written without a flush at most once a second: a mark that lags only makes
-//! a copy of the last second look like a restart, which the fence bears (A2).
+//! Each database holds a random lineage ID. A separate marker file holds the same ID, the highest commit
+//! known to be durable, and the marker's own inode and creation time, which a copy cannot preserve.
+//!
+//! - A database restored alone is behind the marker's commit.
+//! - A marker restored with it has a different file identity or, if overwritten in place, a change time that
+//!   differs from the one it records.
+//!
+//! The marker is written at most once a second, without a flush. A copy from the last second may therefore
+//! look like a restart. That is safe, because lease generations are not reused in either case.
 
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::Write as _;

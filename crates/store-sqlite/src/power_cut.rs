@@ -1,12 +1,13 @@
-//! A disk in memory that can lose power, under the real SQLite (design-holes A1). For tests only.
+//! A simulated disk that can lose power, under the real SQLite. For tests only.
 //!
-//! SIGKILL keeps the page cache, so it says nothing about flushes. This file layer keeps, for each file, what is durable
-//! and what was written since its last flush. A power cut keeps any part of the latter: each sector of each write by
-//! itself, in any order. Names of new and deleted files are as uncertain until they are flushed.
+//! SIGKILL leaves the page cache intact, so it cannot reveal a missing flush. This VFS tracks each file's
+//! durable contents and its unflushed writes. A power cut keeps an arbitrary subset of those writes, sector
+//! by sector and in any order. File creation and deletion are equally uncertain until flushed.
 //!
-//! It is deterministic in one thread: the randomness of a cut is the caller's, and checkpoints run on the writer.
+//! On one thread it is deterministic: the caller supplies the randomness, and checkpoints run on the writer.
 //!
-//! Not modelled: sectors that go bad, writes that reach the disk before they are asked for, and flushes that lie.
+//! Not modelled: bad sectors, writes that reach the disk before they are requested, and flushes that falsely
+//! report success.
 
 mod dump;
 mod handle;

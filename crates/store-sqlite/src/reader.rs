@@ -1,5 +1,5 @@
-//! Reads on a connection of their own. Each call is one short read transaction that also reads the commit number,
-//! so no snapshot outlives a call and the log can always be reset.
+//! Reads on a dedicated connection. Each call is one short transaction that also reads the commit number, so
+//! no long-lived snapshot prevents a WAL reset.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
-//! The ordered scans. Each walks one index from one key on (`tests` below ask SQLite for its plan, and for that of the one read
-//! that is not by primary key).
+//! Index scans with keyset pagination. The tests below check their query plans, and that of the only lookup
+//! that does not use a primary key.
 //!
-//! SQLite compares a row value with an index column by column, but not with the rowid that ends it. So a page behind a
-//! key is read in two steps, each a range of the index: the rest of the rows that tie with the key, then those beyond.
-//! A million rows of one time would otherwise be walked once a page.
+//! SQLite matches a row value against an index's columns but not its trailing rowid. Each page is therefore
+//! read as two ranges: the remaining rows that tie with the start key, then the rows after it. Otherwise a
+//! million rows with one timestamp would be rescanned for every page.
 //!
-//! One row more than asked for is read, so that the end is exact.
+//! A scan reads one extra row to detect the end exactly.
 
 use millpond_core::id::Sequence;
 use millpond_core::row::DueKey;

@@ -1,6 +1,7 @@
-//! Segments of logs and runs of cursors: those of one change set as statements, and all of them as rows.
+//! Reads and writes log segments and cursor runs.
 //!
-//! Both lie in tables without rowid, so those of one log or cursor are neighbours and leave by one statement.
+//! Both use `WITHOUT ROWID` tables, so the rows of one log or cursor are adjacent and one statement deletes
+//! them.
 
 use millpond_core::ChangeSet;
 use millpond_core::id::{LogNumber, QueueNumber};

@@ -1,35 +1,39 @@
-//! What can be set. Defaults are those of a server; tests shrink them.
+//! Settings of the SQLite store. The defaults suit a server; tests use smaller values.
 
 /// Settings of a [`crate::SqliteFactory`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SqliteSettings {
-    /// Take what is found for what the last owner left, whatever the lineage says: for a data directory that was
-    /// moved. Default: off.
+    /// Treats this start as a restart, not a restore, so existing leases stay valid. Use it after moving a
+    /// data directory. Default: `false`.
     pub assume_restart: bool,
-    /// Page cache of one environment, the first that is opened, in KiB; each of its readers has half. Default: 8,192.
+    /// The page cache size of the first environment opened, in KiB. Each reader gets half as much. Default:
+    /// 8,192.
     pub cache_first_kib: u32,
-    /// Page cache of each other open environment, in KiB; each of its readers has half. Default: 1,024.
+    /// The page cache size of every other environment, in KiB. Each reader gets half as much. Default: 1,024.
     pub cache_other_kib: u32,
-    /// So many bytes of log that are not in the database yet wake the checkpoint thread. Default: 4 MiB.
+    /// The amount of uncheckpointed WAL that starts a background checkpoint. Default: 4 MiB.
     pub checkpoint_wake_bytes: u64,
-    /// At so many bytes of log the writer itself finishes the checkpoint, so that the log begins again. Default: 64 MiB.
+    /// The WAL size at which the writer completes the checkpoint itself so the WAL can reset. Default: 64
+    /// MiB.
     pub checkpoint_inline_bytes: u64,
-    /// Size of the file that is given up when the disk is full; 0: none. Default: 32 MiB.
+    /// The size of the reserve file, released when the disk fills up so that acks can continue. 0 disables
+    /// it. Default: 32 MiB.
     pub reserve_bytes: u64,
-    /// Room is short below so many free bytes. Default: 64 MiB.
+    /// The free space below which sends are rejected. Default: 64 MiB.
     pub space_low_bytes: u64,
-    /// Room is short below so many thousandths of the file system. Default: 10.
+    /// The free space below which sends are rejected, in thousandths of the file system. Default: 10.
     pub space_low_permille: u32,
-    /// Whether commits are flushed. Anything but the default is for showing that a test notices.
+    /// Whether commits are flushed. Change it only to check that a test detects data loss. Default:
+    /// [`Synchronous::Full`].
     pub synchronous: Synchronous,
 }
 
-/// Whether commits are flushed before they are answered.
+/// Whether commits are flushed before they are acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Synchronous {
     /// Each commit is flushed.
     Full,
-    /// Nothing is flushed: a loss of power loses commits that were answered.
+    /// Nothing is flushed. A power failure can lose acknowledged commits.
     Off,
 }
 

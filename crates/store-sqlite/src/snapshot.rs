@@ -1,4 +1,4 @@
-//! All rows of one environment, in one read transaction: of a data directory that nobody serves, or of a backup.
+//! Reads a whole environment in one transaction, from a backup or a data directory without a running server.
 
 use std::fs::File;
 use std::path::Path;
@@ -24,7 +24,7 @@ use crate::{directory, row, segment, trigger};
 /// Page cache of a connection that reads everything once.
 const CACHE_KIB: u32 = 4 << 10;
 
-/// Environments of a data directory, which is held meanwhile so that nobody serves it, or of a backup.
+/// Snapshots of a backup or data directory. A data directory stays locked so that no server can start on it.
 #[derive(Debug)]
 pub struct SqliteSnapshots {
     place: Source,
@@ -37,10 +37,11 @@ enum Source {
 }
 
 impl SqliteSnapshots {
-    /// Opens what is there.
+    /// Opens an existing data directory or backup.
     ///
     /// # Errors
-    /// `Unavailable`: a process serves it, or there is nothing. `Corrupt`: it is neither, or of another version.
+    /// `Unavailable` if the path is missing or in use by a server; `Corrupt` if it is neither a data
+    /// directory nor a backup, or its version is unsupported.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         if path.join(MANIFEST).exists() {
             return Ok(Self { place: Source::Backup(SqliteBackup::open(path)?) });

@@ -1,5 +1,5 @@
-//! Room on the disk (design-holes B15): a reserve that is given up when it is full, so that acks and sweeps go on,
-//! and the word that sends should stop.
+//! Disk space management. Low space stops sends. Deleting rows also needs space, so a reserve file is
+//! released when the disk fills up, letting acks and sweeps continue.
 
 use std::fs::{self, File};
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! The right to write one environment: one transaction a change set, and what becomes of it when it fails.
+//! The write handle for one environment: commits each change set as one transaction and handles failed
+//! commits.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -40,7 +41,7 @@ pub(crate) struct SqliteStore {
     unresolved: Option<CommitSequence>,
     /// How long the last `commit` statement took: it writes the log and flushes it.
     last_flush: Cell<Option<Duration>>,
-    /// Last, so that everything above is closed when the place learns of it.
+    /// Declared last, so the environment counts as open until the other fields are dropped.
     open: OpenStore,
 }
 

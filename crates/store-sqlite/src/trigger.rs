@@ -1,4 +1,4 @@
-//! Triggers and what their pushes are signed with: those of one change set as statements, and all of them as rows.
+//! Reads and writes triggers and the push signing secret.
 
 use millpond_core::ChangeSet;
 use millpond_core::id::Uid;

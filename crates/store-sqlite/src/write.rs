@@ -1,8 +1,8 @@
-//! One change set as statements, the fence first. Runs inside a transaction that the caller commits or rolls back.
+//! Writes a change set, starting with the fence, in a transaction that the caller commits or rolls back.
 //!
-//! Statements are prepared once per connection. What dominates the cost is the work on B-trees (eleven entries a
-//! message's life), so an update leaves the indexes alone whose columns it does not change, and removals of neighbours
-//! are one statement.
+//! Statements are prepared once per connection. B-tree work dominates the cost (eleven entries over a
+//! message's lifetime), so updates avoid indexes on unchanged columns and adjacent rows are deleted by one
+//! statement.
 
 use std::collections::BTreeSet;
 

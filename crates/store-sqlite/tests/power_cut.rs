@@ -1,5 +1,5 @@
-//! Power cuts under the real SQLite: what was answered is there afterwards (design-holes A1), a failed flush leaves an
-//! outcome that can be resolved (A4), and a full disk still takes removals (B15).
+//! Disk faults under the real SQLite: acknowledged commits survive a power cut, a failed flush can be
+//! resolved, and deletes still work on a full disk.
 
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::{DeliveryState, Hold, TriggerRow};

@@ -1,4 +1,4 @@
-//! A backup that is being made: copies of environments, which become a backup at once and as a whole, or not at all.
+//! The interface for writing backups. Environments are copied one by one, then published together atomically.
 
 use std::path::PathBuf;
 
@@ -6,58 +6,58 @@ use millpond_core::id::CommitSequence;
 
 use crate::{RowCounts, StoreError};
 
-/// How far a copy is.
+/// The progress of one environment's copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CopyProgress {
-    /// Pages that there are, as of the last step.
+    /// The total number of pages as of the last step.
     pub pages: u64,
-    /// Pages that are not copied yet; none: the copy is whole.
+    /// The number of pages still to copy; 0 when the copy is complete.
     pub pages_left: u64,
 }
 
 /// An environment in a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackedUp {
-    /// Its name.
+    /// The environment's name.
     pub environment: String,
-    /// The last commit that is in it.
+    /// The last commit included.
     pub commit: CommitSequence,
     /// Rows of each kind.
     pub counts: RowCounts,
-    /// Bytes of the copy.
+    /// The size of the copy in bytes.
     pub bytes: u64,
 }
 
-/// A backup that is being made. Dropped before [`Backup::finish`], nothing of it is left.
+/// A backup in progress. Dropping it before [`Backup::finish`] removes its files.
 pub trait Backup: Send {
-    /// The names of all environments of the place, in their order.
+    /// Returns the names of all the backend's environments, sorted.
     ///
     /// # Errors
     /// `Unavailable`.
     fn environments(&self) -> Result<Vec<String>, StoreError>;
 
-    /// Where the next copy of an environment has to be put, which [`Backup::add`] then takes.
+    /// Returns the path to write the next copy to before calling [`Backup::add`].
     fn next_file(&self) -> PathBuf;
 
-    /// Copies an environment that nobody has open, to where [`Backup::next_file`] says.
+    /// Copies a closed environment to [`Backup::next_file`].
     ///
     /// # Errors
-    /// `Unavailable`: also if there is none of this name. `Full`, `Corrupt`.
+    /// `Unavailable` (also if the environment does not exist), `Full`, `Corrupt`.
     fn copy_closed(
         &mut self,
         environment: &str,
         progress: &mut dyn FnMut(CopyProgress),
     ) -> Result<(), StoreError>;
 
-    /// Checks the copy at [`Backup::next_file`], makes it durable and takes it in under this name.
+    /// Verifies and flushes the copy at [`Backup::next_file`], and adds it to the backup under this name.
     ///
     /// # Errors
-    /// `Unavailable`, `Full`. `Corrupt`: the copy contradicts itself, and so does what it was made of.
+    /// `Unavailable`, `Full`; `Corrupt` if the copy, and therefore its source, is inconsistent.
     fn add(&mut self, environment: &str) -> Result<BackedUp, StoreError>;
 
-    /// Makes a backup of what was taken in.
+    /// Publishes the backup.
     ///
     /// # Errors
-    /// `Unavailable`, `Full`; nothing of it is left.
+    /// `Unavailable`, `Full`. The partial backup is removed.
     fn finish(self: Box<Self>) -> Result<(), StoreError>;
 }

@@ -1,14 +1,14 @@
-//! What can go wrong in a store, by what the caller may do about it.
+//! Storage errors, classified by how the caller can recover.
 
 use std::error::Error;
 
-/// An error of a store. Backends map their driver's errors here and nowhere else.
+/// A storage error. Each backend converts its driver's errors to this type.
 #[derive(Debug, thiserror::Error)]
 #[error("{context}: {kind}")]
 pub struct StoreError {
-    /// What the caller may do.
+    /// The category, which determines how to recover.
     pub kind: StoreErrorKind,
-    /// What was being done.
+    /// The operation that failed.
     pub context: String,
     /// The driver's error.
     #[source]
@@ -16,13 +16,13 @@ pub struct StoreError {
 }
 
 impl StoreError {
-    /// An error without a cause below it.
+    /// Creates an error without a source.
     #[must_use]
     pub fn new(kind: StoreErrorKind, context: impl Into<String>) -> Self {
         Self { kind, context: context.into(), source: None }
     }
 
-    /// With the error that caused it.
+    /// Attaches the underlying error.
     #[must_use]
     pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         self.source = Some(source.into());
@@ -30,28 +30,28 @@ impl StoreError {
     }
 }
 
-/// Kinds of errors.
+/// The category of a [`StoreError`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum StoreErrorKind {
     /// The store is closed.
     #[error("closed")]
     Closed,
-    /// Nothing happened; the same again may work.
+    /// A transient conflict. Nothing was written, and a retry may succeed.
     #[error("conflict")]
     Conflict,
-    /// What is stored contradicts itself. Reopening may help if the damage was in memory.
+    /// The stored data is inconsistent. Reopening may help if the damage was in memory.
     #[error("corrupt")]
     Corrupt,
-    /// Another owner has taken over, or the data went back in time. Nothing happened.
+    /// Another owner has taken over, or the data was rolled back. Nothing was written.
     #[error("fenced")]
     Fenced,
-    /// No room. Nothing happened.
+    /// Storage is full. Nothing was written.
     #[error("full")]
     Full,
-    /// Not reachable. Nothing happened.
+    /// The store is unreachable. Nothing was written.
     #[error("unavailable")]
     Unavailable,
-    /// It may or may not have happened; [`crate::Store::resolve`] tells.
+    /// The commit may or may not have succeeded. Call [`crate::Store::resolve`] to find out.
     #[error("outcome unknown")]
     Unknown,
 }

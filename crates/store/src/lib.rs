@@ -1,33 +1,36 @@
-//! The seam between the engine and what keeps its rows: the [`Store`] trait, its errors, and the memory store.
+//! The engine's storage interface: the [`Store`] trait, its errors and an in-memory implementation.
 //!
-//! A store knows no queue rules: it keeps typed rows ([`millpond_core::row`]), writes one
-//! [`ChangeSet`](millpond_core::ChangeSet) atomically, and reads by key or in order. A backend is right when
-//! `millpond-store-conformance` says so.
+//! A store knows no queue rules. It keeps typed rows ([`millpond_core::row`]), writes each [`ChangeSet`]
+//! atomically, and reads by key or in index order. Every backend must pass `millpond-store-conformance`.
 //!
-//! Contract:
-//! - **One owner.** [`Store`] is the right to write one environment. Whoever opens later deposes it: from then on its
-//!   commits answer `Fenced`.
-//! - **Atomic and durable.** After `Ok`, a commit survives the loss of power; after an error other than `Unknown` nothing
-//!   of it is there.
-//! - **In order.** Commit n follows n − 1; any other number answers `Fenced` (design-holes A4).
-//! - **Reads see whole commits.** An answer's `snapshot` names the last commit that it saw: all of it and nothing later.
-//!   A reader sees every commit that was finished before the read began.
-//! - **Changes fit the rows.** An inserted delivery or chunk is new, an updated or removed one is there; anything else
-//!   answers `Corrupt` and nothing happened. Queues, counters, remembered calls, uploads, segments, runs, triggers and the
-//!   secret are written over what is there, and removing one that is not there does nothing. Logs are cleared before
-//!   segments are removed, segments, runs and triggers are removed before any is written, and with a queue leave its
-//!   counters, segments and runs, those written by the same commit too.
-//! - **A copy is a message like others.** It has the content of one that is stored when the commit begins, chunks included, also if
-//!   the commit removes that one. Unless that one and its chunks are there, and none of the copy's, it answers `Corrupt`.
-//! - **Progress is a delivery like others**, in all orders, and can be read by its cursor and message. It has no message
-//!   under its sequence: none leaves with it.
-//! - **Chunks are rows of their own.** A message leaves with its delivery, its chunks do not.
-//! - **External commands are taken once.** A commit that names one that is not committed, or that was taken, answers `Corrupt` and
-//!   nothing happened. Until one is taken every read shows it, of whichever owner.
-//! - **Claims are final.** Whoever stores the key of a lease first, the owner or a transaction beside it, has it; a transaction that
-//!   is open has it until it ends, and no reader waits for that. A claim that is removed may be stored on: it must be for as long as
-//!   a transaction is open that might still see the lease as held.
-//! - **Bytes come back as they came**, names and keys included, whatever they hold.
+//! # Contract
+//!
+//! - **Single writer.** A [`Store`] is the write handle for one environment. Opening the environment again
+//!   fences it: its commits then return `Fenced`.
+//! - **Atomic and durable.** A commit that returns `Ok` survives power loss. One that returns any error
+//!   except `Unknown` has no effect.
+//! - **Ordered commits.** Commit n must follow n − 1; any other number returns `Fenced`. This stops an owner
+//!   from building on a commit that failed or was lost in a failover.
+//! - **Snapshot reads.** A result's `snapshot` is the last commit it reflects, in full and with nothing
+//!   later. A read sees every commit that finished before it began.
+//! - **Changes must match the stored rows.** An inserted delivery or chunk must be new, and an updated or
+//!   deleted one must exist. Otherwise the commit returns `Corrupt`. Queues, counters, idempotency records,
+//!   uploads, segments, runs, triggers and the secret are upserted, and deleting a missing one is a no-op.
+//! - **Order within a commit.** Logs are cleared before segments are deleted. Segments, runs and triggers are
+//!   deleted before any are written. Deleting a queue deletes its counters, segments and runs, including
+//!   those written by the same commit.
+//! - **Copies are ordinary messages.** A copy takes the content and chunks that its source had when the
+//!   commit began, even if the commit deletes the source. The commit returns `Corrupt` if any part of the
+//!   source is missing or any part of the copy already exists.
+//! - **Progress rows are ordinary deliveries.** They appear in every index and can also be read by cursor and
+//!   message. They have no message row, so deleting one deletes no message.
+//! - **Chunks are independent rows.** Deleting a delivery deletes its message but not the message's chunks.
+//! - **External commands are consumed once.** Consuming one that is uncommitted or already consumed returns
+//!   `Corrupt`. Until consumed, a command is visible to every read by any owner.
+//! - **Claims are final.** The first to insert a lease's key, the owner or an application transaction, holds
+//!   the claim. An open transaction holds it until it ends, and readers do not wait for it. A deleted claim
+//!   may be retained, and must be while any open transaction could still see the lease as held.
+//! - **Bytes round-trip exactly**, including those of names and keys.
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -55,7 +58,7 @@ pub use memory::{BesideError, MemoryBeside, MemoryDisk, MemoryDump, MemoryStore}
 pub use outage::Outage;
 pub use snapshot::{PAGE_BYTES, PAGE_ROWS, RowCounts, RowKind, Snapshot, SnapshotHead, Snapshots, StoredRow};
 
-/// What an owner finds when it opens an environment.
+/// The state loaded when an environment is opened.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Opened {
     /// The last commit.
@@ -70,63 +73,64 @@ pub struct Opened {
     pub runs: Vec<RunRow>,
     /// All triggers, in the order of their ids.
     pub triggers: Vec<TriggerRow>,
-    /// What pushes are signed with; `Default` if it was never set.
+    /// The push signing secret; `Default` if it was never set.
     pub secret: SecretRow,
-    /// The low-water marks of queues that are there and of the environment, in the order of their orders; or none, of a store that
-    /// does not keep them.
+    /// The low-water marks of the environment and its queues, sorted by index. Empty if the store keeps none.
     pub low_water: Vec<LowWater>,
     /// Whether this is the same data that the last owner left.
     pub lineage: Lineage,
 }
 
-/// Whether the data that was opened is what the last owner left (design-holes A3).
+/// Whether an open is a restart or a restore. Leases survive a restart, because their workers may still be
+/// running. In a restored copy they are out of date and must be voided.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Lineage {
-    /// There was none.
+    /// The environment is new.
     New,
-    /// The same data: leases live on.
+    /// The data is as the last owner left it. Existing leases stay valid.
     Restarted,
-    /// An older copy, or a copy of another place: leases found in it belong to nobody. The same step that takes this
-    /// data for this place's own sets [`EnvironmentRow::leases_void_below`] to the highest value.
+    /// The data is an older copy or comes from another location, so its leases are void. The transaction that
+    /// adopts it sets [`EnvironmentRow::leases_void_below`] to the highest value.
     Restored,
 }
 
-/// What became of a commit whose outcome was unknown.
+/// The resolved outcome of an in-doubt commit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resolution {
-    /// It happened.
+    /// The commit succeeded.
     Happened,
-    /// It did not, and now never can.
+    /// The commit did not succeed and no longer can.
     Lost,
 }
 
-/// Room of a store, as it sees it.
+/// A store's disk usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct StoreStats {
-    /// Bytes that the environment takes.
+    /// The environment's size in bytes.
     pub used_bytes: u64,
-    /// New messages should be refused: room is short, or the reserve had to be given up.
+    /// Whether to reject sends because free space is low or the reserve has been released.
     pub space_low: bool,
 }
 
-/// What waits in the intake.
+/// A page of pending external commands.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ExternalPage {
-    /// The commit that the read saw, all of it and nothing later.
+    /// The last commit that the read reflects.
     pub snapshot: CommitSequence,
-    /// The first of what waits, in order.
+    /// The oldest pending commands, in order.
     pub commands: Vec<External>,
-    /// There is more behind these.
+    /// Whether more commands follow.
     pub more: bool,
-    /// Others may write here: what asks after a commit of theirs has to look once more.
+    /// Whether applications can write to the intake. If so, read-your-writes consistency requires reading it
+    /// again for later requests.
     pub is_shared: bool,
 }
 
-/// Called with the name of an environment in which external commands wait. It may be called by any thread, for no reason, and while
-/// the store is at work: it does nothing that could wait for the store.
+/// A callback that receives the name of an environment with pending external commands. It may be called from
+/// any thread, spuriously, and during a store operation, so it must never block on the store.
 pub type Wake = Arc<dyn Fn(&str) + Send + Sync>;
 
-/// The right to write one environment.
+/// The exclusive write handle for one environment.
 pub trait Store: Send {
     /// Writes all of `changes` and makes it durable.
     ///
@@ -135,73 +139,76 @@ pub trait Store: Send {
     /// [`Store::resolve`].
     fn commit(&mut self, changes: &ChangeSet) -> Result<(), StoreError>;
 
-    /// How long the last commit that went through waited for its changes to reach the medium, the rest of it having been
-    /// work of the processor; `None`: the store cannot tell.
+    /// Returns how long the last successful commit waited for its flush, as opposed to using CPU time, or
+    /// `None` if the store cannot measure it.
     fn last_flush(&self) -> Option<Duration> {
         None
     }
 
-    /// After `Unknown`: claims the number of the lost commit, so that either it is found to have happened or it
-    /// never can. After `Lost` the owner has to open again.
+    /// Resolves a commit that returned `Unknown` by claiming its number: either it has succeeded or it no
+    /// longer can. After `Lost`, the owner must reopen the environment.
     ///
     /// # Errors
     /// As [`Store::commit`]; the outcome stays unknown.
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError>;
 
-    /// A reader, which may be used from another thread while commits go on. It may outlive the store; what it reads
-    /// then is whatever is committed.
+    /// Returns a reader that another thread can use concurrently with commits. It may outlive the store, and
+    /// then keeps reading committed data.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`, `Closed`.
     fn reader(&mut self) -> Result<Box<dyn StoreReader>, StoreError>;
 
-    /// Room left.
+    /// Returns the store's disk usage.
     ///
     /// # Errors
     /// `Unavailable`, `Closed`.
     fn stats(&mut self) -> Result<StoreStats, StoreError>;
 
-    /// Begins a copy of all rows in a new file, which [`Store::copy_on`] carries on while commits go on. It ends up as of its last
-    /// step. One that is under way is given up.
+    /// Starts an online copy into a new file, cancelling any copy in progress. Advance it with
+    /// [`Store::copy_on`]. The result is consistent as of the last step.
     ///
     /// # Errors
-    /// `Unavailable`: also if this store makes no copies of itself. `Full`, `Corrupt`, `Closed`.
+    /// `Unavailable` (also if the store does not support copies), `Full`, `Corrupt`, `Closed`.
     fn begin_copy(&mut self, _to: &Path) -> Result<(), StoreError> {
         Err(no_copies())
     }
 
-    /// Copies so many pages more, between two commits.
+    /// Copies the given number of pages. Call it between commits.
     ///
     /// # Errors
-    /// As [`Store::begin_copy`], also if there is no copy under way; the copy is given up.
+    /// As [`Store::begin_copy`], or if no copy is in progress. An error cancels the copy.
     fn copy_on(&mut self, _pages: u32) -> Result<CopyProgress, StoreError> {
         Err(no_copies())
     }
 
-    /// Gives up a copy that is under way, if there is one.
+    /// Cancels the copy in progress, if any.
     fn end_copy(&mut self) {
         // There is none.
     }
 
-    /// Puts everything in order and lets go. Dropping a store without this is a crash, which loses nothing.
+    /// Closes the store cleanly. Dropping it instead is equivalent to a crash and loses no data.
     ///
     /// # Errors
-    /// Any; the store is closed all the same.
+    /// Any kind. The store is closed regardless.
     fn close(self: Box<Self>) -> Result<(), StoreError>;
 }
 
-/// Reads of one environment. No read holds a snapshot for longer than the call.
+/// A read handle for one environment. No snapshot outlives a method call.
 pub trait StoreReader: Send {
-    /// Reads deliveries, progress and remembered calls by key, all from one snapshot, each kind in the order asked for. Claims are
-    /// asked for in the same way but are no part of the snapshot: a free one is stored for the owner if its lease is held as of the last
-    /// commit, and nothing waits for one that an open transaction holds.
+    /// Reads deliveries, progress rows and idempotency records by key from one snapshot, each kind in request
+    /// order.
+    ///
+    /// Claims are requested the same way but are outside the snapshot. A free claim is acquired for the owner
+    /// if its lease is held as of the last commit. The read does not wait for a claim held by an open
+    /// transaction.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`, `Closed`.
     fn read(&mut self, keys: &[RowKey]) -> Result<Rows, StoreError>;
 
-    /// Reads contents of messages, in the order asked for; `None` where there is none. Data in the row or in one chunk comes
-    /// whole, data in more chunks is named by its length.
+    /// Reads message contents in request order, with `None` for a missing message. Inline and single-chunk
+    /// payloads are returned in full; for larger ones only the length is returned.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`, `Closed`.
@@ -213,9 +220,11 @@ pub trait StoreReader: Send {
     /// `Unavailable`, `Corrupt`, `Closed`.
     fn chunk(&mut self, message: Sequence, number: u32) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Reads commands that were written beside the owner, are committed and not taken: the first `limit` in the order of the intake, and
-    /// what else the transactions wrote that these are of, up to [`EXTERNAL_REST_COMMANDS`] and [`EXTERNAL_REST_BYTES`]. A transaction
-    /// that committed before another began comes first, and a transaction's own come together and in order.
+    /// Reads the first `limit` pending external commands, plus the rest of their transactions up to
+    /// [`EXTERNAL_REST_COMMANDS`] and [`EXTERNAL_REST_BYTES`].
+    ///
+    /// A transaction that committed before another began comes first. Each transaction's commands are
+    /// contiguous and in order.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`, `Closed`.
@@ -224,73 +233,76 @@ pub trait StoreReader: Send {
         Ok(ExternalPage::default())
     }
 
-    /// Reads one page of an ordered scan. `end` is exact: it is set if and only if nothing lies behind the page.
+    /// Reads one page of an ordered scan. `end` is set if and only if no rows follow the page.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`, `Closed`.
     fn scan(&mut self, scan: &Scan) -> Result<Page, StoreError>;
 }
 
-/// A transaction of which more than this lies behind a page of external commands may come in parts.
+/// The maximum number of commands added to a page to complete a transaction. Larger transactions may be
+/// split.
 pub const EXTERNAL_REST_COMMANDS: usize = 4_096;
-/// As [`EXTERNAL_REST_COMMANDS`], of data.
+/// The equivalent of [`EXTERNAL_REST_COMMANDS`] for payload bytes.
 pub const EXTERNAL_REST_BYTES: usize = 32 << 20;
 
-/// Environments of one place: opens them, and remembers what a closed one waits for.
+/// A storage backend. It opens environments and records when closed ones have work due.
 pub trait StoreFactory: Send + Sync {
-    /// Takes ownership of an environment. Whoever held it is fenced. One that is not known becomes known: who must
-    /// not create it asks [`StoreFactory::has_environment`] first.
+    /// Takes ownership of an environment and fences its previous owner. A missing environment is created;
+    /// check [`StoreFactory::has_environment`] first to avoid that.
     ///
-    /// From now until the next [`StoreFactory::set_next_due`] its next due time is the smallest there is, so that what
-    /// an owner that died was waiting for is opened again at once.
+    /// The environment is marked as due immediately until the next [`StoreFactory::set_next_due`], so that it
+    /// is reopened promptly if this owner crashes.
     ///
     /// # Errors
     /// `Unavailable`, `Full`, `Corrupt`.
     fn open(&self, environment: &str) -> Result<(Box<dyn Store>, Opened), StoreError>;
 
-    /// Makes an environment known; it is opened on first use. `false`: it was known.
+    /// Creates an environment without opening it. Returns `false` if it already exists.
     ///
     /// # Errors
     /// `Unavailable`, `Full`.
     fn create_environment(&self, environment: &str) -> Result<bool, StoreError>;
 
-    /// Whether an environment is known.
+    /// Returns whether an environment exists.
     ///
     /// # Errors
     /// `Unavailable`.
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError>;
 
-    /// Stores when a closed environment has to be opened again by itself, in Unix milliseconds; `None`: never.
-    /// Called by its owner, last, before or after it closes.
+    /// Records when a closed environment must be reopened, in Unix milliseconds; `None` means never. The
+    /// owner calls this last, just before or after closing.
     ///
     /// # Errors
-    /// `Unavailable` (also if it is not known), `Full`.
+    /// `Unavailable` (also if the environment does not exist), `Full`.
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError>;
 
-    /// Counts how often this process came to own the place; `None`: it does not own it right now, or has not made sure of that in
-    /// time. What was read or opened under another hold may be of the past, and is told to nobody (design-holes A7).
+    /// Returns the number of this process's current acquisition of the ownership lease, or `None` if the
+    /// lease is lost or was not renewed in time.
+    ///
+    /// State read under an earlier acquisition must not be served: another server may have changed it since.
     fn hold(&self) -> Option<u64> {
         Some(0)
     }
 
-    /// From now on `wake` is called whenever the store learns that external commands wait in an environment, open or not: after each
-    /// commit that adds some at the latest when the next could be read, and at once for what waits already. It replaces the `wake`
-    /// before it.
+    /// Registers `wake`, replacing any earlier callback. It is called for each environment, open or closed,
+    /// that has pending external commands: immediately for existing ones, and after each commit that adds
+    /// more.
     fn watch(&self, wake: Wake) {
         drop(wake);
     }
 
-    /// Environments that have no open store of this factory and have to be opened at or before `now`, in Unix
-    /// milliseconds; at most `limit`, those due first in front.
+    /// Returns up to `limit` environments that are due at or before `now` (Unix milliseconds) and are not
+    /// open in this factory, earliest first.
     ///
     /// # Errors
     /// `Unavailable`.
     fn due_environments(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError>;
 
-    /// Begins a backup in a directory that is not there yet.
+    /// Starts a backup in a directory that must not exist yet.
     ///
     /// # Errors
-    /// `Unavailable`: also if this place makes no backups. `Full`.
+    /// `Unavailable` (also if the backend does not support backups), `Full`.
     fn begin_backup(&self, _to: &Path) -> Result<Box<dyn Backup>, StoreError> {
         Err(no_copies())
     }

@@ -1,9 +1,9 @@
-//! The memory store: the reference of the contract, and the disk under the simulator.
+//! The in-memory store: the reference implementation of the contract, and the simulator's disk.
 //!
-//! [`MemoryDisk`] is what survives a crash: drop every [`MemoryStore`] and open again. It is deterministic: it asks
-//! neither for the time nor for randomness, and everything it walks over is ordered.
+//! [`MemoryDisk`] holds the durable state. To simulate a crash, drop every [`MemoryStore`] and reopen. The
+//! store is deterministic: it uses no clock or randomness and iterates only over ordered collections.
 //!
-//! Invariant: each index set holds exactly the keys of the rows that belong in it (`memory/environment.rs`).
+//! Invariant: each index holds exactly the keys of the rows that belong in it (`memory/environment.rs`).
 
 mod beside;
 mod environment;
@@ -29,7 +29,7 @@ pub use beside::{BesideError, MemoryBeside};
 use environment::Environment;
 pub use store::MemoryStore;
 
-/// What survives a crash: environments in memory. A clone is another handle to the same disk.
+/// An in-memory [`StoreFactory`] whose data outlives the stores it opens. Clones share the same data.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDisk {
     shared: Arc<Mutex<Contents>>,
@@ -46,11 +46,11 @@ pub struct MemoryDump {
     pub queues: Vec<QueueRow>,
     /// All counters.
     pub counters: Vec<CountersRow>,
-    /// All messages, with as much of their data as a reader gets.
+    /// All messages, with contents as a reader would return them.
     pub messages: Vec<MessageRow>,
     /// All deliveries.
     pub deliveries: Vec<DeliveryRow>,
-    /// All remembered calls.
+    /// All idempotency records.
     pub dedup: Vec<DedupRow>,
     /// All chunks.
     pub chunks: Vec<ChunkRow>,
@@ -62,13 +62,13 @@ pub struct MemoryDump {
     pub runs: Vec<RunRow>,
     /// All triggers.
     pub triggers: Vec<TriggerRow>,
-    /// What pushes are signed with.
+    /// The push signing secret.
     pub secret: SecretRow,
     /// All low-water marks.
     pub low_water: Vec<LowWater>,
-    /// All external commands that wait, in their order.
+    /// All pending external commands, in order.
     pub external: Vec<External>,
-    /// All keys of leases that are stored for good.
+    /// All committed lease claims.
     pub claims: Vec<(LeaseKey, Claim)>,
 }
 
@@ -76,7 +76,7 @@ pub struct MemoryDump {
 #[derive(Debug, Default)]
 struct Contents {
     environments: BTreeMap<String, Known>,
-    /// Not copied with the data: lineage and last commit of each environment (design-holes A3).
+    /// Each environment's lineage and last commit. Excluded from copies, so that a restore can be detected.
     witnesses: BTreeMap<String, Witness>,
     next_lineage: u64,
     /// How often a copy was put in place of the data.
@@ -110,14 +110,14 @@ struct Witness {
 }
 
 impl MemoryDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// A copy of all data, as a backup would take it: what tells a restart from a restore is not in it, so the
-    /// copy opens as [`Lineage::Restored`].
+    /// Copies all data, as a backup would. Lineage markers are excluded, so the copy opens as
+    /// [`Lineage::Restored`].
     #[must_use]
     pub fn copy(&self) -> Self {
         let contents = self.lock();
@@ -137,9 +137,8 @@ impl MemoryDisk {
         Self { shared: Arc::new(Mutex::new(copy)) }
     }
 
-    /// Puts the data of `copy` in place of this disk's, under the feet of whoever has it open. What tells a restart
-    /// from a restore stays, so an older copy opens as [`Lineage::Restored`], and one of this very moment as
-    /// [`Lineage::Restarted`].
+    /// Replaces this disk's data with `copy`, even while stores are open. Lineage markers are kept, so an
+    /// older copy opens as [`Lineage::Restored`] and an up-to-date one as [`Lineage::Restarted`].
     pub fn restore(&self, copy: &Self) {
         let mut environments = copy.lock().environments.clone();
         environments.values_mut().for_each(|known| known.data.intake.end_all());
@@ -151,13 +150,13 @@ impl MemoryDisk {
         }
     }
 
-    /// All rows of an environment; empty if there is none of that name.
+    /// Returns all rows of an environment, or an empty dump if it does not exist.
     #[must_use]
     pub fn dump(&self, environment: &str) -> MemoryDump {
         self.lock().environments.get(environment).map(|known| known.data.dump()).unwrap_or_default()
     }
 
-    /// What [`Store::stats`] says about room from now on.
+    /// Sets the `space_low` flag that [`Store::stats`] reports.
     pub fn set_space_low(&self, space_low: bool) {
         self.lock().space_low = space_low;
     }

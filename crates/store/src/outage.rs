@@ -1,12 +1,12 @@
-//! How often an outage is told, by whoever tries again and again: once when it begins, once a minute while it lasts, and once when it is
-//! over. Each attempt would fill a log in the hours in which somebody has to read it.
+//! Rate-limits logging in retry loops. An outage is logged when it starts, once a minute while it lasts and
+//! when it ends, so that retries do not flood the log during an incident.
 
 use std::time::Duration;
 
 /// While it lasts it is told again this often.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
-/// What does not work for a while. Times are of a clock that never goes back.
+/// The logging state of an outage. Times must come from a monotonic clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Outage(Option<Told>);
 
@@ -17,7 +17,7 @@ struct Told {
 }
 
 impl Outage {
-    /// An attempt failed. If that is to be told: for how long they have.
+    /// Records a failure. Returns the outage's duration so far if this failure should be logged.
     #[must_use]
     pub fn failed(&mut self, now: Duration) -> Option<Duration> {
         let Some(told) = &mut self.0 else {
@@ -31,7 +31,7 @@ impl Outage {
         Some(now.saturating_sub(told.since))
     }
 
-    /// An attempt worked. If others had failed before it: for how long they had.
+    /// Records a success. Returns the duration of the outage that it ended, if any.
     #[must_use]
     pub fn over(&mut self, now: Duration) -> Option<Duration> {
         self.0.take().map(|told| now.saturating_sub(told.since))

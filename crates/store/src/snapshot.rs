@@ -1,7 +1,8 @@
-//! All rows of an environment from one consistent read, as an export takes them.
+//! Consistent snapshots of a whole environment, used for export.
 //!
-//! A [`Snapshot`] may hold a read transaction for as long as it lives. None is made of files that a server has open: it is for a place
-//! that nobody serves, for a backup, or for a database, where it keeps old rows from being removed for so long.
+//! A [`Snapshot`] may hold a read transaction for its lifetime. On SQLite it therefore reads only a backup or
+//! a data directory without a running server. On PostgreSQL it can run alongside a server, but holds back
+//! vacuum.
 
 use millpond_core::id::CommitSequence;
 use millpond_core::row::{
@@ -11,41 +12,41 @@ use millpond_core::row::{
 
 use crate::StoreError;
 
-/// Rows of one page, at most.
+/// The maximum number of rows in a page.
 pub const PAGE_ROWS: usize = 1_000;
 
-/// A page ends with the row that brings its contents to so many bytes.
+/// The content size at which a page ends. The row that reaches it is included.
 pub const PAGE_BYTES: usize = 1 << 20;
 
-/// A place that nobody serves, a backup or a database, and the environments in it.
+/// A source of snapshots: an unused data directory, a backup or a database.
 pub trait Snapshots {
-    /// The names of all environments, in their order.
+    /// Returns the names of all environments, sorted.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`.
     fn environments(&self) -> Result<Vec<String>, StoreError>;
 
-    /// One environment as it is now.
+    /// Takes a snapshot of one environment.
     ///
     /// # Errors
-    /// `Unavailable`: also if there is none of this name. `Corrupt`.
+    /// `Unavailable` (also if the environment does not exist), `Corrupt`.
     fn snapshot(&self, environment: &str) -> Result<Box<dyn Snapshot>, StoreError>;
 }
 
-/// One environment, as of one moment.
+/// A point-in-time view of one environment.
 pub trait Snapshot {
-    /// What is known before the rows are read.
+    /// Returns the snapshot's metadata.
     fn head(&self) -> &SnapshotHead;
 
-    /// The next page: rows of one kind, within [`PAGE_ROWS`] and [`PAGE_BYTES`]. Kinds come in the order of [`RowKind::ALL`],
-    /// the rows of each in the order of their keys. Empty: there are no more.
+    /// Returns the next page, or an empty one at the end. A page holds rows of one kind, bounded by
+    /// [`PAGE_ROWS`] and [`PAGE_BYTES`]. Rows are ordered by kind ([`RowKind::ALL`]), then by key.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`.
     fn next_page(&mut self) -> Result<Vec<StoredRow>, StoreError>;
 }
 
-/// What stands before the rows.
+/// The metadata of a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotHead {
     /// The last commit.
@@ -56,7 +57,7 @@ pub struct SnapshotHead {
     pub counts: RowCounts,
 }
 
-/// Kinds of rows, in the order in which they are read: what a row needs stands before it.
+/// The kinds of row, in dependency order, which is also the order in which they are read.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RowKind {
     /// A queue, with its counters.
@@ -67,9 +68,9 @@ pub enum RowKind {
     Run,
     /// A trigger.
     Trigger,
-    /// What pushes are signed with.
+    /// The push signing secret.
     Secret,
-    /// A remembered call.
+    /// An idempotency record.
     Dedup,
     /// A chunk.
     Chunk,
@@ -93,7 +94,7 @@ impl RowKind {
         Self::Delivery,
     ];
 
-    /// The word for it.
+    /// Returns the kind's name.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -109,7 +110,7 @@ impl RowKind {
         }
     }
 
-    /// What comes behind it.
+    /// Returns the next kind in read order.
     #[must_use]
     pub fn next(self) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind > self)
@@ -121,13 +122,13 @@ impl RowKind {
 pub struct RowCounts([u64; RowKind::ALL.len()]);
 
 impl RowCounts {
-    /// Rows of one kind.
+    /// Returns the count for one kind.
     #[must_use]
     pub fn of(&self, kind: RowKind) -> u64 {
         self.iter().find(|(other, _)| *other == kind).map_or(0, |(_, count)| count)
     }
 
-    /// More rows of one kind.
+    /// Adds to the count for one kind.
     pub fn add(&mut self, kind: RowKind, rows: u64) {
         for (other, count) in RowKind::ALL.into_iter().zip(&mut self.0) {
             if other == kind {
@@ -136,12 +137,12 @@ impl RowCounts {
         }
     }
 
-    /// Each kind with its count.
+    /// Iterates over the kinds and their counts.
     pub fn iter(&self) -> impl Iterator<Item = (RowKind, u64)> {
         RowKind::ALL.into_iter().zip(self.0)
     }
 
-    /// Rows of all kinds.
+    /// Returns the sum of all counts.
     #[must_use]
     pub fn total(&self) -> u64 {
         self.0.iter().fold(0, |total, rows| total.saturating_add(*rows))
@@ -159,21 +160,21 @@ pub enum StoredRow {
     Run(RunRow),
     /// A trigger.
     Trigger(Box<TriggerRow>),
-    /// The secret.
+    /// The push signing secret.
     Secret(SecretRow),
-    /// A remembered call.
+    /// An idempotency record.
     Dedup(Box<DedupRow>),
     /// A chunk.
     Chunk(ChunkRow),
     /// An upload.
     Upload(UploadRow),
-    /// A delivery, and the message under its sequence, if there is one. Data in chunks, be it one, is named by its length: the
-    /// chunks are rows of their own.
+    /// A delivery and its message, if it has one. For a chunked payload, even of one chunk, only the length
+    /// is included; the chunks are separate rows.
     Delivery(Box<DeliveryRow>, Option<MessageRow>),
 }
 
 impl StoredRow {
-    /// Its kind.
+    /// Returns the row's kind.
     #[must_use]
     pub fn kind(&self) -> RowKind {
         match self {
@@ -189,7 +190,7 @@ impl StoredRow {
         }
     }
 
-    /// Bytes of contents that it holds.
+    /// Returns the size of the message content in this row.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         match self {

@@ -1,8 +1,8 @@
-//! The leases that a worker holds: when each is to be extended, and when it has to count as lost.
+//! Tracks a worker's leases: when to extend each one and when to consider it lost.
 //!
-//! Times are the worker's own, on its monotonic clock: a server whose clock is wrong cannot confuse it. A lease is counted
-//! from the begin of the call that granted or extended it, so it never seems to last longer than it does; only for the
-//! first grant it is the end, as that call may have waited.
+//! Deadlines use the worker's monotonic clock, so server clock skew does not matter. An extension is timed
+//! from the start of its request, which never overestimates the lease. The initial grant is timed from the
+//! response instead, because the request may have been a long poll.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! How long one try of a call about leases may take. A call that hangs must leave time for another before the lease ends.
+//! Timeouts for ack, nack and extend requests. A hung request must leave time for a retry before the lease
+//! expires.
 
 use std::time::Duration;
 

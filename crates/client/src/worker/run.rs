@@ -1,5 +1,4 @@
-//! One run of a worker: a loop over what can happen next. Everything is decided here, on one task; functions and calls
-//! run beside it.
+//! The worker's event loop. One task makes all decisions, while handlers and requests run concurrently.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::pending;

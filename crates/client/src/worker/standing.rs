@@ -1,4 +1,4 @@
-//! How what a worker takes from is going, queue or group.
+//! Fetches the visibility timeout and backlog of a worker's queue or group.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Pushes in Vercel's form, header by header.
+//! Tests each header of the Vercel push format.
 
 use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
 use proptest::prelude::*;

@@ -1,4 +1,5 @@
-//! Environments of one place: names, isolation, and what closed ones wait for (design-holes B8).
+//! Environment names, isolation and due times. Without a stored due time, delayed work in a closed
+//! environment would never run.
 
 use millpond_store::{Lineage, StoreErrorKind};
 

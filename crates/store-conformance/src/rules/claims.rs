@@ -1,4 +1,4 @@
-//! The right to end a lease that could be settled from beside: whoever stores its key first has it (design-holes A5).
+//! Lease claims: the first to insert a lease's key gets to end it, so SQL and the owner can never both do so.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Commands that are written beside the owner: each committed one comes once, in order (design-holes B11).
+//! Every committed external command is read once and in order, even when transactions overlap.
 
 use std::sync::Arc;
 use std::sync::mpsc;

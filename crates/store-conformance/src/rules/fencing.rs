@@ -1,4 +1,5 @@
-//! One owner, commits in order, and certainty after an unknown outcome (design-holes A4).
+//! Fencing: a replaced owner cannot write, commits cannot be reordered, and an in-doubt commit can be
+//! resolved.
 
 use millpond_core::RowKey;
 use millpond_core::Scan;

@@ -1,4 +1,4 @@
-//! What an owner finds after a restart, a crash, and the restore of a copy (design-holes A3).
+//! Recovery after a restart, crash or restore. A restore must be detected, because only it voids leases.
 
 use millpond_core::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
 use millpond_core::row::{DeliveryState, Hold, QueueRow, ReadyKey};

@@ -1,8 +1,13 @@
-//! The owner's claims on leases that SQL may end (design-holes A5): whoever stores the key of a lease first ends it.
+//! The owner's claims on leases that SQL can settle. The first to insert a lease's key gets to end the lease,
+//! so a message is never both completed from SQL and redelivered.
 //!
-//! What an open transaction holds shows only to who waits for it. So a claim waits a moment and no longer: first for all keys at once,
-//! then for each of them, within a time that one call may take. What was not come to in that time is answered as held, which is always
-//! safe: it is asked for again in a second. Keys that were found to be held come last, so that no number of them keeps others waiting.
+//! An uncommitted insert can only be detected by waiting on it. Claims therefore use a short lock timeout,
+//! first for all keys together and then key by key, within a time budget per call. Keys not reached in time
+//! are reported as held, which is safe: they are retried a second later. Keys already found held go last so
+//! that they cannot starve the others.
+//!
+//! One call covers a few hundred held keys. A transaction that settles many more can delay the expiry of
+//! other leases by seconds, and after a rollback its messages return over several seconds.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

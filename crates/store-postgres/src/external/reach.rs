@@ -1,7 +1,8 @@
-//! Where a reader of the intake has to look: by transactions, since a snapshot tells which of them have ended.
+//! Tracks which transaction IDs the next intake read must cover.
 //!
-//! What a read does not see, although it looks everywhere, is written by a transaction that was open then or begins later. So the next
-//! read leaves out whatever else is gone, however many transactions are open, and for however long.
+//! Any row that a complete read misses belongs to a transaction that was open in its snapshot or began later.
+//! The next read can therefore skip all other consumed rows, however many transactions stay open and for
+//! however long.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,5 +1,5 @@
-//! The transaction in whose midst a page of the intake ends: its rest comes with the page, so that what one transaction wrote is taken in by
-//! one commit and seen at once. If that is more than may come with a page, the transaction comes in parts.
+//! Extends an intake page to the end of its last transaction, so that the transaction's commands become
+//! visible in one commit. A transaction that exceeds the extension limits is split across commits.
 
 use millpond_store::{EXTERNAL_REST_BYTES, EXTERNAL_REST_COMMANDS, StoreError};
 use tokio_postgres::Row;

@@ -1,4 +1,5 @@
-//! How far the database's clock is from this machine's (design-holes A12).
+//! Measures clock skew between the database and this machine. SQL functions use the database's clock, so skew
+//! shifts their times relative to the server's. It is reported in the log, not by `why`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};

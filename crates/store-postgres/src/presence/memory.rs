@@ -1,4 +1,5 @@
-//! What this process saw durable, by which it knows a database that lacks it (design-holes A4).
+//! Remembers the commits that this process saw become durable, to detect a failover or restore that lost
+//! them.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

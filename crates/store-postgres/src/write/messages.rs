@@ -1,4 +1,4 @@
-//! Messages, deliveries, remembered calls and chunks of one change set, as statements.
+//! Statements that write messages, deliveries, idempotency records and chunks.
 
 use std::collections::BTreeSet;
 

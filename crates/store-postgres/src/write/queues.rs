@@ -1,4 +1,4 @@
-//! Queues, counters, segments, runs, triggers and the secret of one change set, as statements.
+//! Statements that write queues, counters, segments, runs, triggers and the signing secret.
 
 use millpond_core::ChangeSet;
 use millpond_store::persisted::{live_to_bytes, queue_spec_to_text, role_columns, trigger_spec_to_text};

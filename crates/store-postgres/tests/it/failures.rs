@@ -225,7 +225,8 @@ fn a_connection_that_is_lost_behind_a_commit_has_not_lost_it() {
     assert!(commit(&mut owner).expect("it works"));
 }
 
-/// What the primary has may be lost with it: that it is there is not enough to say so (design-holes B9).
+/// A commit that only the primary has can be lost in a failover, so finding it there does not prove it
+/// durable.
 #[test]
 fn a_commit_that_no_standby_has_is_not_known_to_have_happened() {
     let cluster = cluster();

@@ -1,4 +1,5 @@
-//! What a database is taken for that is found elsewhere, or at another time (design-holes A3, A4): each case, on clusters.
+//! Checks on real clusters whether a moved or rolled-back database opens as a restart, which keeps leases, or
+//! as a restore, which voids them.
 
 use std::sync::Arc;
 

@@ -101,7 +101,7 @@ fn a_connection_is_protected_as_sslmode_says() {
             open(&cluster, &format!("sslmode={mode}&{theirs}")).expect_err("nobody knows the authority");
         assert!(refused.contains("UnknownIssuer") && refused.contains("sslmode="), "{refused}");
     }
-    // What cannot be had is refused, not passed over: see the known issues.
+    // Unsupported security options must be rejected, not silently ignored.
     let refused = open(&cluster, "sslmode=require&channel_binding=require").expect_err("it is not supported");
     assert!(refused.contains("channel binding"), "{refused}");
     assert!(open(&cluster, "sslmode=disable").expect_err("it takes TLS only").contains("pg_hba.conf"));

@@ -1,4 +1,4 @@
-//! Every row of an environment, by full scans that use no index of the store's own reads. For checks only.
+//! Dumps an environment for verification, using full scans that avoid the indexes under test.
 
 use std::sync::Arc;
 

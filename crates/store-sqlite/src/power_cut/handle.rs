@@ -1,6 +1,6 @@
-//! Open files, as SQLite uses them.
+//! SQLite's I/O methods for an open simulated file.
 //!
-//! Invariant: a handle's `Open` is alive from [`put`] to `close`, which SQLite calls exactly once.
+//! Invariant: a handle's `Open` lives from [`put`] until `close`, which SQLite calls exactly once.
 #![allow(unsafe_code, reason = "SQLite's file layer is a table of C functions")]
 
 use std::ffi::{c_int, c_void};

@@ -1,4 +1,4 @@
-//! One file: what is durable, what a reader sees, and the writes between the two.
+//! One simulated file: its durable contents, its visible contents and its unflushed writes.
 
 /// What a disk writes whole or not at all.
 pub(super) const SECTOR: usize = 512;

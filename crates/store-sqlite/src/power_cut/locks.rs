@@ -1,4 +1,4 @@
-//! Locks between connections of one process: on the database file, and on the slots of the log's index.
+//! In-process locks on the database file and the WAL index slots.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The files of one disk, its directory, and the faults that are due.
+//! One simulated disk: its files, its directory and its scheduled faults.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;

@@ -1,4 +1,4 @@
-//! The log's index, which the connections of a database share: memory at addresses that stay, and its locks.
+//! The WAL index shared by a database's connections: memory regions with stable addresses, and their locks.
 #![allow(unsafe_code, reason = "SQLite takes this memory by its address")]
 
 use std::sync::{Mutex, PoisonError};

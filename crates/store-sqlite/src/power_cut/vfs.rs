@@ -1,5 +1,5 @@
-//! SQLite's file layer over [`Medium`]: one layer for the whole process, whose paths begin with the number of a disk.
-//! What is done with an open file is in `handle.rs`.
+//! A process-wide SQLite VFS over [`Medium`]. Each path starts with a disk number. Operations on open files
+//! are in `handle.rs`.
 #![allow(unsafe_code, reason = "SQLite's file layer is a table of C functions")]
 
 use std::collections::BTreeMap;

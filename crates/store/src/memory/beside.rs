@@ -1,4 +1,4 @@
-//! A transaction beside the owner of an environment of a [`MemoryDisk`], as a database's SQL functions would run in one.
+//! Simulates an application transaction that calls the SQL functions, on a [`MemoryDisk`].
 
 use millpond_core::command::{LeaseRef, MessageRef};
 use millpond_core::external::{External, ExternalAction, ExternalCommand, ExternalSend, ExternalSettle};

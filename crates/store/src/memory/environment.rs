@@ -1,8 +1,8 @@
-//! Rows of one environment in ordered maps, with an ordered set for each order that can be scanned.
+//! One environment's rows in ordered maps, with an ordered set for each index.
 //!
-//! Invariant: `ready` holds the ready key of each delivery that is ready, `due` the due key of each that is not,
-//! `expiry` the expiry key of every delivery, `progress` cursor, message and sequence of each that is a group's progress,
-//! `dedup_expiry` the expiry of every remembered call, and nothing else.
+//! Invariant: the indexes match the rows exactly. `ready` covers ready deliveries, `due` all other
+//! deliveries, `expiry` every delivery, `progress` the groups' progress rows and `dedup_expiry` every
+//! idempotency record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};

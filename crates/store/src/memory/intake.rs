@@ -1,6 +1,6 @@
-//! What was written beside the owner: commands that wait to be taken in, and who has the keys of which leases.
+//! The in-memory intake: pending external commands and lease claims.
 //!
-//! Invariant: `places` holds the place in `waiting` of each command that waits, and nothing else.
+//! Invariant: `places` maps exactly the pending commands to their positions in `waiting`.
 
 use std::collections::BTreeMap;
 

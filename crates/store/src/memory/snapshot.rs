@@ -1,4 +1,4 @@
-//! Environments of a [`MemoryDisk`] as snapshots: a dump, handed out in pages.
+//! Snapshots of a [`MemoryDisk`], implemented as a paginated dump.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The right to write one environment of a [`MemoryDisk`], and its readers.
+//! The write and read handles for one environment of a [`MemoryDisk`].
 
 use std::sync::Arc;
 
