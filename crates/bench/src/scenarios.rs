@@ -1,4 +1,4 @@
-//! What is measured. Each scenario answers one line of the design's table of goals.
+//! The benchmark scenarios. Each measures one of the engine's throughput, latency or memory goals.
 
 mod at_once;
 mod backlog;

@@ -1,8 +1,8 @@
-//! Dispatch: one file per command under `apply/`.
+//! Dispatches each command to its module in `apply/`.
 //!
-//! A command either changes nothing of its own and says which rows it needs, or is applied whole. Checks come first, in the order
-//! that each file documents; changes follow, and cannot fail. What is due where messages come from may be worked off before the checks:
-//! that would have happened without the command as well.
+//! A command either applies in full, or changes nothing and reports the rows it needs. Validation comes
+//! first, in the order that each module documents; the changes that follow cannot fail. Due work on the
+//! source queue may be processed before validation, since it would have happened without the command.
 
 mod append_upload;
 mod begin_upload;

@@ -1,4 +1,4 @@
-//! What one commit writes, and what reads and scans answer: the words that core and stores share.
+//! The types shared by the core and the stores: change sets, read requests and their results.
 
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
@@ -88,9 +88,9 @@ impl StoredOrder {
     }
 }
 
-/// Where an order begins: as of the commit that wrote it, and until another does, every row that is of use sorts behind it. Rows that
-/// wait for their removal may lie before it. A hint for stores in which rows that are gone stay in the way of scans; others need not
-/// keep it (design-holes B11).
+/// The low-water mark of an index. Until a later commit replaces it, every live row sorts after it; rows
+/// awaiting deletion may sort before it. It lets scans skip PostgreSQL's dead tuples. Other stores need not
+/// keep it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LowWater {
     /// The order.
@@ -182,7 +182,8 @@ pub struct LeaseKey {
     pub generation: LeaseGeneration,
 }
 
-/// Who may end a lease (design-holes A5). Whoever stores its key first.
+/// The right to end a lease. It goes to the first transaction that inserts the lease's key, so a message
+/// cannot be both completed from SQL and redelivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Claim {
     /// The owner: the key is stored for it now, or was before. Final: nobody settles this lease from beside any more.

@@ -1,4 +1,4 @@
-//! Everything that can happen to an environment, as data.
+//! The commands that read or change an environment.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,174 +10,176 @@ use crate::row::{DeliveryState, DueKey, MessageContent, ReadyKey};
 use crate::spec::{QueueSpec, TriggerSpec};
 use crate::time::Timestamp;
 
-/// An input of the core. Each has its file under `apply/`; what undoes or ends another stands with that.
+/// A request to the core. The implementations are in `apply/`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Command {
-    /// Store the next part of an upload's data.
+    /// Stores the next chunk of an upload.
     AppendUpload(AppendUpload),
-    /// Begin to send a message whose data comes in parts.
+    /// Starts a chunked upload of a large message.
     BeginUpload(BeginUpload),
-    /// Look at a page of a queue's messages in one state. Nothing is leased or counted.
+    /// Reads a page of a queue's messages in one state, without leasing them.
     Browse(Browse),
-    /// Give an upload up; nobody will finish it.
+    /// Cancels an upload.
     CancelUpload(UploadId),
-    /// Forget a call that waits; its caller is gone.
+    /// Cancels a waiting request whose caller has gone.
     CancelWait(WaiterId),
-    /// Who asked for data in chunks has read it, or reads no more.
+    /// Releases the pin taken by [`Command::OpenData`].
     CloseData(PinId),
-    /// Make a queue.
+    /// Creates a queue, topic, group or partition.
     CreateQueue(CreateQueue),
-    /// Remove one message that is not leased.
+    /// Deletes a message that is not leased.
     DeleteMessage(MessageRef),
-    /// Remove a queue and all that is in it.
+    /// Deletes a queue and all its messages.
     DeleteQueue(DeleteQueue),
-    /// Remove triggers.
+    /// Deletes triggers.
     DeleteTriggers(TriggersOf),
-    /// Make the message whose data was uploaded.
+    /// Completes an upload and sends its message.
     FinishUpload(FinishUpload),
-    /// Look at one message.
+    /// Reads one message.
     GetMessage(MessageRef),
-    /// Look at a queue.
+    /// Reads a queue and its status.
     GetQueue {
-        /// Its name.
+        /// The queue's name.
         queue: Box<str>,
     },
-    /// Take messages to work on.
+    /// Leases messages from a queue or group.
     Lease(Lease),
-    /// Take one message of a topic to work on, named by its id.
+    /// Leases one topic message by ID.
     LeaseMessage(LeaseMessage),
-    /// Ask whether a lease is held, and until when.
+    /// Checks whether a lease is held and when it expires.
     LeaseState {
-        /// Name of the queue or group that it was taken from.
+        /// The name of the queue or group that granted the lease.
         queue: Box<str>,
         /// The lease.
         lease: LeaseRef,
     },
-    /// Look at queues, topics, or what belongs to a topic, in the order of their names.
+    /// Lists queues, topics, groups or partitions, ordered by name.
     ListQueues {
-        /// Which.
+        /// The kind of resource to list.
         listed: Listed,
-        /// Begin behind this name, which need not be a queue's; `None`: at the beginning.
+        /// Starts after this name, which need not exist. `None` starts at the beginning.
         after: Option<Box<str>>,
-        /// From the last name to the first.
+        /// Whether to list in descending order.
         descending: bool,
-        /// At most so many: 1 to [`crate::limits::LISTED_QUEUES_MAX`].
+        /// The maximum number of results. Range: 1 to [`crate::limits::LISTED_QUEUES_MAX`].
         limit: usize,
     },
-    /// Look at triggers, all of them, in the order of their ids.
+    /// Lists all triggers, ordered by ID.
     ListTriggers,
-    /// Move dead letters to another queue, to start afresh there.
+    /// Moves dead letters to another queue and resets their attempts (redrive).
     MoveMessages(MoveMessages),
-    /// Do something at most once: the same key again gets the first answer.
+    /// Runs a command under an idempotency key. A repeat returns the first outcome.
     Once(Once),
-    /// Read the data of one message, leased or not.
+    /// Opens a message's payload for reading.
     OpenData(OpenData),
-    /// Stop handing messages out.
+    /// Pauses delivery.
     PauseQueue {
-        /// Its name.
+        /// The queue's name.
         queue: Box<str>,
     },
-    /// Remove many messages at once, none of them leased.
+    /// Deletes messages in bulk. Current leases remain valid.
     PurgeQueue {
-        /// Its name.
+        /// The queue's name.
         queue: Box<str>,
-        /// Which.
+        /// The messages to delete.
         target: PurgeTarget,
     },
-    /// Make triggers.
+    /// Creates triggers or replaces those of a deployment.
     PutTriggers(PutTriggers),
-    /// Say how a trigger's target is doing, for [`crate::outcome::Why`]; forgotten when the environment is closed.
+    /// Reports the health of a trigger's target for [`crate::outcome::Why`]. The report is kept only in
+    /// memory.
     ReportTrigger {
-        /// The trigger.
+        /// The trigger's ID.
         id: Box<str>,
-        /// Its identity: what is said of another that had the id before is passed over.
+        /// The trigger's UID. Reports about an earlier trigger with the same ID are ignored.
         uid: Uid,
-        /// What is wrong with it; `None`: nothing.
+        /// The current outage, or `None` if the target is healthy.
         trouble: Option<Trouble>,
     },
-    /// Hand messages out again.
+    /// Resumes delivery.
     ResumeQueue {
-        /// Its name.
+        /// The queue's name.
         queue: Box<str>,
     },
-    /// Make dead letters of a queue's own set ready again, in place.
+    /// Makes messages in a queue's dead-letter set ready again (replay).
     Revive(Revive),
-    /// Put messages into a queue.
+    /// Sends messages.
     Send(Send),
-    /// Set what pushes are signed with.
+    /// Sets the push signing secret.
     SetSecret(SetSecret),
-    /// Whether the store has room; while it has none, sends are refused and all else goes on.
+    /// Reports the store's free space. While it is low, sends are rejected and other commands continue.
     SetSpace {
-        /// It has none.
+        /// Whether space is low.
         low: bool,
     },
-    /// End or extend leases and send, all in one.
+    /// Settles leases and sends messages in one commit.
     Settle(Settle),
-    /// Take in a page of what was written beside the owner, in its order.
+    /// Applies a page of commands sent from SQL, in order.
     TakeExternal(Vec<External>),
-    /// Time has passed: work off what is due.
+    /// Processes work that has become due.
     Tick,
-    /// Take grants back whose answer nobody got (design-holes B13).
+    /// Revokes leases whose response never reached the client, so that they do not use up an attempt.
     Undo(Vec<LeaseRef>),
-    /// Give a queue other policies or annotations.
+    /// Replaces a queue's policies and annotations.
     UpdateQueue(UpdateQueue),
 }
 
-/// See [`Command::PutTriggers`]. All are made in one commit, or none. For one group and deployment, topics must not overlap.
+/// Arguments of [`Command::PutTriggers`]. The triggers are created atomically. Triggers of the same group and
+/// deployment must not match the same topic.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PutTriggers {
-    /// The deployment that they belong to, whose triggers they replace, and which is the current one from then on. `None`: they belong
-    /// to none, and their ids must be new.
+    /// The deployment whose triggers are replaced; it becomes the current one. With `None` the triggers are
+    /// standalone and their IDs must be new.
     pub deployment: Option<Box<str>>,
-    /// Which; at least one.
+    /// The triggers, at least one.
     pub triggers: Vec<NewTrigger>,
-    /// Check everything and store nothing.
+    /// Validates the command without applying it.
     pub validate_only: bool,
 }
 
-/// A trigger to be made; see [`crate::row::TriggerRow`].
+/// A trigger to create. See [`crate::row::TriggerRow`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewTrigger {
-    /// Its id.
+    /// The trigger's ID.
     pub id: Box<str>,
     /// The topic, or a prefix followed by `*`.
     pub topic: Box<str>,
-    /// The group.
+    /// The consumer group's ID.
     pub group: Box<str>,
-    /// Where to: 1 to 2,048 bytes.
+    /// The URL to push to, 1 to 2,048 bytes.
     pub target: Box<str>,
-    /// Its policies.
+    /// The trigger's policies.
     pub spec: TriggerSpec,
 }
 
-/// Some triggers.
+/// A selection of triggers.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TriggersOf {
-    /// The one of this id.
+    /// The trigger with this ID.
     Id(Box<str>),
-    /// All of a deployment.
+    /// All triggers of this deployment.
     Deployment(Box<str>),
 }
 
-/// Why a trigger's target gets nothing for the time being.
+/// An outage of a push target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Trouble {
-    /// Since when.
+    /// When the outage began.
     pub since: Timestamp,
-    /// What the last try said; at most 1,024 bytes are kept.
+    /// The error from the last attempt, truncated to 1,024 bytes.
     pub error: Box<str>,
-    /// When it is tried again.
+    /// When the next attempt is due.
     pub next_try: Timestamp,
 }
 
-/// See [`Command::SetSecret`].
+/// Arguments of [`Command::SetSecret`].
 #[derive(Clone, PartialEq, Eq)]
 pub struct SetSecret {
-    /// The secret, drawn by the caller: 1 to 256 bytes.
+    /// The new secret, generated by the caller: 1 to 256 bytes.
     pub secret: Box<str>,
-    /// How long the one before goes on signing: 0 to 30 days.
+    /// How long pushes are also signed with the previous secret. Range: 0 to 30 days.
     pub grace: Duration,
-    /// Only if there is none. The answer is the one that there is.
+    /// Keeps and returns the existing secret, if there is one.
     pub only_if_none: bool,
 }
 
@@ -187,373 +189,383 @@ impl std::fmt::Debug for SetSecret {
     }
 }
 
-/// Names a call that waits; chosen by the engine, ascending, never reused while the environment is open.
+/// The ID of a waiting request. The engine assigns increasing IDs, unique while the environment is open.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct WaiterId(pub u64);
 
-/// See [`Command::Browse`]. Shows what is neither expired nor purged, as of one moment for each page of the store that it
-/// takes; so a message that changes its place meanwhile may be missed or, in another call, seen twice.
+/// Arguments of [`Command::Browse`]. Expired and purged messages are omitted. Each page read from the store
+/// has its own snapshot, so a message that moves meanwhile may be missed, or appear again on a later page.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Browse {
-    /// Name of the queue.
+    /// The queue's name.
     pub queue: Box<str>,
-    /// The state. Ready messages come in the order in which they would be handed out, others by due time.
+    /// The state to list. Ready messages are in delivery order; others are ordered by due time.
     pub state: DeliveryState,
-    /// Begin behind this place: [`crate::outcome::Browsed::next`] of the page before, for the same state.
+    /// The previous page's [`crate::outcome::Browsed::next`], for the same state.
     pub after: Option<Cursor>,
-    /// Due at or after this time; for dead letters, the time of death. Not for ready ones.
+    /// The earliest due time, or dead-letter time for dead letters. Not valid for ready messages.
     pub from: Option<Timestamp>,
-    /// Due before this time, likewise.
+    /// The exclusive upper bound on the same time.
     pub until: Option<Timestamp>,
-    /// At most so many messages: 1 to 1,000.
+    /// The maximum number of messages. Range: 1 to 1,000.
     pub limit: usize,
-    /// Their contents too, as far as they fit into [`crate::limits::CoreSettings::browse_bytes`].
+    /// Whether to include contents, up to [`crate::limits::CoreSettings::browse_bytes`].
     pub contents: bool,
-    /// Names this call while it waits for what it reads.
+    /// Identifies the request while it waits.
     pub waiter: WaiterId,
 }
 
-/// A place in the order of a queue's messages in one state.
+/// A pagination cursor over a queue's messages in one state.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Cursor {
-    /// In the order of ready messages.
+    /// A position among ready messages.
     Ready(ReadyKey),
-    /// In the order by due time of any other state.
+    /// A position in any other state, ordered by due time.
     Due(DueKey),
 }
 
-/// What a list shows.
+/// The kind of resource to list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Listed {
     /// The environment's queues.
     Queues,
-    /// Its topics.
+    /// The environment's topics.
     Topics,
-    /// The groups of the topic of this name.
+    /// The groups of the named topic.
     Groups(Box<str>),
-    /// The partitions of the topic of this name.
+    /// The partitions of the named topic.
     Partitions(Box<str>),
 }
 
-/// Where a new group begins.
+/// The initial position of a new consumer group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Start {
-    /// At the oldest message that is there.
+    /// Starts at the oldest retained message.
     #[default]
     Earliest,
-    /// Behind all messages that are visible by now.
+    /// Skips all messages that are already visible.
     Latest,
 }
 
-/// See [`Command::CreateQueue`]. Makes also topics, and groups and partitions of topics that are there, by their names
-/// ([`crate::row::QueueRow::name`]); the ids of these are 1 to 255 of `A-Z`, `a-z`, `0-9`, `_`, `-`.
+/// Arguments of [`Command::CreateQueue`]. Depending on the name ([`crate::row::QueueRow::name`]), it can also
+/// create a topic, or a group or partition of an existing topic. Their IDs are 1 to 255 characters from
+/// `A-Z`, `a-z`, `0-9`, `_` and `-`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateQueue {
-    /// Its name, unique in the environment: of a queue 1 to 63 of `a-z`, `0-9`, `-`, neither first nor last a `-`.
+    /// The name, unique in the environment. A queue's name is 1 to 63 characters from `a-z`, `0-9` and `-`,
+    /// and cannot start or end with `-`.
     pub name: Box<str>,
-    /// Where it begins, if it is a group.
+    /// The initial position. Groups only.
     pub start: Start,
-    /// Its policies. A partition has those of its topic instead.
+    /// The policies. Ignored for a partition, which uses its topic's.
     pub spec: QueueSpec,
     /// Labels, annotations and display name as JSON, opaque to the core; at most 16 KiB.
     pub annotations: Box<str>,
-    /// Check everything and store nothing.
+    /// Validates the command without applying it.
     pub validate_only: bool,
 }
 
-/// See [`Command::DeleteQueue`].
+/// Arguments of [`Command::DeleteQueue`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeleteQueue {
-    /// Its name.
+    /// The queue's name.
     pub name: Box<str>,
-    /// Only if its etag is this.
+    /// If set, rejects the command unless the queue has this etag.
     pub etag: Option<Box<str>>,
-    /// A missing queue is no error.
+    /// Succeeds even if the queue does not exist.
     pub allow_missing: bool,
-    /// Also if another queue names it as its dead-letter queue.
+    /// Deletes the queue even if it is another queue's dead-letter queue.
     pub force: bool,
-    /// Check everything and store nothing.
+    /// Validates the command without applying it.
     pub validate_only: bool,
 }
 
-/// See [`Command::UpdateQueue`]. Spec and annotations are whole: what is to stay is given again.
+/// Arguments of [`Command::UpdateQueue`]. The spec and annotations are replaced in full.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct UpdateQueue {
-    /// Its name.
+    /// The queue's name.
     pub name: Box<str>,
-    /// Its policies from now on. A partition keeps those of its topic.
+    /// The policies. Ignored for a partition, which uses its topic's.
     pub spec: QueueSpec,
     /// Labels, annotations and display name as JSON, opaque to the core; at most 16 KiB.
     pub annotations: Box<str>,
-    /// Only if its etag is this.
+    /// If set, rejects the command unless the queue has this etag.
     pub etag: Option<Box<str>>,
-    /// A missing queue is made, unless an etag is given.
+    /// Creates the queue if it does not exist and no etag is given.
     pub allow_missing: bool,
-    /// Check everything and store nothing.
+    /// Validates the command without applying it.
     pub validate_only: bool,
 }
 
-/// See [`Command::Send`]. All messages are taken or none.
+/// Arguments of [`Command::Send`]. The messages are sent atomically.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Send {
-    /// Name of the queue.
+    /// The name of the queue, topic or partition.
     pub queue: Box<str>,
-    /// What to send: 1 to 100.
+    /// The messages, 1 to 100.
     pub messages: Vec<NewMessage>,
-    /// Makes the send repeatable: the same key again gets the first answer.
+    /// Makes the send safe to retry: a repeat with the same key returns the original message IDs.
     pub idempotency: Option<Idempotency>,
 }
 
 /// A message to send.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewMessage {
-    /// What is sent.
+    /// The attributes and payload.
     pub content: Arc<MessageContent>,
-    /// How long it stays hidden; `None`: the queue's delay.
+    /// The delay before the message becomes visible. Range: 0 to 7 days. `None` uses the queue's delay.
     pub delay: Option<Duration>,
-    /// Higher is handed out first.
+    /// The priority. Higher values are delivered first. Must be 0 for a topic.
     pub priority: i32,
-    /// Lives at most so long; `None`: the queue's retention alone counts.
+    /// The time to live, capped by the queue's retention. Range: 1 s to 14 days. `None` uses the retention.
     pub time_to_live: Option<Duration>,
 }
 
-/// An idempotency key with the digest of what it stands for.
+/// An idempotency key and the digest of its request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Idempotency {
-    /// 1 to 255 bytes.
+    /// The key, 1 to 255 bytes.
     pub key: Box<str>,
-    /// Digest of the call; another digest under the same key is refused.
+    /// The request's digest. Reusing the key with a different digest is rejected.
     pub digest: u128,
 }
 
-/// See [`Command::BeginUpload`]. Nothing is stored yet.
+/// Arguments of [`Command::BeginUpload`]. Nothing is stored until the first chunk arrives.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BeginUpload {
-    /// Name of the queue.
+    /// The name of the queue, topic or partition.
     pub queue: Box<str>,
-    /// What will be sent, with [`Data::Chunked`](crate::row::Data) of as many bytes as were announced, or of none.
+    /// The message. Its [`Data::Chunked`](crate::row::Data) holds the declared length, or 0 if that is
+    /// unknown.
     pub message: NewMessage,
-    /// The idempotency key of the send to come.
+    /// The idempotency key that the final send will use.
     pub key: Option<Box<str>>,
-    /// How long to wait for other uploads to end: 0 to 20 s.
+    /// How long to wait for upload capacity. Range: 0 to 20 s.
     pub wait: Duration,
-    /// Names this call while it waits.
+    /// Identifies the request while it waits.
     pub waiter: WaiterId,
 }
 
-/// See [`Command::AppendUpload`].
+/// Arguments of [`Command::AppendUpload`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AppendUpload {
-    /// To which upload.
+    /// The upload to append to.
     pub upload: UploadId,
-    /// Which chunk, from 0, in order.
+    /// The chunk's index, starting at 0. Chunks must arrive in order.
     pub number: u32,
-    /// A whole chunk; only the last may be shorter, but not empty.
+    /// One full chunk. The last may be shorter, but not empty.
     pub data: Arc<[u8]>,
 }
 
-/// See [`Command::FinishUpload`].
+/// Arguments of [`Command::FinishUpload`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FinishUpload {
-    /// What [`Outcome::UploadBegun`](crate::Outcome) said.
+    /// The value returned in [`Outcome::UploadBegun`](crate::Outcome).
     pub upload: Option<UploadId>,
-    /// One message, with [`Data::Chunked`](crate::row::Data) of as many bytes as were stored.
+    /// A send of one message whose [`Data::Chunked`](crate::row::Data) holds the uploaded length.
     pub send: Send,
 }
 
-/// Names a reader's hold on the chunks of a message, for as long as the environment is open.
+/// The ID of a reader's pin on a message's chunks, valid while the environment stays open.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PinId {
     /// The message.
     pub sequence: Sequence,
-    /// The opening: in the next one the sequence may be another message's.
+    /// The incarnation that issued the pin. After a reopen, the sequence may belong to another message.
     pub incarnation: Incarnation,
 }
 
-/// See [`Command::OpenData`].
+/// Arguments of [`Command::OpenData`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OpenData {
-    /// Name of the queue in which the message is.
+    /// The name of the queue that holds the message.
     pub queue: Box<str>,
     /// The message.
     pub message: MessageId,
-    /// The reader's lease on it; `None`: it has to be one that nobody holds.
+    /// The generation of the reader's lease. With `None`, the message must not be leased.
     pub generation: Option<LeaseGeneration>,
 }
 
-/// A message, as it is named by whoever looks for it in a queue.
+/// A reference to a message in a queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessageRef {
-    /// Name of the queue.
+    /// The queue's name.
     pub queue: Box<str>,
     /// The message.
     pub message: MessageId,
 }
 
-/// See [`Command::MoveMessages`]. Moved are dead letters of the queue's own set, and messages that came to it as dead
-/// letters and are ready or delayed. All in one commit; what cannot be moved is skipped and listed.
+/// Arguments of [`Command::MoveMessages`]. Eligible messages are those in the queue's dead-letter set, and
+/// ready or delayed ones that arrived as dead letters. They move in one commit; the rest are reported as
+/// skipped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MoveMessages {
-    /// Name of the queue that they are in.
+    /// The name of the queue that holds the messages.
     pub queue: Box<str>,
-    /// Which: at most 1,000; none at all only checks the queues. One named twice is moved once.
+    /// Up to 1,000 message IDs. Duplicates are ignored, and an empty list only validates the command.
     pub messages: Vec<MessageId>,
-    /// Name of the queue that takes them, another one than `queue`; `None`: each goes back to the queue that it came from
-    /// as a dead letter. One that has no such queue, or whose queue is gone, is skipped.
+    /// The destination, which must differ from `queue`. `None` returns each message to its source queue,
+    /// skipping those whose source is unknown or deleted.
     pub to: Option<Box<str>>,
-    /// What earlier steps of the same call did: remembered along with what this one does, if it is done once.
+    /// The totals from earlier steps of the same bulk operation, to include in its idempotency record.
     pub before: Tally,
 }
 
-/// Which messages a purge removes.
+/// The messages that a purge deletes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PurgeTarget {
-    /// Those that are ready or delayed.
+    /// Ready and delayed messages.
     Waiting,
-    /// Those in the queue's own dead-letter set.
+    /// The queue's dead-letter set.
     DeadLetters,
-    /// Both.
+    /// Ready and delayed messages, and the dead-letter set.
     All,
 }
 
-/// See [`Command::Revive`]. All in one commit; what is not dead is skipped and listed.
+/// Arguments of [`Command::Revive`]. The messages are replayed in one commit; any that are not dead letters
+/// are reported as skipped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Revive {
-    /// Name of the queue.
+    /// The queue's name.
     pub queue: Box<str>,
-    /// Which: at most 1,000; none at all only checks the queue. One named twice is revived once.
+    /// Up to 1,000 message IDs. Duplicates are ignored, and an empty list only validates the command.
     pub messages: Vec<MessageId>,
-    /// As in [`MoveMessages`].
+    /// The totals from earlier steps of the same bulk operation, to include in its idempotency record.
     pub before: Tally,
 }
 
-/// See [`Command::Once`].
+/// Arguments of [`Command::Once`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Once {
-    /// What the call is remembered under, in the whole environment and apart from the keys of sends.
+    /// The key, scoped to the environment and separate from the keys of sends.
     pub idempotency: Idempotency,
-    /// What is done. Its answer is remembered for 24 hours unless it is a refusal or nothing is stored. Reads, and sends,
-    /// which have keys of their own, are just carried out; a call that waits is refused.
+    /// The command to run. Its outcome is kept for up to 24 hours, unless it is rejected or stores nothing.
+    /// Reads, and sends (which have their own keys), run without being recorded. A command that waits is
+    /// rejected.
     pub command: Box<Command>,
 }
 
-/// See [`Command::Lease`].
+/// Arguments of [`Command::Lease`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Lease {
-    /// Name of the queue.
+    /// The name of the queue or group.
     pub queue: Box<str>,
-    /// At most so many messages: 1 to 100.
+    /// The maximum number of messages. Range: 1 to 100.
     pub max_messages: u32,
-    /// Wait until so many are there, as long as `wait` allows: 1 to `max_messages`.
+    /// The number of messages to wait for, within `wait`. Range: 1 to `max_messages`.
     pub min_messages: u32,
-    /// How long the leases last; `None`: the queue's timeout. 1 s to 12 h.
+    /// The lease duration. Range: 1 s to 12 h. `None` uses the queue's visibility timeout.
     pub visibility_timeout: Option<Duration>,
-    /// How long to wait for a message: 0 to 20 s.
+    /// How long to long-poll for messages. Range: 0 to 20 s.
     pub wait: Duration,
-    /// Once something is there, how long to go on waiting for `min_messages`: 0 to 20 s, and no longer than `wait` in
-    /// all; `None`: as long as `wait` allows.
+    /// How long to keep waiting for `min_messages` once one message is available, within `wait`. Range: 0 to
+    /// 20 s. `None` uses the rest of `wait`.
     pub max_wait: Option<Duration>,
-    /// Names this call while it waits.
+    /// Identifies the request while it waits.
     pub waiter: WaiterId,
-    /// How a group is read.
+    /// Options for reading a consumer group.
     pub reading: Reading,
 }
 
-/// How a group is read; only for groups.
+/// Lease options that apply only to consumer groups.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub struct Reading {
-    /// Only messages of this partition; `None`: of any, and those of none.
+    /// Reads only this partition. Default: all partitions and unpartitioned messages.
     pub partition: Option<Box<str>>,
-    /// Beside those of the partition, those of none.
+    /// Reads unpartitioned messages in addition to `partition`. Default: `false`.
     pub unpinned: bool,
-    /// For pushes of a trigger: its limits are kept, and it is no sign of a consumer that polls.
+    /// Marks a trigger's request: the trigger's limits apply, and it does not count as a polling consumer.
+    /// Default: `false`.
     pub pushes: bool,
-    /// At most so many messages of the group leased at once, this call's included: at least 1; `None`: as many as the group
-    /// allows. Refused if there are as many already.
+    /// The maximum number of the group's messages in flight, including this request's; at least 1. The
+    /// request is rejected if the limit is already reached. Default: only the group's own limits apply.
     pub in_flight_max: Option<u32>,
-    /// Nothing is leased: the messages that would be are shown, under a generation that settles nothing. Never waits for messages.
+    /// Peeks instead of leasing. The returned generations cannot settle anything, and the request never waits
+    /// for messages. Default: `false`.
     pub look: bool,
 }
 
-/// See [`Command::LeaseMessage`].
+/// Arguments of [`Command::LeaseMessage`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LeaseMessage {
     /// Name of the group.
     pub queue: Box<str>,
     /// The message.
     pub message: MessageId,
-    /// How long the lease lasts; `None`: the group's timeout. 1 s to 12 h.
+    /// The lease duration. Range: 1 s to 12 h. `None` uses the group's visibility timeout.
     pub visibility_timeout: Option<Duration>,
-    /// How the group is read.
+    /// Options for reading a consumer group.
     pub reading: Reading,
 }
 
-/// A hold on a delivery, as its holder names it.
+/// A reference to a lease, used to settle it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LeaseRef {
-    /// The delivery: of a queue, the message's sequence.
+    /// The delivery's sequence. For a queue, it equals the message's sequence.
     pub delivery: Sequence,
     /// The message.
     pub message: MessageId,
-    /// The generation granted.
+    /// The lease's fencing token.
     pub generation: LeaseGeneration,
 }
 
-/// See [`Command::Settle`].
+/// Arguments of [`Command::Settle`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settle {
-    /// What to do with which leases: at most 100. A lease named twice is settled once, by what comes first.
+    /// Up to 100 settlements. If a lease appears twice, the first entry applies.
     pub settlements: Vec<Settlement>,
-    /// What to send in the same commit; each may name another queue.
+    /// Sends to commit with the settlements. Each can have a different destination.
     pub sends: Vec<Send>,
-    /// What one stale lease means for the rest.
+    /// How a stale lease affects the rest of the command.
     pub require: Require,
 }
 
 /// One lease's settlement.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settlement {
-    /// Name of the queue that the lease was taken from.
+    /// The name of the queue or group that granted the lease.
     pub queue: Box<str>,
     /// The lease.
     pub lease: LeaseRef,
-    /// What to do.
+    /// The action to apply.
     pub action: SettleAction,
-    /// What else the holder says.
+    /// Additional context from the lease holder.
     pub holder: Holder,
 }
 
-/// What the holder of a lease on a topic's message says beside the lease itself.
+/// Optional context for settling a topic message.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Holder {
-    /// When it asked, by its own clock. Of two calls on one lease, one that was asked earlier does nothing if it comes later, as long
-    /// as memory knows of the other.
+    /// When the client issued the request, by its own clock. A request that arrives after a newer one for the
+    /// same lease is ignored. This ordering is tracked only in memory.
     pub asked_at: Option<Timestamp>,
-    /// The partition that the message has to be of; `None`: any or none.
+    /// The partition that the message must belong to. `None` skips the check.
     pub partition: Option<Box<str>>,
 }
 
-/// What is done with a lease.
+/// An action on a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SettleAction {
-    /// The work is done: the message leaves.
+    /// Marks the message as successfully processed.
     Ack,
-    /// The lease lasts so long from now, or as long as the queue's leases: 1 s to 12 h, in all at most 12 h from its grant.
+    /// Sets the lease to expire after this duration, or the queue's visibility timeout. Range: 1 s to 12 h,
+    /// and at most 12 h from the original grant.
     Extend(Option<Duration>),
-    /// The work failed: the message comes back after the delay, or the queue's backoff.
+    /// Reports a failure. The message is retried after this delay, or the queue's backoff.
     Nack(Option<Duration>),
-    /// The holder's call ended well. If it asked for another end of its lease, the message comes back then, and is not in flight until
-    /// then; if not, the lease goes on.
+    /// Reports that a push handler returned successfully. If the handler changed the lease's deadline, the
+    /// message stops being in flight and is redelivered at that time. Otherwise the lease continues.
     EndCall,
-    /// Nobody was told of the lease: whoever takes the message by its id gets it. Only for groups.
+    /// Reserves the lease for the first client that leases the message by ID. Groups only.
     Reserve,
 }
 
-/// What one stale lease means for a settle.
+/// How a stale lease affects the rest of the command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Require {
-    /// Nothing is applied. A settle with sends always means this (design-holes A11).
+    /// Rejects the whole command. Implied if there are sends, which the message's next worker would
+    /// duplicate.
     All,
-    /// The others are applied; stale ones are listed.
+    /// Settles the valid leases and reports the stale ones.
     Fresh,
 }

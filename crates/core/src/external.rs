@@ -1,8 +1,8 @@
-//! Commands that others write into the store, beside the owner and in transactions of their own; the owner takes them in once they
-//! are committed.
+//! External commands, which applications write from SQL in their own transactions. The owner applies them
+//! after they commit.
 //!
-//! Who writes one has its answer already and is not there any more when it is taken in. So nothing of it is lost silently: a
-//! message that cannot be taken keeps its id and is shown as cancelled, with the reason (design-holes A13).
+//! By then the sender has already seen success and cannot receive an error. To avoid silent loss, a rejected
+//! message keeps its ID and is stored as cancelled, with the reason.
 
 use std::fmt;
 use std::time::Duration;
@@ -84,8 +84,8 @@ impl ExternalSend {
     }
 }
 
-/// The end of a lease, by its holder. Its key is held from the moment at which it was written, committed or not: nobody ends this
-/// lease in another way (design-holes A5).
+/// A settlement by the lease holder. Writing it claims the lease, even before it commits, so the owner cannot
+/// redeliver the message in the meantime.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExternalSettle {
     /// The lease.

@@ -1,7 +1,7 @@
-//! Identifiers: newtypes for what is counted, and the text forms of what is named.
+//! Identifier types and their text encodings.
 //!
 //! Invariant: a [`Sequence`], [`QueueNumber`], [`LeaseGeneration`] or [`CommitSequence`] is never reused
-//! within one line of history of an environment.
+//! within one line of an environment's history.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,7 +15,7 @@ macro_rules! counter {
         pub struct $name(pub $inner);
 
         impl $name {
-            /// The next higher value.
+            /// Returns the next value.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
@@ -31,67 +31,70 @@ macro_rules! counter {
 }
 
 counter!(
-    /// A queue's number inside its environment; rows name their queue by it. Never reused, so a queue made
-    /// again under an old name never sees old rows.
+    /// The number by which rows refer to their queue. It is never reused, so a recreated queue cannot see its
+    /// predecessor's rows.
     QueueNumber(u32)
 );
 counter!(
-    /// A message's number inside its environment, in order of sending. Stays with the message when it moves.
-    /// At most 2^48 − 1, because a message id carries it in 48 bits: a hundred thousand a second for 89 years.
+    /// A message's number within its environment, assigned in send order and kept when the message moves.
+    /// Message IDs limit it to 48 bits, enough for 100,000 messages a second for 89 years.
     Sequence(u64)
 );
 counter!(
-    /// Place of a message in the log of a topic or partition, from 1: given when it becomes visible, without gaps, so that nothing
-    /// can appear behind a group's position whatever clocks do (design-holes A8). 0: before all of them.
+    /// A message's offset in the log of a topic or partition. Offsets start at 1 and have no gaps; 0 precedes
+    /// every message. They are assigned when a message becomes visible, so neither a delay nor a clock change
+    /// can insert a message at a position that a group has already passed.
     LogNumber(u64)
 );
 counter!(
-    /// Number of one hold on a delivery: strictly increasing per delivery, never reused, not even after a
-    /// restore (design-holes A2). Below 2^53, so that JSON numbers could carry it.
+    /// The fencing token of a lease. It strictly increases for each delivery and is not reused even after a
+    /// restore, so an old worker's ack cannot settle a newer lease. It stays below 2^53 to fit a JSON number.
     LeaseGeneration(u64)
 );
 counter!(
-    /// Number of a commit of one environment: each commit moves it from n − 1 to n.
+    /// The number of a commit within its environment. Each commit increments it by one.
     CommitSequence(u64)
 );
 counter!(
-    /// Number of one opening of an environment: max(last + 1, [`Incarnation::by_clock`]). Below 2^33 until 2054.
+    /// The number assigned each time an environment is opened: max(previous + 1, [`Incarnation::by_clock`]).
+    /// It stays below 2^33 until 2054.
     Incarnation(u64)
 );
 
 impl QueueNumber {
-    /// No queue's.
+    /// A sentinel that belongs to no queue.
     pub const NONE: Self = Self(u32::MAX);
 }
 
 impl Sequence {
-    /// Above every sequence that can be drawn, and within what SQL calls an integer.
+    /// A sentinel above every real sequence that still fits a SQL `bigint`.
     pub const LAST: Self = Self(i64::MAX.cast_unsigned());
 }
 
 impl LeaseGeneration {
-    /// Above every generation that can be given, and within what SQL calls an integer.
+    /// A sentinel above every real generation that still fits a SQL `bigint`.
     pub const HIGHEST: Self = Self(i64::MAX.cast_unsigned());
 }
 
 impl Incarnation {
-    /// An import into the environment is not finished: nobody may serve it (docs/decisions/0018).
+    /// Marks an unfinished import. Such an environment must not be served (docs/decisions/0018).
     pub const IMPORTING: Self = Self(i64::MAX.cast_unsigned());
 
-    /// How long one number stands for.
+    /// The wall-clock time per incarnation number.
     pub const PERIOD_MILLIS: i64 = 125;
     /// 2020-01-01, where the numbers start to count.
     const EPOCH_MILLIS: i64 = 1_577_836_800_000;
 
-    /// Periods of 125 ms since 2020-01-01. If an environment is never opened more often than that, a restored copy starts
-    /// above everything that its lost future gave (docs/decisions/0007).
+    /// Returns the number of 125 ms periods since 2020-01-01. As long as an environment is opened at most
+    /// once per period, a restored copy starts above every incarnation used since the copy was taken
+    /// (docs/decisions/0007).
     #[must_use]
     pub fn by_clock(now: Timestamp) -> Self {
         let periods = (now.as_millis() - Self::EPOCH_MILLIS) / Self::PERIOD_MILLIS;
         Self(u64::try_from(periods).unwrap_or(0))
     }
 
-    /// The lowest lease generation that this incarnation may give: incarnation × 2^20.
+    /// Returns the lowest lease generation that this incarnation can issue: incarnation × 2^20.
     #[must_use]
     pub const fn generation_floor(self) -> LeaseGeneration {
         LeaseGeneration(self.0 << 20)
@@ -120,26 +123,27 @@ fn decode_base32(text: &str) -> Option<u128> {
     })
 }
 
-/// What a sender gets back and every delivery carries: `msg_` and 26 characters of Crockford base32.
+/// A message's ID: `msg_` followed by 26 characters of Crockford base32.
 ///
-/// Holds the send time (44 bits, to the year 2527), the sequence (48 bits) and a nonce (36 bits): ids sort by send time, the
-/// row is found without an index, and a guessed or long gone id does not match the row's nonce.
+/// It encodes the send time (44 bits, enough until 2527), the sequence (48 bits) and a nonce (36 bits). IDs
+/// therefore sort by send time and need no separate index, and a guessed or obsolete ID fails the nonce
+/// check.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct MessageId {
     /// When the message was sent.
     pub sent_at: Timestamp,
-    /// Its number in the environment.
+    /// The message's number within its environment.
     pub sequence: Sequence,
-    /// Random bits: [`MessageId::NONCE_BITS`].
+    /// A random value of [`MessageId::NONCE_BITS`] bits.
     pub nonce: u64,
 }
 
 impl MessageId {
-    /// Bits of the nonce.
+    /// The width of the nonce.
     pub const NONCE_BITS: u32 = 36;
-    /// Bits of the sequence.
+    /// The width of the sequence.
     pub const SEQUENCE_BITS: u32 = 48;
-    /// Bits of the send time.
+    /// The width of the send time.
     pub const TIME_BITS: u32 = 44;
 }
 
@@ -161,16 +165,16 @@ impl fmt::Display for MessageId {
     }
 }
 
-/// Names an upload: what will be the sequence and the nonce of its message.
+/// An upload's ID: the sequence and nonce that its message will have.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct UploadId {
-    /// Its number in the environment. Drawn in memory: after a failure another may get it.
+    /// The sequence. It is allocated in memory and may be reassigned after a failure.
     pub sequence: Sequence,
-    /// Random bits, by which that other one is told apart.
+    /// A random value that distinguishes uploads with the same sequence.
     pub nonce: u64,
 }
 
-/// The text is not a message id.
+/// The error for a string that is not a valid [`MessageId`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NotAMessageId;
 
@@ -187,8 +191,8 @@ impl FromStr for MessageId {
     }
 }
 
-/// A queue's identity for ever: `que_` and 26 characters of Crockford base32. A queue deleted and made again
-/// under the same name has another one.
+/// A queue's permanent unique ID: `que_` followed by 26 characters of Crockford base32. A queue recreated
+/// with the same name gets a new one.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Uid(pub u128);
 

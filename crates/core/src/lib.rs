@@ -1,16 +1,16 @@
-//! The rules of Millpond's queues, pure and synchronous: no I/O, no clock, no randomness, no `async`.
+//! Millpond's queue rules as a deterministic state machine, with no I/O, clock, randomness or `async`.
 //!
-//! [`Core::apply`] takes a [`Command`] and a [`Stamp`] and answers with an [`Outcome`]; what changed is collected
-//! until [`Core::seal`] hands it over as one [`ChangeSet`]. Memory holds windows at the front of each stored order
-//! (`state/window.rs`), never a whole backlog: where a row is missing, `apply` says which ([`Needs`]) and changes
-//! nothing.
+//! [`Core::apply`] takes a [`Command`] and a [`Stamp`] and returns an [`Outcome`]. Changes accumulate until
+//! [`Core::seal`] returns them as one [`ChangeSet`]. Memory holds a window at the head of each stored index
+//! (`state/window.rs`), never a whole backlog. If a command needs rows that are not cached, `apply` returns
+//! their keys ([`Needs`]) without applying it.
 //!
-//! Invariants, each checked by [`Core::check`] in the simulator:
-//! - a delivery is in exactly the order of its state, and a window holds every key up to its edge;
-//! - counters equal a full scan of the rows;
-//! - `lease_generation` of a delivery only rises;
-//! - no lease is granted beyond a queue's limits (asserted where leases are granted; a limit that is lowered ends none);
-//! - a chunk belongs to a message or to a row that says that it belongs to nobody (`state/uploads.rs`).
+//! Invariants, which the simulator verifies with [`Core::check`]:
+//! - a delivery is in exactly the index for its state, and a window holds every key up to its edge;
+//! - counters match a full scan of the rows;
+//! - a delivery's `lease_generation` only increases;
+//! - no lease is granted beyond a queue's limits (asserted at grant time, as lowering a limit revokes none);
+//! - every chunk belongs to a message or is tracked by an upload row (`state/uploads.rs`).
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]

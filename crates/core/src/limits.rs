@@ -1,80 +1,81 @@
-//! Every bound that the core enforces, by name; relations between them are checked when it is compiled.
+//! The limits that the core enforces. Relations between them are checked at compile time.
 
 use std::time::Duration;
 
-/// Longest lease, and longest total hold of a lease that is extended.
+/// The maximum lease duration, including all extensions.
 pub const LEASE_MAX: Duration = Duration::from_secs(12 * 3600);
-/// Shortest lease.
+/// The minimum lease duration.
 pub const LEASE_MIN: Duration = Duration::from_secs(1);
-/// Most messages that one lease call grants.
+/// The maximum number of messages per lease request.
 pub const LEASE_MESSAGES_MAX: u32 = 100;
-/// Longest wait of a lease call on an empty queue, and of an upload for its turn.
+/// The maximum time that a lease request waits for messages, or an upload for capacity.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
-/// Default bound on leases held at once per queue.
+/// The default cap on concurrent leases per queue.
 pub const LEASED_DEFAULT: u32 = 100_000;
-/// Highest bound on leases held at once per queue.
+/// The highest configurable cap on concurrent leases per queue.
 pub const LEASED_MAX: u32 = 1_000_000;
-/// Most messages of one send.
+/// The maximum number of messages per send.
 pub const SEND_MESSAGES_MAX: usize = 100;
-/// Most messages of one page of a browse.
+/// The maximum number of messages per browse page.
 pub const BROWSE_MESSAGES_MAX: usize = 1_000;
-/// Most messages that one call moves or revives: all of them are rows of one commit.
+/// The maximum number of messages per move or revive command, which bounds the size of its commit.
 pub const MOVE_MESSAGES_MAX: usize = 1_000;
-/// Most settlements of one settle.
+/// The maximum number of settlements per command.
 pub const SETTLEMENTS_MAX: usize = 100;
-/// Longest delay of a send or a nack.
+/// The maximum delay of a send or nack.
 pub const DELAY_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Highest attempt limit.
+/// The highest configurable attempt limit.
 pub const ATTEMPTS_MAX: u32 = 100;
-/// Shortest retention.
+/// The minimum retention.
 pub const RETENTION_MIN: Duration = Duration::from_secs(60);
-/// Retention of a queue that names none.
+/// The default retention of a queue.
 pub const RETENTION_DEFAULT: Duration = Duration::from_secs(4 * 24 * 3600);
-/// Retention of a topic that names none; its messages may ask for less.
+/// The default retention of a topic. Messages may set a shorter time to live.
 pub const TOPIC_RETENTION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Longest retention, also of finished messages.
+/// The maximum retention, including that of finished messages.
 pub const RETENTION_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
-/// Longest time for which an idempotency key is remembered.
+/// The maximum time for which an idempotency key is kept.
 pub const IDEMPOTENCY_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Longest idempotency key, in bytes.
+/// The maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
-/// Longest backoff.
+/// The maximum backoff, before jitter.
 pub const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Most queues of one page of a list.
+/// The maximum number of queues per list page.
 pub const LISTED_QUEUES_MAX: usize = 1_000;
-/// Longest queue name, in bytes.
+/// The maximum length of a queue name, in bytes.
 pub const NAME_BYTES_MAX: usize = 63;
-/// Longest id of a topic, a group or a partition, in bytes.
+/// The maximum length of a topic, group or partition ID, in bytes.
 pub const TOPIC_NAME_BYTES_MAX: usize = 255;
-/// For so long an ack of a group's lease can be repeated (design-holes B1).
+/// How long a group remembers an ack, so that a client can retry one whose response was lost.
 pub const ACK_REMEMBERED_FOR: Duration = Duration::from_secs(10 * 60);
-/// A group that nobody has read for so long, or for the topic's retention if that is longer, is removed (design-holes A8).
+/// How long an unread group is kept, unless the topic's retention is longer. Groups are created on first use,
+/// so abandoned ones would otherwise accumulate.
 pub const GROUP_UNUSED_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Most triggers of an environment, and of one call.
+/// The maximum number of triggers per environment and per command.
 pub const TRIGGERS_MAX: usize = 1_000;
-/// Longest retry time and start delay of a trigger.
+/// The maximum retry delay and initial delay of a trigger.
 pub const TRIGGER_WAIT_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Shortest retry time of a trigger.
+/// The minimum retry delay of a trigger.
 pub const RETRY_AFTER_MIN: Duration = Duration::from_millis(1);
-/// Longest target of a trigger, in bytes.
+/// The maximum length of a target URL, in bytes.
 pub const TARGET_BYTES_MAX: usize = 2_048;
-/// Highest limit of a trigger's deliveries.
+/// The highest configurable `max_deliveries` of a trigger.
 pub const PUSH_DELIVERIES_MAX: u32 = 1_000_000;
-/// Longest time for which a secret goes on signing after it was replaced.
+/// The maximum grace period of a rotated signing secret.
 pub const SECRET_GRACE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Most bytes of a queue's annotations.
+/// The maximum size of a queue's annotations, in bytes.
 pub const ANNOTATIONS_BYTES_MAX: usize = 16 * 1024;
-/// Most bytes of a message's attributes, as stored.
+/// The maximum stored size of a message's attributes, in bytes.
 pub const ATTRIBUTES_BYTES_MAX: usize = 1024 * 1024;
-/// Most bytes of data that live in their message's row; more are in chunks.
+/// The largest payload stored in the message's row. Larger ones are stored in chunks.
 pub const DATA_INLINE_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of a chunk, and most bytes of data that one command carries; more come as an upload.
+/// The chunk size, which is also the largest payload of a plain send. Larger ones need an upload.
 pub const CHUNK_BYTES: usize = 256 * 1024;
-/// Most bytes of one message's data.
+/// The maximum payload size, in bytes.
 pub const DATA_BYTES_MAX: u64 = 100 << 20;
-/// An upload without a new chunk for so long is given up.
+/// How long an upload can go without a new chunk before it is cancelled.
 pub const UPLOAD_STALL_MAX: Duration = Duration::from_secs(60);
-/// Longest chain of dead-letter queues that is followed when one is looked for a cycle.
+/// The longest chain of dead-letter queues followed when checking for a cycle.
 pub const DEAD_LETTER_CHAIN_MAX: usize = 16;
 
 const _: () = assert!(LEASE_MIN.as_millis() < LEASE_MAX.as_millis());
@@ -84,50 +85,60 @@ const _: () = assert!(DATA_INLINE_BYTES_MAX < CHUNK_BYTES && (CHUNK_BYTES as u64
 // A page of dead letters is revived or moved by one call.
 const _: () = assert!(BROWSE_MESSAGES_MAX <= MOVE_MESSAGES_MAX);
 
-/// Bounds that a deployment may change; `Default` is what the documents state.
+/// Configurable limits and quotas for each environment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CoreSettings {
-    /// Entries that a window holds at the front of an order. Range 1 to 1,000,000.
+    /// The number of entries cached at the head of each index of each queue. Range: 1 to 1,000,000. Default:
+    /// 10,000.
+    ///
+    /// There is no bound across queues: 1,000 active queues with long backlogs can cache 20 million entries.
+    /// Lower this value to save memory.
     pub window_entries: usize,
-    /// Delivery rows that memory keeps beyond its windows, of leases granted lately.
+    /// The number of recently leased delivery rows cached outside the windows. Default: 200,000.
     pub cached_rows: usize,
-    /// Due rows worked off in one batch: ends of leases, ends of delays, expiries, sweeps.
+    /// The maximum number of due rows (expired leases, ended delays, expiry and sweeps) per batch. Default:
+    /// 1,000.
     pub due_per_batch: usize,
-    /// The same while commands wait: what is due may not make others wait for long (design-holes B19).
+    /// The same limit while commands are waiting, so that background work adds little latency. Default: 25.
     pub due_per_busy_batch: usize,
     /// Live remembered calls, sends among them; beyond it calls with a new key are refused.
     pub dedup_keys: u64,
-    /// Messages in the environment, in any state; beyond it sends are refused.
+    /// The quota on messages in any state. Sends beyond it are rejected. Default: unlimited.
     pub messages: u64,
-    /// Bytes of their contents, attributes and data; beyond it sends are refused.
+    /// The quota on the total size of attributes and payloads. Sends beyond it are rejected. Default:
+    /// unlimited.
     pub bytes: u64,
-    /// Bytes of the contents of one page that is looked at with its contents; one message comes in any case.
+    /// The maximum content size of a browse page; the first message is always included. Concurrent requests
+    /// have no shared bound. Default: 8 MiB.
     pub browse_bytes: u64,
-    /// Queues in the environment.
+    /// The maximum number of queues. Default: 20,000.
     pub queues: usize,
-    /// Topics in the environment.
+    /// The maximum number of topics. Default: 20,000.
     pub topics: usize,
-    /// Groups of one topic.
+    /// The maximum number of groups per topic. Default: 4,000.
     pub groups: usize,
-    /// Partitions of one topic that hold messages.
+    /// The maximum number of partitions per topic. Default: 1,000.
     pub partitions: usize,
-    /// Triggers in the environment. Not above [`TRIGGERS_MAX`].
+    /// The maximum number of triggers, at most [`TRIGGERS_MAX`]. Default: 1,000.
     pub triggers: usize,
-    /// Runs of messages that one group took by id out of one log.
+    /// The maximum number of separate offset ranges that a group can lease by ID from one log. Default:
+    /// 10,000.
     pub runs: usize,
-    /// Acks that each group remembers for [`ACK_REMEMBERED_FOR`].
+    /// The maximum number of acks that each group remembers for [`ACK_REMEMBERED_FOR`]. Default: 100,000.
     pub remembered_acks: usize,
-    /// Waiting lease calls in the environment.
+    /// The maximum number of concurrent long polls. Default: 20,000.
     pub waiters: usize,
-    /// Bytes of data that live in their message's row. Not above `chunk_bytes`.
+    /// The largest payload stored in the message's row, at most `chunk_bytes`. Default: 64 KiB.
     pub inline_bytes: usize,
-    /// Bytes of a chunk. The same for the whole life of an environment: only tests choose another.
+    /// The chunk size. It must never change for an existing environment; only tests override it. Default: 256
+    /// KiB.
     pub chunk_bytes: usize,
-    /// Uploads under way, and such that wait to begin.
+    /// The maximum number of uploads in progress or waiting to start. Default: 64.
     pub uploads: usize,
-    /// Bytes of uploads under way.
+    /// The maximum total size of uploads in progress. Default: 256 MiB.
     pub upload_bytes: u64,
-    /// Chunks of nobody that one batch removes; a quarter of it while commands wait.
+    /// The maximum number of orphaned chunks deleted per batch, reduced to a quarter while commands are
+    /// waiting. Default: 16.
     pub chunks_per_batch: u32,
 }
 

@@ -1,4 +1,4 @@
-//! What the core answers. Refusals are values; nothing in the core fails.
+//! The results of commands. The core has no error path: a rejection is an ordinary outcome.
 
 use std::time::Duration;
 
@@ -7,75 +7,75 @@ use crate::id::{LeaseGeneration, MessageId, QueueNumber, Sequence, UploadId};
 use crate::row::{CountersRow, DeadLetter, DeliveryRow, QueueRow, SecretRow, TriggerRow};
 use crate::time::Timestamp;
 
-/// The answer to a command.
+/// The result of a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Outcome {
-    /// The data of a message can be read.
+    /// A message's payload is open for reading.
     Data(DataView),
     /// A page of messages.
     Browsed(Browsed),
-    /// Nothing to report.
+    /// The command succeeded and has no result.
     Done,
-    /// The lease is held until then; `None`: it is not.
+    /// The lease's expiry time, or `None` if it is not held.
     LeaseHeld(Option<Timestamp>),
-    /// Messages granted, perhaps none.
+    /// The leased messages, possibly none.
     Leased(Vec<Grant>),
     /// One message.
     Message(Box<DeliveryRow>),
-    /// The message is gone.
+    /// The message was deleted.
     MessageDeleted,
-    /// Dead letters moved.
+    /// The result of moving dead letters.
     Moved {
-        /// Those that were moved, each with the queue that took it.
+        /// The moved messages and their destination queues.
         moved: Vec<(MessageId, QueueNumber)>,
-        /// Those that were not.
+        /// The messages that could not be moved.
         skipped: Vec<MessageId>,
     },
-    /// The messages that a purge removed, leased ones not among them.
+    /// The number of messages purged, excluding leased ones.
     Purged(u64),
-    /// A queue as it is now, or would be.
+    /// A queue's current state or, with `validate_only`, the state it would have.
     Queue(Box<QueueView>),
-    /// A page of queues as they are now, in the order asked for.
+    /// A page of queues in the requested order.
     Queues {
         /// The queues.
         views: Vec<QueueView>,
-        /// Others lie behind them.
+        /// Whether more queues follow.
         more: bool,
     },
-    /// The queue is gone; `false`: it was not there.
+    /// Whether the queue existed and was deleted.
     QueueDeleted(bool),
-    /// The same key was seen before: this was the answer, and nothing was done now.
+    /// The original outcome for a repeated idempotency key. The command was not applied again.
     Repeated(Box<Outcome>),
-    /// Refused; nothing was changed.
+    /// The command was rejected and changed nothing.
     Rejected(Rejection),
-    /// Dead letters made ready again.
+    /// The result of replaying dead letters.
     Revived {
-        /// Those that were dead.
+        /// The messages that are ready again.
         revived: Vec<MessageId>,
-        /// Those that were not.
+        /// The messages that were not dead letters.
         skipped: Vec<MessageId>,
     },
-    /// What pushes are signed with.
+    /// The push signing secret.
     Secret(SecretRow),
-    /// Sent, in request order.
+    /// The result of a send.
     Sent(Sent),
-    /// Settled, but for the stale leases listed in request order.
+    /// The result of a settle.
     Settled {
-        /// Leases that were not held any more; nothing was done about them.
+        /// The leases that were skipped because they were no longer held, in request order.
         stale: Vec<Stale>,
-        /// Answers to the sends, in order.
+        /// The results of the sends, in request order.
         sent: Vec<Sent>,
     },
-    /// What all steps of a call did. Only as the answer that is repeated.
+    /// The totals of a bulk operation. Only appears inside [`Outcome::Repeated`].
     Tallied(Tally),
     /// Triggers, in the order of their ids.
     Triggers(Vec<TriggerView>),
-    /// So many of the grants were taken back.
+    /// The number of leases revoked.
     Undone(u64),
-    /// The upload may begin. `None`: its idempotency key is remembered, so nothing of it will be stored, and its end tells
-    /// whether it is the same send.
+    /// The upload can start. `None` means that its idempotency key is already recorded: no chunks are stored,
+    /// and finishing the upload checks whether it matches the original send.
     UploadBegun(Option<UploadId>),
-    /// The call waits; its answer comes as [`crate::Effect::Answered`].
+    /// The request is waiting. Its result arrives in [`crate::Effect::Answered`].
     Waiting,
 }
 
@@ -84,38 +84,38 @@ pub enum Outcome {
 pub struct Stale {
     /// The lease.
     pub lease: LeaseRef,
-    /// Why not.
+    /// The reason it is stale.
     pub why: WhyStale,
 }
 
-/// Why a lease is not held. Only told of groups; of queues it is always [`WhyStale::Over`].
+/// The reason a lease is stale. Queues report only [`WhyStale::Over`] and [`WhyStale::Settling`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WhyStale {
-    /// Under it the message was acked lately.
+    /// The message was recently acknowledged with this lease.
     Acked,
-    /// It ran out, or its holder gave it back.
+    /// The lease expired or was released.
     Over,
-    /// It was of an earlier hold than the last, and nobody has the message by now; or it is a look, which holds nothing.
+    /// The lease was superseded and the message is not currently leased, or the reference came from a peek.
     Returned,
-    /// Somebody settles it in a transaction beside the owner: that is open, or is about to be taken in. Told of queues as well.
+    /// An application transaction is settling the lease. It is still open, or committed but not yet applied.
     Settling,
-    /// Somebody else has the message by now.
+    /// Another consumer now holds the message.
     Taken,
-    /// There is no such delivery, or it is another's.
+    /// The delivery does not exist or does not match the reference.
     Unknown,
 }
 
-/// What became of messages that were to be revived or moved.
+/// The totals of a replay or redrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Tally {
-    /// Those that were.
+    /// The number of messages replayed or moved.
     pub done: u64,
-    /// Those that could not be.
+    /// The number of messages skipped.
     pub skipped: u64,
 }
 
 impl Tally {
-    /// This and so many more.
+    /// Returns the totals with these counts added.
     #[must_use]
     pub fn and(self, done: usize, skipped: usize) -> Self {
         let more = |count| u64::try_from(count).unwrap_or(u64::MAX);
@@ -126,239 +126,242 @@ impl Tally {
 /// A page of a queue's messages in one state.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Browsed {
-    /// The time as of which the last of them was seen.
+    /// When the last message on the page was read.
     pub at: Timestamp,
-    /// Their deliveries, in order.
+    /// The delivery rows, in order.
     pub deliveries: Vec<DeliveryRow>,
-    /// Where to go on; `None`: nothing lies behind them.
+    /// The cursor for the next page; `None` on the last page.
     pub next: Option<Cursor>,
-    /// Their contents were asked for.
+    /// Whether contents were requested.
     pub contents: bool,
 }
 
-/// The answer to a send.
+/// The result of a send.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Sent {
-    /// One id a message.
+    /// The message IDs, in request order.
     pub ids: Vec<MessageId>,
-    /// The same key was sent before: these are the first answer's ids, and nothing was sent now.
+    /// Whether the idempotency key was a repeat. If so, nothing was sent and `ids` are the original IDs.
     pub repeated: bool,
 }
 
-/// What a reader of data has to know; the content comes with it, as with a grant.
+/// A payload opened for reading. The engine attaches the message's content, as it does for a [`Grant`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DataView {
     /// The message.
     pub message: MessageId,
-    /// Its chunks stay until [`crate::Command::CloseData`]; `None`: the data is part of the content.
+    /// Keeps the chunks until [`crate::Command::CloseData`]. `None` if the content includes the whole
+    /// payload.
     pub pin: Option<PinId>,
-    /// Bytes of each chunk but the last.
+    /// The size of every chunk except the last.
     pub chunk_bytes: u64,
 }
 
-/// A message handed out.
+/// A leased message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Grant {
     /// The delivery.
     pub delivery: Sequence,
     /// The message.
     pub message: MessageId,
-    /// The hold on it.
+    /// The lease's fencing token.
     pub generation: LeaseGeneration,
-    /// How often it was handed out, this time included.
+    /// The number of deliveries, including this one.
     pub delivery_count: u32,
-    /// The hold began then.
+    /// When the lease was granted.
     pub leased_at: Timestamp,
-    /// The hold ends then.
+    /// When the lease expires.
     pub lease_until: Timestamp,
-    /// When it was sent.
+    /// When the message was sent.
     pub sent_at: Timestamp,
-    /// Removed from then on, unless it is leased.
+    /// When the message expires. It is not deleted while leased.
     pub expires_at: Timestamp,
-    /// Set if it came here as a dead letter.
+    /// Set if the message arrived in this queue as a dead letter.
     pub dead_letter: Option<Box<DeadLetter>>,
 }
 
 impl Grant {
-    /// The hold, as its holder names it.
+    /// Returns the reference with which to settle this lease.
     #[must_use]
     pub fn lease(&self) -> LeaseRef {
         LeaseRef { delivery: self.delivery, message: self.message, generation: self.generation }
     }
 }
 
-/// A queue with its exact counts and why it delivers nothing.
+/// A queue with its exact counts and delivery status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueView {
     /// The queue.
     pub queue: QueueRow,
-    /// Its counts.
+    /// The message counts.
     pub counters: CountersRow,
-    /// Lease calls that wait.
+    /// The number of waiting long polls.
     pub waiting: u64,
-    /// Why nothing is being handed out.
+    /// Why messages are or are not being delivered.
     pub why: Why,
 }
 
 impl QueueView {
-    /// Changes with every change of the queue.
+    /// Returns the etag, which changes whenever the queue is updated.
     #[must_use]
     pub fn etag(&self) -> String {
         etag(&self.queue)
     }
 }
 
-/// A trigger, and how it is doing.
+/// A trigger and its status.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TriggerView {
     /// The trigger.
     pub trigger: TriggerRow,
-    /// Its deployment is the current one.
+    /// Whether the trigger belongs to the current deployment.
     pub current: bool,
-    /// What is wrong with its target, as was last reported.
+    /// The target's outage as last reported, if any.
     pub trouble: Option<Trouble>,
 }
 
-/// The etag of a queue: the low half of its uid and its revision.
+/// Returns a queue's etag: the low half of its UID, followed by its revision.
 #[must_use]
 pub fn etag(queue: &QueueRow) -> String {
     format!("{:016x}-{}", queue.uid.0 & u128::from(u64::MAX), queue.revision)
 }
 
-/// Why nothing is being handed out, the first that applies.
+/// Why a queue is or is not delivering messages. The first applicable reason is reported.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Why {
-    /// An operator stopped it.
+    /// Delivery is paused.
     Paused {
-        /// Since when.
+        /// When it was paused.
         since: Timestamp,
     },
-    /// As many are leased as the queue allows at once.
+    /// The concurrency limit is reached.
     ConcurrencyFull {
         /// The limit.
         limit: u32,
-        /// When the first of those leases ends, if that is known.
+        /// When the earliest lease expires, if known.
         until: Option<Timestamp>,
     },
-    /// As many are leased as memory is given for.
+    /// The `leased_max` cap is reached.
     LeasedLimit {
         /// The limit.
         limit: u32,
     },
-    /// The target of the trigger that is to push them cannot be reached.
+    /// The trigger's target is unreachable.
     TargetDown {
         /// The trigger.
         trigger: Box<str>,
-        /// What is wrong.
+        /// The details of the outage.
         trouble: Trouble,
     },
-    /// The trigger that is to push them was made lately, and waits.
+    /// The trigger is in its initial delay.
     TriggerStarts {
         /// The trigger.
         trigger: Box<str>,
-        /// It begins then.
+        /// When the delay ends.
         at: Timestamp,
     },
-    /// All that is ready is for a deployment that has no trigger for the group: it was sent by it, or by none and this is the current
-    /// one. And nobody asks for it.
+    /// All ready messages belong to a deployment that has no trigger for the group, and no consumer is
+    /// polling. Unpartitioned messages belong to the current deployment.
     NoDeployment {
         /// The deployment.
         deployment: Box<str>,
     },
-    /// Messages are ready and nobody asks for them.
+    /// Messages are ready but no consumer is polling.
     NoConsumer {
-        /// When somebody last did; `None`: never.
+        /// The time of the last poll, if there was one.
         since: Option<Timestamp>,
     },
-    /// Messages are ready and are being handed out.
+    /// Messages are ready and being delivered. Reported for up to a minute after the last lease request, even
+    /// if the worker has since died.
     Delivering,
-    /// All that is left waits for its time.
+    /// No message is ready, and those not in flight are delayed.
     AllDelayed {
-        /// When the first is visible, if that is known.
+        /// When the first becomes visible, if known.
         until: Option<Timestamp>,
     },
-    /// All that is left is being worked on.
+    /// All remaining messages are in flight.
     AllLeased {
-        /// When the first of those leases ends, if that is known.
+        /// When the earliest lease expires, if known.
         until: Option<Timestamp>,
     },
-    /// Leases ran out and do not end, because transactions beside the owner that settle them stay open.
+    /// Expired leases cannot be released because the application transactions settling them are still open.
     HeldByTransactions {
-        /// When the first of them would have ended.
+        /// When the earliest of those leases expired.
         since: Timestamp,
     },
-    /// All that is left is out of attempts.
+    /// Only dead letters remain.
     AllDead,
-    /// There is nothing.
+    /// The queue is empty.
     Empty,
 }
 
-/// A refusal: nothing was changed. Where several apply, the order of the variants is not the order of the
-/// checks; each command's file documents its own.
+/// The reason a command was rejected. Nothing was changed. If several reasons apply, the validation order
+/// documented in the command's `apply/` module determines which is returned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Rejection {
-    /// Dead letters of this queue leave it: there is nothing to be revived in place.
+    /// Replay is not possible because the queue moves its dead letters to another queue.
     DeadLettersElsewhere {
         /// The queue.
         queue: Box<str>,
-        /// The queue that takes them.
+        /// The name of the dead-letter queue.
         to: Box<str>,
     },
-    /// The dead-letter queue is missing, is the queue itself, or leads in a circle.
+    /// The dead-letter queue does not exist, is the queue itself, or forms a cycle.
     DeadLetterQueueInvalid {
-        /// Its name.
+        /// The name of the dead-letter queue.
         name: Box<str>,
-        /// What is wrong with it.
+        /// The specific problem.
         problem: DeadLetterProblem,
     },
-    /// The group took this message by its id or otherwise, and settled it.
+    /// The group has already settled this message.
     AlreadySettled {
         /// The message.
         message: MessageId,
     },
-    /// An extension would outlive the message.
+    /// The extended lease would outlast the message.
     BeyondExpiry {
-        /// The message's end.
+        /// When the message expires.
         expires_at: Timestamp,
-        /// The end of the lease that was asked for.
+        /// The requested lease deadline.
         requested: Timestamp,
     },
-    /// As many are leased as the call allows.
+    /// The request's in-flight limit is reached.
     ConcurrencyReached {
-        /// Messages leased.
+        /// The number of messages in flight.
         in_flight: u64,
         /// The limit.
         limit: u32,
     },
-    /// The contents of the environment's messages would be too large in all.
+    /// The environment's byte quota would be exceeded.
     ByteLimit {
-        /// Bytes that there are, less what the same call would have taken out.
+        /// The bytes in use, including those declared by uploads in progress, minus any that this command
+        /// frees.
         held: u64,
-        /// Bytes that the call brings.
+        /// The bytes that the command adds.
         more: u64,
         /// The limit, in bytes.
         limit: u64,
     },
-    /// Too many remembered calls.
+    /// The limit on stored idempotency keys is reached.
     DedupLimit {
         /// The limit.
         limit: u64,
     },
-    /// The queue was changed since.
+    /// The queue has changed since the given etag was read.
     EtagMismatch {
-        /// The etag it has.
+        /// The current etag.
         current: String,
     },
-    /// The key stands for another call.
+    /// The idempotency key was already used for a different request.
     IdempotencyKeyReused {
         /// The key.
         key: Box<str>,
     },
-    /// The environment would have too many messages.
+    /// The environment's message quota would be exceeded.
     MessageLimit {
-        /// Messages that there are, less what the same call would have taken out.
+        /// The number of stored messages, minus any that this command removes.
         held: u64,
-        /// Messages that the call brings.
+        /// The number of messages that the command adds.
         more: u64,
         /// The limit.
         limit: u64,
@@ -367,14 +370,14 @@ pub enum Rejection {
     MessageDelayed {
         /// The message.
         message: MessageId,
-        /// It is, from then on.
+        /// When it becomes visible.
         until: Timestamp,
     },
-    /// The message is leased, and its lease was not named.
+    /// The message is leased and the command did not supply that lease.
     MessageLeased {
         /// The message.
         message: MessageId,
-        /// The lease ends then, unless it is extended.
+        /// When the lease expires, unless it is extended.
         until: Timestamp,
     },
     /// The queue has no such message.
@@ -384,31 +387,31 @@ pub enum Rejection {
     },
     /// A value is outside its range.
     OutOfRange {
-        /// The field, in its JSON name.
+        /// The field's JSON name.
         field: &'static str,
-        /// What was given.
+        /// The rejected value.
         value: String,
-        /// The range.
+        /// A description of the valid values.
         limit: String,
     },
-    /// Nothing of it is handed out, by order of an operator.
+    /// The group is paused.
     Paused {
         /// The group.
         name: Box<str>,
     },
-    /// The queue is named as a dead-letter queue by another.
+    /// The queue is another queue's dead-letter queue.
     QueueInUse {
-        /// The other.
+        /// The queue that refers to it.
         by: Box<str>,
     },
-    /// The name is taken.
+    /// A resource with this name already exists.
     QueueAlreadyExists {
         /// The name.
         name: Box<str>,
     },
-    /// Too many queues, or topics, or groups or partitions of one topic.
+    /// The limit on queues or topics, or on one topic's groups or partitions, is reached.
     QueueLimit {
-        /// Of what: its name's last but one part, or `queues`.
+        /// `queues`, `topics`, `groups` or `partitions`.
         what: &'static str,
         /// The limit.
         limit: usize,
@@ -418,14 +421,14 @@ pub enum Rejection {
         /// The name.
         name: Box<str>,
     },
-    /// Leases are no longer held, and the settle is all or nothing.
+    /// An all-or-nothing settle contains stale leases.
     LeaseStale {
-        /// Which.
+        /// The stale leases.
         stale: Vec<LeaseRef>,
     },
-    /// The store has no room.
+    /// The store is low on space.
     StorageFull,
-    /// The id is taken.
+    /// A trigger with this ID already exists.
     TriggerAlreadyExists {
         /// The id.
         id: Box<str>,
@@ -435,85 +438,87 @@ pub enum Rejection {
         /// The limit.
         limit: usize,
     },
-    /// There is no such trigger, or no trigger of such a deployment.
+    /// No trigger matches the ID or deployment.
     TriggerNotFound {
-        /// Which.
+        /// The selection that matched nothing.
         of: crate::command::TriggersOf,
     },
-    /// Another trigger of the same group and deployment is for topics that this one would be for as well.
+    /// Two triggers of the same group and deployment would match the same topic.
     TriggerOverlaps {
-        /// This one.
+        /// The new trigger's ID.
         id: Box<str>,
-        /// The other.
+        /// The conflicting trigger's ID.
         other: Box<str>,
     },
-    /// A group took too many messages by id that are not in a row.
+    /// A group has leased too many non-consecutive messages by ID.
     RunLimit {
         /// The limit.
         limit: usize,
     },
-    /// What is named does not do this: a group is not sent to, a topic is not leased from.
+    /// The resource does not support the operation, such as sending to a group or leasing directly from a
+    /// topic.
     Unsuited {
-        /// What was named.
+        /// The resource's name.
         name: Box<str>,
-        /// What is wanted.
+        /// The kinds of resource that the operation accepts.
         wanted: &'static str,
     },
-    /// Too many uploads are under way, or too many bytes of them.
+    /// The limit on the number or total size of concurrent uploads is reached.
     UploadLimit {
-        /// What there is too much of: `uploads` or `bytes`.
+        /// `uploads` or `bytes`.
         what: &'static str,
         /// The limit.
         limit: u64,
     },
-    /// The upload is not under way: it was given up because nothing came, or memory was lost.
+    /// The upload no longer exists, because it stalled or the environment was reopened.
     UploadLost,
-    /// Too many lease calls wait.
+    /// The limit on concurrent long polls is reached.
     WaiterLimit {
         /// The limit.
         limit: usize,
     },
 }
 
-/// What is wrong with a dead-letter queue.
+/// The reason a dead-letter queue is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DeadLetterProblem {
     /// There is no such queue.
     Missing,
     /// It is the queue itself.
     Itself,
-    /// Its own dead letters come back, or the chain is longer than is followed.
+    /// The chain of dead-letter queues forms a cycle or exceeds [`crate::limits::DEAD_LETTER_CHAIN_MAX`].
     Circle,
 }
 
-/// What the engine must do after a batch, once it is durable; all of it can be lost and is then derived anew.
+/// A notification for the engine to act on once its batch is durable. Effects are not stored; they can be
+/// derived again after a failure.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// A call that waited has its answer.
+    /// A waiting request has completed.
     Answered {
-        /// The call.
+        /// The request.
         waiter: WaiterId,
         /// [`Outcome::Leased`], [`Outcome::Browsed`], [`Outcome::UploadBegun`], or [`Outcome::Rejected`].
         outcome: Outcome,
     },
-    /// Triggers were made or removed.
+    /// Triggers were created or deleted.
     TriggersChanged,
-    /// A topic was made, for which there are triggers.
+    /// A topic that matches a trigger was created.
     TopicMade {
-        /// Its id.
+        /// The topic's ID.
         topic: Box<str>,
     },
 }
 
 impl Rejection {
-    /// Shorthand for a duration or count outside its range.
+    /// Creates a [`Rejection::OutOfRange`].
     #[must_use]
     pub fn out_of_range(field: &'static str, value: impl ToString, limit: impl ToString) -> Self {
         Self::OutOfRange { field, value: value.to_string(), limit: limit.to_string() }
     }
 }
 
-/// A duration as the wire shows it: seconds with as many decimals as it needs.
+/// Formats a duration as the API does, in seconds: `30s`, `1.5s`.
 #[must_use]
 pub fn show_duration(duration: Duration) -> String {
     format!("{}s", duration.as_secs_f64())

@@ -1,5 +1,6 @@
-//! Faults that the simulator must find (design-holes B18). Only there with the feature `planted-faults`, which nothing
-//! that is shipped turns on; without it `planted!` is the constant `false`.
+//! Deliberate bugs that the simulator must detect, to show that its checks work. They require the
+//! `planted-faults` feature, which release builds do not enable. Without it, `planted!` is the constant
+//! `false`.
 
 #[cfg(feature = "planted-faults")]
 pub use faults::PlantedFault;

@@ -1,4 +1,6 @@
-//! First answers, as they are remembered under idempotency keys. Typed, so that every surface can render them.
+//! Outcomes stored under idempotency keys. They are typed so that each API can render them in its own format.
+//!
+//! The expiry sweep decodes each record in full, so an undecodable record stops its environment.
 
 use crate::command::{Command, LeaseRef};
 use crate::id::{MessageId, Sequence};

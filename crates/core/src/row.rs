@@ -1,7 +1,7 @@
-//! Everything that is persisted, as typed rows. The stores turn them into bytes and know nothing of the rules.
+//! All persistent state, as typed rows. Stores serialize them without knowing the queue rules.
 //!
-//! A message is two rows under one sequence: [`MessageRow`], immutable, and [`DeliveryRow`], which every
-//! state change rewrites and which is therefore small. Data that is too large for the former is in [`ChunkRow`]s.
+//! A message is two rows with the same sequence: an immutable [`MessageRow`], and a [`DeliveryRow`] that is
+//! kept small because every state change rewrites it. Large payloads are stored in [`ChunkRow`]s.
 
 use std::sync::Arc;
 
@@ -24,9 +24,9 @@ pub struct EnvironmentRow {
     pub next_queue: QueueNumber,
     /// Live rows of [`DedupRow`].
     pub dedup_count: u64,
-    /// Leases of a lower generation belong to nobody: they were found in a restored copy (design-holes A3).
-    /// Zero: there are none. A store that settles the lineage of such a copy writes [`LeaseGeneration::HIGHEST`]
-    /// along with it, so that an owner that dies before its first commit leaves its successor the same.
+    /// Leases below this generation are void because they came from a restored copy; 0 if there are none. A
+    /// store writes [`LeaseGeneration::HIGHEST`] when it adopts such a copy, so the restore is not forgotten
+    /// if the owner crashes before its first commit.
     pub leases_void_below: LeaseGeneration,
 }
 
@@ -141,7 +141,7 @@ pub struct CountersRow {
     pub total_sent: u64,
     /// Leases ever granted.
     pub total_delivered: u64,
-    /// Of those, taken back because nobody got the answer (design-holes B13).
+    /// Deliveries that were undone because the response never reached the client.
     pub total_undone: u64,
     /// Ever acked.
     pub total_acked: u64,
@@ -514,8 +514,8 @@ pub struct DedupRow {
     pub expires_at: Timestamp,
 }
 
-/// Which messages of a stretch of a log are still there: numbers [`SegmentRow::first`] to [`SegmentRow::last`]. What a group has
-/// before it is counted from these, so that neither a send nor an expiry has to visit a group (design-holes A10).
+/// A bitmap of the live messages from [`SegmentRow::first`] to [`SegmentRow::last`] in a log. Group backlogs
+/// are counted from these bitmaps, so sends and expiry never have to update a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SegmentRow {
     /// Key: the log.

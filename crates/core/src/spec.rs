@@ -1,44 +1,54 @@
-//! What a queue promises, as data: every policy in which the systems served differ is a field here.
+//! Queue and trigger policies. Every behaviour in which the supported systems differ is a field here.
 //!
-//! The core reads these fields; no surface decides a queue rule for itself.
+//! Only the core interprets these fields. No API layer implements queue rules of its own.
 
 use std::time::Duration;
 
-/// The policies of one queue. `Default` is the native API's queue (Sylphx rules). They can be changed; each counts when it
-/// is looked at, so a change concerns later sends (`delay`, `retention`), leases (`concurrency_max`, `leased_max`,
-/// `visibility_timeout`), ends of leases (`at_limit`, `attempt_limit`, `backoff`, `lost_lease`) and acks
-/// (`finished_retention`), and by `fresh_first` and `order` messages that become ready later.
+/// The policies of a queue. `Default` gives the native API's behaviour, which follows Sylphx.
+///
+/// Updates are not retroactive. Each policy is read at a specific point:
+///
+/// - on send: `delay`, `retention`;
+/// - when a message becomes ready: `fresh_first`, `order`;
+/// - on lease: `concurrency_max`, `leased_max`, `visibility_timeout`;
+/// - on nack or lease expiry: `at_limit`, `attempt_limit`, `backoff`, `lost_lease`;
+/// - on ack: `finished_retention`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueSpec {
-    /// What happens to a message that is out of attempts.
+    /// What happens to a message that is out of attempts. Default: [`AtLimit::DeadLetterSet`].
     pub at_limit: AtLimit,
-    /// How many attempts a message has, and what counts as one; `None`: no limit.
+    /// The attempt limit per message, or `None` for no limit. Default: 5 deliveries.
     pub attempt_limit: Option<AttemptLimit>,
-    /// How long a failed message waits before it is ready again, unless the nack says.
+    /// The delay before a retry, unless the nack specifies one. Default: `None`, which retries immediately.
     pub backoff: Option<Backoff>,
-    /// At most so many deliveries leased at once, exactly, across restarts; `None`: no limit.
+    /// The maximum number of messages in flight, enforced exactly and across restarts. Range: 1 to 1,000,000.
+    /// Default: no limit.
     pub concurrency_max: Option<u32>,
-    /// Delay of a send that names none.
+    /// The delay for sends that specify none. Range: 0 to 7 days, and less than `retention`. Default: 0.
     pub delay: Duration,
-    /// How long a finished message stays readable; zero: it leaves at once.
+    /// How long a finished message stays readable. Range: 0 to 14 days. Default: 0, which deletes it
+    /// immediately.
     pub finished_retention: Duration,
-    /// Never-delivered messages before retried ones.
+    /// Whether to deliver new messages before retries. After it is turned off, retries that are already ready
+    /// stay behind new messages until their next delivery. Default: `false`.
     pub fresh_first: bool,
-    /// Bound on leases held at once, so that memory has one (design-holes B7).
+    /// A cap on concurrent leases, so that long leases left by crashed workers cannot exhaust memory. Range:
+    /// 1 to 1,000,000. Default: 100,000.
     pub leased_max: u32,
-    /// What a lease that ran out means.
+    /// How expired leases are handled.
     pub lost_lease: LostLease,
-    /// By what time the ready messages are ordered.
+    /// The order of ready messages with equal priority. Default: [`Order::Visible`].
     pub order: Order,
-    /// How long a message lives from its send; `None`: for ever.
+    /// How long a message is kept after it is sent. Range: 60 s to 14 days, or `None` for no expiry (queues
+    /// only). Default: 4 days.
     pub retention: Option<Duration>,
-    /// How long a lease lasts unless the lease says.
+    /// The lease duration, unless a lease request overrides it. Range: 1 s to 12 h. Default: 30 s.
     pub visibility_timeout: Duration,
 }
 
 impl QueueSpec {
-    /// A topic that is made by being used, and its groups: Vercel's rules. Messages are tried until they expire, new ones before those
-    /// that came back.
+    /// Returns the defaults for topics and groups, which follow Vercel: 7 days of retention, 60 s leases, no
+    /// attempt limit, and new messages before retries.
     #[must_use]
     pub fn topic() -> Self {
         Self {
@@ -71,79 +81,82 @@ impl Default for QueueSpec {
     }
 }
 
-/// A bound on attempts.
+/// A limit on attempts per message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AttemptLimit {
-    /// At this count the message is out of attempts. At least 1.
+    /// The count at which a message is out of attempts. Range: 1 to 100.
     pub max: u32,
-    /// Which count.
+    /// The counter that the limit applies to.
     pub counts: Counted,
 }
 
-/// Which of a delivery's counts a limit looks at.
+/// The counter that an [`AttemptLimit`] applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Counted {
     /// Leases granted.
     Deliveries,
-    /// Attempts spent.
+    /// Failed attempts.
     Failures,
 }
 
-/// What becomes of a message out of attempts.
+/// The action for a message that is out of attempts.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum AtLimit {
-    /// It is removed.
+    /// Delete the message.
     Drop,
-    /// It stays in the queue's own dead-letter set.
+    /// Keep the message in its own queue's dead-letter set.
     DeadLetterSet,
-    /// It moves to another queue of the environment, with counts of zero; if that queue is gone, `otherwise`.
+    /// Move the message to another queue in the environment and reset its counters.
     MoveTo {
-        /// Name of the queue that takes it.
+        /// The name of the dead-letter queue.
         queue: Box<str>,
-        /// What happens when there is no such queue.
+        /// The fallback if that queue has been deleted.
         otherwise: Gone,
     },
 }
 
-/// What becomes of a message whose dead-letter queue no longer exists.
+/// The action for a message whose dead-letter queue has been deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Gone {
-    /// It is removed.
+    /// Delete the message.
     Drop,
-    /// It stays in its queue's own dead-letter set.
+    /// Keep the message in its own queue's dead-letter set.
     DeadLetterSet,
 }
 
-/// Wait before the next attempt: initial × factor^(failures − 1), at most `max`, × U(jitter).
-/// The random number comes from the stamp.
+/// Exponential backoff: `initial` × factor^(failures − 1), capped at `max`, then multiplied by uniform
+/// jitter. The randomness comes from the batch's stamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Backoff {
-    /// Wait after the first failure.
+    /// The delay after the first failure. Range: 0 to 24 h.
     pub initial: Duration,
-    /// What each further failure multiplies it by, in thousandths (2,000 doubles).
+    /// The multiplier for each further failure, in thousandths; 2,000 doubles the delay. Range: 1,000 to
+    /// 100,000.
     pub factor_permille: u32,
-    /// Upper bound, before jitter.
+    /// The maximum delay before jitter. Range: `initial` to 24 h.
     pub max: Duration,
-    /// Lowest and highest multiplier, in thousandths; (1,000, 1,000) is no jitter.
+    /// The lowest and highest jitter multiplier, in thousandths. The highest is 1 to 10,000, and the lowest 0
+    /// up to that. `(1_000, 1_000)` disables jitter.
     pub jitter_permille: (u32, u32),
 }
 
 impl Backoff {
-    /// Always the same.
+    /// Returns a constant backoff without jitter.
     #[must_use]
     pub fn fixed(wait: Duration) -> Self {
         Self { initial: wait, factor_permille: 1_000, max: wait, jitter_permille: (1_000, 1_000) }
     }
 }
 
-/// What a lease that ran out without an answer means.
+/// The policy for leases that expire without an ack or nack.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LostLease {
-    /// The message waits as after a failure; otherwise it is ready at once.
+    /// Whether backoff applies. Default: `false`, which makes the message ready immediately.
     pub backs_off: bool,
-    /// So many in a row put the message out of attempts, whatever else counts.
+    /// The number of consecutive expired leases after which a message is out of attempts, regardless of other
+    /// limits. Range: 1 to 100. Default: no limit.
     pub in_a_row_max: Option<u32>,
-    /// It spends an attempt.
+    /// Whether an expired lease counts as a failed attempt. Default: `true`.
     pub spends_attempt: bool,
 }
 
@@ -152,24 +165,26 @@ pub struct LostLease {
 pub enum Order {
     /// When the message became visible (Runlot, Sylphx, Vercel).
     Visible,
-    /// When it was sent: a retried message keeps its place (pg-boss).
+    /// When the message was sent, so a retry keeps its position (pg-boss).
     Sent,
 }
 
-/// The policies of a trigger. They lie over those of its group for what the trigger reads.
+/// The policies of a trigger. They override the group's policies for the messages that the trigger reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TriggerSpec {
-    /// How long a message waits whose push failed: 1 ms to 24 h.
+    /// The delay before a failed push is retried. Range: 1 ms to 24 h. Default: 60 s.
     pub retry_after: Duration,
-    /// For how long nothing is pushed after the trigger was made: 0 to 24 h.
+    /// The delay between creating the trigger and its first push. Range: 0 to 24 h. Default: 0.
     pub initial_delay: Duration,
-    /// After so many deliveries a message leaves the group; at least 1. `None`: it is tried until it expires.
+    /// The maximum number of deliveries per message. Range: 1 to 1,000,000. Default: retry until the message
+    /// expires.
     pub max_deliveries: Option<u32>,
-    /// At most so many deliveries of the group leased at once, whoever holds them; at least 1. `None`: no limit of its own.
+    /// The maximum number of the group's messages in flight, including those of other consumers. Range: 1 to
+    /// 1,000,000. Default: only the group's own limits apply.
     pub max_concurrency: Option<u32>,
-    /// Name of the queue that takes messages out of deliveries; `None`: they only leave the group.
+    /// The queue that receives messages after `max_deliveries`. Default: none; the group drops them.
     pub dead_letter_queue: Option<Box<str>>,
-    /// How long a push's lease lasts: 1 s to 12 h.
+    /// The lease duration for each push. Range: 1 s to 12 h. Default: 300 s.
     pub lease: Duration,
 }
 
@@ -187,7 +202,7 @@ impl Default for TriggerSpec {
 }
 
 impl TriggerSpec {
-    /// A group's policies for what the trigger reads.
+    /// Returns `group` with this trigger's overrides applied.
     #[must_use]
     pub fn over(&self, group: &QueueSpec) -> QueueSpec {
         QueueSpec {

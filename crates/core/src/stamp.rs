@@ -1,4 +1,4 @@
-//! What chance and the clock contribute to a batch, chosen once by the engine.
+//! The timestamp and random seed that the engine chooses once per batch.
 
 use crate::id::MessageId;
 use crate::time::Timestamp;

@@ -1,7 +1,7 @@
-//! The memory of one environment, and how it follows what is applied, committed and read.
+//! An environment's in-memory state, kept in step with commands, commits and reads.
 //!
-//! `apply/` decides; this file keeps the books: every change of a delivery goes through [`Core::write_row`] and
-//! [`Core::erase_row`], which move it between orders and counters, so that no command can forget one of them.
+//! `apply/` makes the decisions and this module does the bookkeeping. Every change to a delivery goes through
+//! [`Core::write_row`] or [`Core::erase_row`], so no command can forget an index or counter.
 
 mod browsing;
 mod check;

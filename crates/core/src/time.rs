@@ -1,6 +1,6 @@
-//! Points in time as the core sees them: milliseconds since the Unix epoch, UTC.
+//! Timestamps, in milliseconds since the Unix epoch (UTC).
 //!
-//! The core cannot ask for the time. Every command comes with a [`crate::Stamp`] that carries it.
+//! The core never reads a clock. The time arrives with each command in a [`crate::Stamp`].
 
 use std::time::Duration;
 

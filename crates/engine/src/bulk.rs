@@ -1,15 +1,17 @@
-//! Replay and redrive: verbs over any number of dead letters, as walks through pages, each page one bounded command.
+//! Replay and redrive of any number of dead letters, as a series of bounded commands.
 //!
-//! A walk is a machine without threads, like an environment: a command out, its outcome in. Whoever stops asking it stops
-//! it; what was done by then stays done, and the verb can be called again.
+//! A [`BulkWalk`] is a state machine that yields a command and consumes its outcome. The caller can stop at
+//! any point; completed steps stay committed and the operation can be run again.
 //!
-//! With an idempotency key the first step asks whether the key is known, and the last one is done once, so that what all
-//! steps did is remembered in the commit of the last page. A walk that is cut off before leaves the key free.
+//! With an idempotency key, the first step looks the key up and the last records the totals in its commit. An
+//! interrupted walk leaves the key unused. Two concurrent walks with the same key therefore both run, and the
+//! later one returns the other's totals or `idempotency_key_reused`.
 //!
-//! What died where it is has no home, so a redrive without a destination leaves it and only counts it.
+//! Messages in a queue's own dead-letter set have no source queue, so a redrive without a destination skips
+//! them.
 //!
-//! Invariant: a walk works on what was dead when it began and on nothing that died later, so that it ends although what it
-//! brings back may die again at once.
+//! Invariant: a walk covers only messages that were dead when it started. It therefore terminates even if
+//! replayed messages fail again immediately.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -24,35 +26,35 @@ use millpond_core::{Command, Outcome, Rejection};
 /// So many skipped messages are remembered; those that are met again in another order after that are counted twice.
 const SKIPPED_KEPT: usize = 100_000;
 
-/// Which dead letters a bulk verb works on.
+/// The dead letters to replay or redrive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Which {
-    /// Those that died in a range of time; all of them without one.
+    /// Messages dead-lettered within a time range. With no bounds, all of them.
     Died {
         /// At or after this time.
         from: Option<Timestamp>,
         /// Before this time.
         until: Option<Timestamp>,
     },
-    /// These, in chunks of at most 1,000.
+    /// Specific messages, processed in batches of up to 1,000.
     Messages(Vec<MessageId>),
 }
 
-/// What a bulk verb did.
+/// The result of a replay or redrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BulkDone {
-    /// Messages that were brought back or moved, and those that it met, or that were named, and that could not be.
+    /// The numbers of messages processed and skipped.
     pub tally: Tally,
-    /// The same key was seen before: this was the answer, and nothing was done now.
+    /// Whether the idempotency key was a repeat, in which case `tally` is the original result.
     pub repeated: bool,
 }
 
-/// What a walk wants.
+/// The next step of a [`BulkWalk`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum BulkStep {
-    /// Submit this, and come back with its outcome.
+    /// Submit this command and pass its outcome to [`BulkWalk::go_on`].
     Submit(Command),
-    /// Nothing: it is at its end, or was refused.
+    /// The operation has finished or was rejected.
     Done(Result<BulkDone, Rejection>),
 }
 
@@ -81,7 +83,7 @@ struct Orders {
     began_at: Option<Timestamp>,
 }
 
-/// A bulk verb under way.
+/// A replay or redrive in progress.
 #[derive(Clone, Debug)]
 pub struct BulkWalk {
     queue: Box<str>,
@@ -143,14 +145,14 @@ impl BulkWalk {
         self.leaves_own() && orders.from.is_none() && orders.until.is_none()
     }
 
-    /// Does it at most once under this key.
+    /// Sets the idempotency key.
     #[must_use]
     pub fn once(mut self, idempotency: Option<Idempotency>) -> Self {
         self.idempotency = idempotency;
         self
     }
 
-    /// The first step.
+    /// Returns the first step.
     pub fn begin(&mut self) -> BulkStep {
         let look = Command::GetQueue { queue: self.queue.clone() };
         match &self.idempotency {
@@ -173,7 +175,7 @@ impl BulkWalk {
         BulkStep::Submit(self.act(first))
     }
 
-    /// The next step, after the outcome of the one before.
+    /// Consumes the previous step's outcome and returns the next step.
     pub fn go_on(&mut self, outcome: Outcome) -> BulkStep {
         match outcome {
             Outcome::Browsed(page) => return self.go_through(&page),

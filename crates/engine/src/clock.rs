@@ -1,8 +1,12 @@
-//! The clock of an environment (design-holes A12), and the only place of the engine that asks the machine for the time.
+//! Environment time, and the engine's only access to the system clock. Following the wall clock directly
+//! would let a clock step expire leases early or stall them.
 //!
-//! Stamps start at max(last committed stamp, wall clock) and advance with the monotonic clock. A wall clock that is ahead
-//! pulls them forward: at once up to a second, further only when it has been ahead for a minute. While stamps are ahead
-//! of the wall clock they run a tenth slower until they meet. They never stop for good and never go back.
+//! Stamps start at max(last committed stamp, wall clock) and advance with the monotonic clock. They catch up
+//! immediately with a wall clock that is up to a second ahead, but accept a larger jump only after it has
+//! lasted a minute. Stamps that are ahead of the wall clock run 10% slower until it catches up. They never
+//! stall indefinitely or go backwards.
+//!
+//! The wall clock is trusted at startup. If it is days ahead then, messages expire early.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -14,22 +18,22 @@ const PULL_AT_ONCE_MILLIS: i64 = 1_000;
 /// How long a wall clock must be further ahead before it is believed.
 const PULL_AFTER: Duration = Duration::from_secs(60);
 
-/// What the machine's clocks show.
+/// A reading of the monotonic and wall clocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Reading {
-    /// Time since some fixed point; never runs back.
+    /// The time since an arbitrary fixed point. It never decreases.
     pub monotonic: Duration,
     /// Milliseconds since the Unix epoch; may jump.
     pub wall_millis: i64,
 }
 
-/// Where readings come from.
+/// A source of time, replaceable in tests.
 pub trait Clock: Send + Sync {
-    /// What the clocks show now.
+    /// Returns the current time.
     fn read(&self) -> Reading;
 }
 
-/// The machine's clocks.
+/// The operating system's clocks.
 #[derive(Debug)]
 pub struct SystemClock {
     start: Instant,
@@ -51,7 +55,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// Makes stamps' times out of readings.
+/// A source of non-decreasing timestamps, derived from clock readings.
 #[derive(Debug)]
 pub struct StampClock {
     last: Timestamp,
@@ -62,7 +66,7 @@ pub struct StampClock {
 }
 
 impl StampClock {
-    /// Begins at max(last committed stamp, wall clock).
+    /// Creates a clock that starts at the later of `committed` and the wall clock.
     #[must_use]
     pub fn new(committed: Timestamp, reading: Reading) -> Self {
         let wall = Timestamp::from_millis(reading.wall_millis);
@@ -74,7 +78,7 @@ impl StampClock {
         }
     }
 
-    /// The time of the next stamp.
+    /// Advances the clock and returns the time for the next stamp.
     pub fn advance(&mut self, reading: Reading) -> Timestamp {
         let passed = reading.monotonic.saturating_sub(self.last_monotonic);
         self.last_monotonic = self.last_monotonic.max(reading.monotonic);

@@ -1,21 +1,21 @@
-//! Makes a commit durable, and finds out what became of it when the store cannot say.
+//! Commits a change set and resolves an unknown outcome.
 
 use millpond_core::{ChangeSet, planted};
 use millpond_store::{Resolution, Store, StoreError, StoreErrorKind};
 
-/// A commit that did not go through. The environment has to be opened again.
+/// A failed commit. The environment must be reopened.
 #[derive(Debug)]
 pub struct CommitFailure {
-    /// It may have happened all the same.
+    /// Whether the commit may have succeeded despite the error.
     pub unknown: bool,
     /// The store's error.
     pub error: StoreError,
 }
 
-/// Commits; after `Unknown` asks the store whether it happened.
+/// Commits `changes`. If the outcome is unknown, resolves it with [`Store::resolve`].
 ///
 /// # Errors
-/// [`CommitFailure`].
+/// Fails if the commit did not succeed or is still in doubt.
 pub fn commit(store: &mut dyn Store, changes: &ChangeSet) -> Result<(), CommitFailure> {
     let error = match store.commit(changes) {
         Ok(()) => return Ok(()),

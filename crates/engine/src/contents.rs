@@ -1,5 +1,5 @@
-//! Contents of messages that were sent lately, so that a lease soon after need not read them. Bounded by bytes; what a
-//! commit under way carries is never let go, because the store cannot be asked for it yet.
+//! A size-bounded cache of recently sent contents, which saves a read when a lease soon follows. Uncommitted
+//! contents are never evicted, because the store does not have them yet.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

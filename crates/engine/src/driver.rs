@@ -1,7 +1,7 @@
-//! Runs environments on threads: a few that apply, a few that commit, a few that read, one that keeps time.
+//! Runs environments on shared pools of apply, writer and reader threads, plus one timer thread.
 //!
-//! Each environment has a slot (`driver/slot.rs`) that at most one thread runs at a time. Whoever brings something to a
-//! slot runs it at once if it is idle, or leaves it to the thread that is running it.
+//! Each environment has a slot (`driver/slot.rs`) that one thread at a time can run. A thread that submits
+//! work to an idle slot runs it immediately. Otherwise the thread already running the slot picks the work up.
 
 mod backup;
 mod catalogue;

@@ -1,10 +1,11 @@
-//! One environment as a machine without threads, clocks or I/O: what comes in are commands and results, what goes out are
-//! [`Action`]s. The driver (`driver.rs`) runs it on real threads, the simulator on its own clock.
+//! One environment as a state machine without threads, clocks or I/O. It consumes commands and I/O results
+//! and emits [`Action`]s. The driver runs it on real threads; the simulator runs it in simulated time.
 //!
-//! A round ([`Environment::step`], `rounds`) takes what is waiting, applies it command by command and seals one commit. The next
-//! round may be applied while the last is being made durable, up to the pipeline's depth.
+//! A round ([`Environment::step`]) applies pending commands and seals them into one commit. Later rounds can
+//! run while earlier commits are being flushed, up to the pipeline depth.
 //!
-//! Invariant: an answer leaves only when every change applied before it is durable (design-holes A7).
+//! Invariant: a response is released only after every earlier change is durable. This includes reads, which
+//! could otherwise expose a change whose commit then fails.
 
 mod answers;
 mod failure;
@@ -32,20 +33,21 @@ pub use failure::{Doubt, Leftovers};
 use intake::Intake;
 use reads::{ContentRead, OpenRead};
 
-/// Bounds of an environment's engine; `Default` is what the documents state.
+/// Batching and memory limits for each environment.
 #[derive(Clone, Copy, Debug)]
 pub struct EnvironmentSettings {
-    /// Bounds of the core.
+    /// The core's limits and quotas.
     pub core: CoreSettings,
-    /// Commands of one round.
+    /// The maximum number of commands per round. Default: 1,024.
     pub batch_commands: usize,
-    /// Bytes of the messages sent in one round.
+    /// The limit on message bytes sent per round. Default: 4 MiB.
     pub batch_bytes: usize,
-    /// Commits under way at once. 1 to 3.
+    /// The maximum number of commits in flight. Range: 1 to 3. Default: 2.
     pub pipeline_depth: usize,
-    /// Bytes of contents kept in memory for leases that follow their send soon.
+    /// The size of the cache of recently sent contents. Default: 32 MiB.
     pub contents_bytes: usize,
-    /// Bytes of uploads' chunks that one round takes: other calls pass between. One chunk at least.
+    /// The limit on upload bytes per round, so that uploads do not delay other commands. A round always
+    /// accepts one chunk. Default: 1 MiB.
     pub upload_batch_bytes: usize,
 }
 
@@ -70,25 +72,25 @@ const SWEEP_EVERY_ROUNDS: u64 = 4;
 /// A command that still needs rows after so many rounds of reading goes first in the next.
 const READ_ROUNDS_MAX: u8 = 3;
 
-/// What concerns those who push, once it is durable.
+/// A durable change that affects push delivery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PushNotice {
-    /// Triggers, or the secret, changed, or the environment was opened and has some.
+    /// The triggers or signing secret changed, or an environment with triggers was opened.
     Triggers,
-    /// A topic was made for which there is a trigger.
+    /// A topic that matches a trigger was created.
     Topic(Box<str>),
 }
 
-/// Names a caller's command.
+/// The ID that matches a submitted command to its response.
 pub type Ticket = u64;
 
-/// Names a read.
+/// The ID that matches a read to its result.
 pub type ReadId = u64;
 
-/// What the driver has to do.
+/// Work for the driver to perform.
 #[derive(Debug)]
 pub enum Action {
-    /// Make this durable; commits go to the store in the order in which they come. Result: [`Environment::committed`].
+    /// Commit these changes, in the order emitted. Result: [`Environment::committed`].
     Commit(Box<ChangeSet>),
     /// Read rows by key. Result: [`Environment::rows_read`].
     Rows(ReadId, Vec<RowKey>),
@@ -96,11 +98,11 @@ pub enum Action {
     Contents(ReadId, Vec<Sequence>),
     /// Read a page. Result: [`Environment::page_read`].
     Scan(ReadId, Scan),
-    /// Read so many external commands. Result: [`Environment::external_read`].
+    /// Read this many external commands. Result: [`Environment::external_read`].
     External(ReadId, usize),
-    /// A command has its durable answer.
+    /// Return a durable response to the caller.
     Answer(Ticket, EnvironmentAnswer),
-    /// Whoever pushes has to look again.
+    /// Notify push delivery of a change.
     Push(PushNotice),
 }
 
@@ -148,7 +150,7 @@ struct InFlight {
     notices: Vec<PushNotice>,
 }
 
-/// The engine of one environment.
+/// The state machine of one open environment.
 #[derive(Debug)]
 pub struct Environment {
     settings: EnvironmentSettings,
@@ -183,7 +185,7 @@ pub struct Environment {
 }
 
 impl Environment {
-    /// Takes over what a store opened.
+    /// Creates an environment from the state that its store loaded.
     #[must_use]
     pub fn new(settings: EnvironmentSettings, opened: Opened, now: Timestamp) -> Self {
         let mut core = Core::open(
@@ -227,42 +229,42 @@ impl Environment {
         }
     }
 
-    /// Puts a command into the mailbox.
+    /// Queues a command. Its response is emitted as an [`Action::Answer`] with the same ticket.
     pub fn submit(&mut self, ticket: Ticket, command: Command) {
         let is_chunk = matches!(command, Command::AppendUpload(_));
         let line = if is_chunk { &mut self.chunks } else { &mut self.mailbox };
         line.push_back(Mail::new(Some(ticket), command));
     }
 
-    /// Puts a command into the mailbox whose answer nobody waits for.
+    /// Queues a command that needs no response.
     pub fn notify(&mut self, command: Command) {
         self.mailbox.push_back(Mail::new(None, command));
     }
 
-    /// The caller of a command no longer waits. A call that waits in the core leaves it.
+    /// Records that a command's caller has gone, cancelling its wait if it has one.
     pub fn abandon(&mut self, ticket: Ticket) {
         self.notify(Command::CancelWait(WaiterId(ticket)));
     }
 
-    /// The last stamp.
+    /// Returns the time of the last stamp.
     #[must_use]
     pub fn stamp(&self) -> Timestamp {
         self.core.environment().stamp
     }
 
-    /// When there is something to do by itself; a time in the past means at once.
+    /// Returns when timed work is next due. A past time means immediately.
     #[must_use]
     pub fn next_due(&self) -> Option<Timestamp> {
         self.core.next_due()
     }
 
-    /// When the environment, once closed, has to be opened again by itself.
+    /// Returns when the environment would have to be reopened if it were closed now.
     #[must_use]
     pub fn next_due_when_closed(&self) -> Option<Timestamp> {
         self.core.next_due_when_closed()
     }
 
-    /// Whether a step would find something to do at `now`.
+    /// Returns whether a step at `now` would do anything.
     #[must_use]
     pub fn has_work(&self, now: Timestamp) -> bool {
         if self.pipeline_is_full() {
@@ -277,12 +279,12 @@ impl Environment {
         self.commits.len() >= self.settings.pipeline_depth
     }
 
-    /// So many more commands make a round worth its commit; 0: there is one to take now. `usize::MAX`: the pipeline is
-    /// full.
+    /// Returns how many more commands to wait for before the next round: 0 to run now, or `usize::MAX` if the
+    /// pipeline is full.
     ///
-    /// A flush costs the same for one command as for hundreds. While a commit is under way, callers whose answers it
-    /// holds are about to come back: a round of the few that came first would make all others wait for its flush. So a
-    /// round waits until it has as much as the commit before it, or until that commit has ended.
+    /// A flush costs the same for one command as for hundreds. Callers waiting on the current commit will
+    /// soon submit again, and a small round started too early would make them wait for an extra flush. A
+    /// round therefore waits until it is as large as the previous commit, or until that commit finishes.
     #[must_use]
     pub fn wants_mail(&self) -> usize {
         if self.pipeline_is_full() {
@@ -292,52 +294,52 @@ impl Environment {
         worth.saturating_sub(self.mailbox.len() + self.chunks.len())
     }
 
-    /// What was taken is applied and durable.
+    /// Returns whether all accepted commands are applied and durable.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let mail = !self.mailbox.is_empty() || !self.chunks.is_empty() || !self.held_back.is_empty();
         !mail && self.parked.is_empty() && self.intake.nobody_waits() && self.commits.is_empty()
     }
 
-    /// Nothing is waiting, under way or owed to anybody, and nobody sends or reads chunks.
+    /// Returns whether the environment is quiet and has no uploads or chunked downloads in progress.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.is_quiet() && !self.core.has_uploads_or_readers()
     }
 
-    /// Nothing is waiting, under way or owed to anybody at this moment.
+    /// Returns whether no commands, I/O or responses are pending.
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         let reads = !self.reads.is_empty() || !self.content_reads.is_empty();
         self.is_settled() && self.waiters.is_empty() && !reads && self.intake.is_quiet()
     }
 
-    /// The core, to look at.
+    /// Returns the core for inspection.
     #[must_use]
     pub fn core(&self) -> &Core {
         &self.core
     }
 
-    /// Calls that wait for what others do, by ticket; pages come by themselves.
+    /// Iterates over requests that are waiting on other clients, such as long polls. Browses are excluded.
     pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &Command)> + '_ {
         let lasting = self.waiters.values().filter(|mail| !matches!(mail.command, Command::Browse(_)));
         lasting.filter_map(|mail| mail.ticket.map(|ticket| (ticket, &mail.command)))
     }
 
-    /// The last commit that is durable.
+    /// Returns the last durable commit.
     #[must_use]
     pub fn durable(&self) -> CommitSequence {
         self.durable
     }
 
-    /// Commands of the last round whose commit is under way.
+    /// Returns the number of commands in the newest commit in flight.
     #[must_use]
     pub fn commands_under_way(&self) -> usize {
         self.commits.back().map_or(0, |last| last.commands)
     }
 
-    /// A look at up to `most` queues behind `after`, and the commit at which they are so: nobody may see them before that
-    /// is durable. `read_heads`: see [`Core::survey`].
+    /// Returns statistics for up to `most` queues after `after`, and the commit that must be durable before
+    /// they are exposed. See [`Core::survey`] for `read_heads`.
     pub fn survey(
         &mut self,
         after: Option<&str>,
@@ -351,7 +353,7 @@ impl Environment {
         (self.commits.back().map_or(self.durable, |last| last.commit), readings)
     }
 
-    /// A commit is durable.
+    /// Records that a commit is durable and releases its responses.
     pub fn committed(&mut self, commit: CommitSequence, actions: &mut Vec<Action>) {
         let Some(done) = self.commits.pop_front() else { return };
         assert_eq!(done.commit, commit, "commits finish in order");
@@ -379,7 +381,7 @@ impl Environment {
 /// What a message that is moved or revived counts for, so that a round has only a few pages of them.
 const MOVED_BYTES: usize = 1_024;
 
-/// Bytes of a command that count against the bounds of mailbox and round.
+/// Returns a command's size as counted against `mailbox_bytes` and `batch_bytes`.
 #[must_use]
 pub fn command_bytes(command: &Command) -> usize {
     let sent = |send: &millpond_core::command::Send| {

@@ -1,29 +1,30 @@
-//! Why a command got no answer from the core.
+//! Errors that prevent a command from returning an outcome.
 
-/// A command that has no outcome. `effect` of each: nothing happened, except for [`EngineError::Unknown`].
+/// The error for a command that has no outcome. The command had no effect, except possibly with
+/// [`EngineError::Unknown`].
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EngineError {
-    /// What is stored of the environment cannot be used. It is looked at again from time to time.
+    /// The environment's stored data is unusable. The engine periodically tries to reopen it.
     #[error("what is stored cannot be used: {0}")]
     Corrupt(String),
     /// There is no such environment.
     #[error("environment {0} does not exist")]
     EnvironmentNotFound(String),
-    /// The store has no room for this.
+    /// The store is out of space.
     #[error("the store is full")]
     Full,
-    /// More waits than the mailbox may hold.
+    /// The environment has too much pending work. Retry later.
     #[error("{what} waiting commands, limit {limit}")]
     Overloaded {
-        /// Which bound: `commands` or `bytes`.
+        /// The limit that was reached: `commands` or `bytes`.
         what: &'static str,
-        /// The bound.
+        /// The value of that limit.
         limit: usize,
     },
-    /// The engine is going down.
+    /// The engine is shutting down.
     #[error("shutting down")]
     ShuttingDown,
-    /// The store cannot be reached; the engine goes on trying.
+    /// The store is unreachable. The engine keeps trying to reconnect.
     #[error("the store is unavailable: {0}")]
     Unavailable(String),
     /// The command may or may not have been applied.

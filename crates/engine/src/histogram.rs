@@ -1,4 +1,4 @@
-//! How long things take and how many they are: counts in buckets, without locks.
+//! Lock-free histograms of durations and counts.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -25,7 +25,7 @@ pub const DURATION_BOUNDS: &[u64] = &[
 /// Upper bounds of buckets for counts: 1 to 1,024, doubling.
 pub const COUNT_BOUNDS: &[u64] = &[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024];
 
-/// Counts values by size. Recording is two additions.
+/// A fixed-bucket histogram. Recording a value takes two atomic additions.
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static [u64],
@@ -34,26 +34,26 @@ pub struct Histogram {
     sum: AtomicU64,
 }
 
-/// What a histogram holds.
+/// A snapshot of a [`Histogram`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HistogramReading {
     /// Upper bounds of the buckets, inclusive, ascending.
     pub bounds: &'static [u64],
-    /// Values in each bucket alone; one more than there are bounds.
+    /// The non-cumulative count of each bucket, followed by the overflow count.
     pub buckets: Vec<u64>,
-    /// All values added up. It is read after the buckets, so it may count a value more than they do.
+    /// The sum of all values. It is read after the buckets, so it may include values that they do not.
     pub sum: u64,
 }
 
 impl Histogram {
-    /// With buckets up to these bounds, which ascend.
+    /// Creates a histogram with the given ascending upper bounds.
     #[must_use]
     pub fn new(bounds: &'static [u64]) -> Self {
         let buckets = (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect();
         Self { bounds, buckets, sum: AtomicU64::new(0) }
     }
 
-    /// Counts a value.
+    /// Records a value.
     pub fn record(&self, value: u64) {
         let index = self.bounds.partition_point(|bound| *bound < value);
         if let Some(bucket) = self.buckets.get(index) {
@@ -62,12 +62,12 @@ impl Histogram {
         }
     }
 
-    /// Counts a duration, in nanoseconds.
+    /// Records a duration in nanoseconds.
     pub fn record_duration(&self, duration: Duration) {
         self.record(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// What it holds now.
+    /// Returns a snapshot.
     #[must_use]
     pub fn read(&self) -> HistogramReading {
         let buckets = self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect();
@@ -76,7 +76,7 @@ impl Histogram {
 }
 
 impl HistogramReading {
-    /// How many values there are.
+    /// Returns the number of recorded values.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()

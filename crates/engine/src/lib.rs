@@ -1,9 +1,10 @@
-//! Millpond's engine: keeps environments open, applies commands to them in batches, and answers when an outcome is durable.
+//! Millpond's embeddable engine. It opens environments, applies commands in batches (group commit) and
+//! returns each outcome once it is durable.
 //!
-//! [`Engine`] is what servers and embedders use. Inside, [`environment::Environment`] is one environment as a machine
-//! without threads or clocks; `driver.rs` runs it on threads.
+//! Start with [`Engine`]; `examples/embed.rs` is a complete program. Internally, [`environment::Environment`]
+//! is a state machine without threads or clocks, and `driver.rs` runs it on thread pools.
 //!
-//! Invariant: an answer leaves only when every change applied before it in its environment is durable.
+//! Invariant: a response is released only after every earlier change in its environment is durable.
 
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
@@ -39,24 +40,24 @@ pub use error::EngineError;
 pub use receipt::{Pin, Receipt};
 pub use settings::EngineSettings;
 
-/// A handle on the engine; clones are cheap and name the same engine.
+/// A handle to a running engine. Clones are cheap and share the same engine.
 #[derive(Clone)]
 pub struct Engine {
     shared: Arc<Shared>,
 }
 
-/// The durable answer to a command.
+/// The durable response to a command.
 #[derive(Debug)]
 pub struct Answer {
-    /// What the core answered.
+    /// The command's outcome.
     pub outcome: Outcome,
-    /// The contents of the messages granted or shown, in their order, or of the one whose data was asked for; empty if
-    /// that has just left.
+    /// The contents of the messages in `outcome`, in the same order. For a single-message read, empty if the
+    /// message has just been deleted.
     pub contents: Vec<Arc<MessageContent>>,
-    /// Present with grants and with an upload that begins: unless it is told that the answer was delivered, or the upload
-    /// finished, they are taken back.
+    /// A guard for new leases or a new upload. Dropping it without calling [`Receipt::delivered`] revokes the
+    /// leases or cancels the upload.
     pub receipt: Option<Receipt>,
-    /// Present with data in chunks.
+    /// A reader for a chunked payload.
     pub pin: Option<Pin>,
 }
 
@@ -66,8 +67,11 @@ impl Answer {
         Self { outcome: Outcome::Leased(Vec::new()), contents: Vec::new(), receipt: None, pin: None }
     }
 
-    /// Keeps as many of the messages granted, from the first on, as fit into `most` bytes of contents, one at least; data in
-    /// chunks does not count. The others go back into the queue, uncounted.
+    /// Keeps the leading leased messages that fit in `most` bytes, and at least one. Chunked payloads do not
+    /// count. The rest return to the queue without counting as a delivery.
+    ///
+    /// All contents have already been loaded, so this does not bound peak memory: 100 messages of 256 KiB
+    /// briefly take 25 MiB.
     pub fn keep_bytes(&mut self, most: usize) {
         let mut bytes = 0usize;
         let fits = self.contents.iter().take_while(|content| {
@@ -78,7 +82,7 @@ impl Answer {
         self.keep(keep);
     }
 
-    /// Keeps the first `count` of the messages granted. The others go back into the queue, uncounted.
+    /// Keeps the first `count` leased messages. The rest return to the queue without counting as a delivery.
     pub fn keep(&mut self, count: usize) {
         let Outcome::Leased(grants) = &mut self.outcome else { return };
         if count >= grants.len() {
@@ -93,14 +97,14 @@ impl Answer {
 }
 
 impl Engine {
-    /// Starts an engine over the environments of `factory`, on the machine's clocks.
+    /// Starts an engine for the environments in `factory`, using the system clock.
     #[must_use]
     pub fn start(settings: EngineSettings, factory: Arc<dyn StoreFactory>) -> Self {
         Self::start_with_clock(settings, factory, Arc::new(SystemClock::default()))
     }
 
-    /// Starts an engine on a clock of the caller's. Waits still end by the machine's clock: call [`Engine::nudge`] after
-    /// moving the clock.
+    /// Starts an engine with a custom clock. Timers still sleep in real time, so call [`Engine::nudge`] after
+    /// advancing the clock.
     #[must_use]
     pub fn start_with_clock(
         settings: EngineSettings,
@@ -110,25 +114,28 @@ impl Engine {
         Self { shared: Shared::start(settings, factory, clock) }
     }
 
-    /// Applies a command to an environment (`orgs/…/projects/…/envs/…`) and waits until its outcome is durable.
+    /// Applies a command to an environment (`orgs/…/projects/…/envs/…`) and waits until the outcome is
+    /// durable.
     ///
-    /// Dropping the future gives the command up: a waiting lease call leaves its queue, and what was granted to it
-    /// is taken back.
+    /// Dropping the future cancels a long poll and revokes any leases granted to it. Other commands may still
+    /// be applied.
     ///
     /// # Errors
-    /// See [`EngineError`]. A refusal by a rule is no error but [`Outcome::Rejected`].
+    /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with [`Outcome::Rejected`].
     pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
         self.shared.submit(environment, command).await
     }
 
-    /// Makes dead letters of a queue's own set ready again, in place: all that `which` names and that were dead when the
-    /// call began. Works in commits of at most 1,000 messages; a future that is dropped stops after the one under way, and
-    /// what was done by then stays done. Under an idempotency key it is done once; what it did is remembered in the commit of
-    /// the last page.
+    /// Makes the selected messages in a queue's dead-letter set ready again. Messages dead-lettered after the
+    /// call starts are not included.
+    ///
+    /// Each commit covers up to 1,000 messages. Dropping the future stops after the current commit and keeps
+    /// the progress so far. With an idempotency key, the totals are recorded in the last commit and returned
+    /// on a repeat.
     ///
     /// # Errors
-    /// As [`Engine::submit`]; what was done before stays done. A refusal, of the first step or of a later one, is the
-    /// inner error.
+    /// The outer error is as for [`Engine::submit`]. The inner error is a rejection of any step. Earlier
+    /// steps stay committed in both cases.
     pub async fn replay(
         &self,
         environment: &str,
@@ -139,8 +146,9 @@ impl Engine {
         self.walk(environment, BulkWalk::replay(queue, which).once(idempotency)).await
     }
 
-    /// Moves dead letters of a queue, and messages that came to it as dead letters and are ready or delayed, to the queue
-    /// `to`, or each to the one that it came from. Otherwise like [`Engine::replay`].
+    /// Moves dead letters to the queue `to`, or by default back to their source queues. This covers the
+    /// queue's dead-letter set, and ready or delayed messages that arrived as dead letters. Batching,
+    /// cancellation and idempotency work as in [`Engine::replay`].
     ///
     /// # Errors
     /// As [`Engine::replay`].
@@ -172,7 +180,7 @@ impl Engine {
         }
     }
 
-    /// Makes an environment. `false`: it was there.
+    /// Creates an environment. Returns `false` if it already exists.
     ///
     /// # Errors
     /// `Unavailable`, `Full`.
@@ -180,67 +188,72 @@ impl Engine {
         self.shared.create_environment(environment).await
     }
 
-    /// Looks after all environments now, as is done once a second: room, idle ones, what is due in closed ones; and lets
-    /// every open one look at its clock.
+    /// Runs the once-a-second maintenance now: checks free space, closes idle environments and opens due
+    /// ones. Every open environment also rereads the clock.
     pub fn nudge(&self) {
         self.shared.nudge();
     }
 
-    /// What the engine has done since it was started.
+    /// Returns summary counters since the engine started.
     #[must_use]
     pub fn stats(&self) -> EngineStats {
         self.shared.stats()
     }
 
-    /// What an operator watches of the engine.
+    /// Returns detailed metrics for monitoring.
     #[must_use]
     pub fn metrics(&self) -> EngineMetrics {
         self.shared.metrics()
     }
 
-    /// What the wall clock shows.
+    /// Returns the current wall-clock time.
     #[must_use]
     pub fn now(&self) -> Timestamp {
         Timestamp::from_millis(self.shared.clock.read().wall_millis)
     }
 
-    /// Environments that are open, in no order.
+    /// Returns the names of the open environments, in no particular order.
     #[must_use]
     pub fn environments_open(&self) -> Vec<Box<str>> {
         self.shared.names_open()
     }
 
-    /// Environments whose last state is remembered although they are closed (see [`Engine::closed_survey`]), in no order.
+    /// Returns the names of the closed environments that [`Engine::closed_survey`] has data for, in no
+    /// particular order.
     #[must_use]
     pub fn environments_remembered(&self) -> Vec<Box<str>> {
         self.shared.closed.names()
     }
 
-    /// Looks at a page of an environment's queues, as they are durable. `None`: it is not open, or its store fails while
-    /// that is awaited. Neither opens it nor keeps it open. Waits for the commits that are under way.
+    /// Returns durable statistics for a page of an environment's queues, after waiting for commits in flight.
+    /// Returns `None` if the environment is closed or its store fails meanwhile. A survey neither opens an
+    /// environment nor keeps it open.
     pub async fn survey(&self, environment: &str, page: SurveyPage) -> Option<Survey> {
         self.shared.survey(environment, page).await
     }
 
-    /// All queues of an environment as they were when it was closed, which is how they are. `None`: it is open, was not
-    /// opened since the engine was started, or there was no room to remember it (`closed_entries`).
+    /// Returns the queue statistics cached when an environment was closed. Returns `None` if it is open, has
+    /// not been opened since the engine started, or did not fit in [`EngineSettings::closed_entries`].
     #[must_use]
     pub fn closed_survey(&self, environment: &str) -> Option<Arc<[QueueReading]>> {
         self.shared.closed.get(environment)
     }
 
-    /// Tells of triggers and topics that change, by environment, from now on, and of all environments that are open by now.
+    /// Subscribes to trigger and topic changes, tagged with their environment. The receiver also gets an
+    /// initial notice for each open environment.
     #[must_use]
     pub fn watch_pushes(&self) -> UnboundedReceiver<(Box<str>, PushNotice)> {
         self.shared.watch_pushes()
     }
 
-    /// Makes a backup of environments, all of them if none is named, in a directory that is not there yet, while they go on.
-    /// Each is in it as it was at some moment behind its name's turn: with all that was answered before the call. A future that is
-    /// dropped leaves nothing.
+    /// Writes an online backup to `to`, which must not exist. An empty `environments` selects all.
+    ///
+    /// Each environment is consistent as of its own point in time and includes everything acknowledged before
+    /// this call. Dropping the future removes the partial backup.
     ///
     /// # Errors
-    /// `EnvironmentNotFound`; those of the store, also if it makes no backups. Nothing of the backup is left then.
+    /// `EnvironmentNotFound` or a storage error, including when the store does not support backups. The
+    /// partial backup is removed.
     pub async fn back_up(
         &self,
         to: &Path,
@@ -250,8 +263,11 @@ impl Engine {
         self.shared.back_up(to, environments, progress).await
     }
 
-    /// Stops taking commands, answers waiting lease calls with nothing, finishes what was taken, and closes every
-    /// environment.
+    /// Shuts down gracefully: rejects new commands, ends long polls with empty results, finishes accepted
+    /// commands and closes every environment.
+    ///
+    /// The data directory is unlocked only when the engine's threads exit, shortly after the last handle is
+    /// dropped.
     pub async fn shut_down(&self) {
         self.shared.shut_down().await;
     }

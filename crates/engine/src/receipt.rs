@@ -1,5 +1,5 @@
-//! What an answer leaves open: grants on their way to somebody (design-holes B13), an upload that is to be finished, data
-//! that is being read.
+//! Drop guards for undelivered leases, unfinished uploads and open payloads. Without them, clients that
+//! disconnect could use up the attempts of a message that no worker ever saw.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 use crate::EngineError;
 use crate::driver::{ReadJob, ReadWork, Slot, unavailable};
 
-/// Stands for what an answer gave and what is taken back unless it is told otherwise. Dropped without
-/// [`Receipt::delivered`], grants become ready again, the delivery not counted, and an upload is given up.
+/// A guard for new leases or a new upload. If it is dropped without [`Receipt::delivered`], the messages
+/// become ready again without counting as a delivery, or the upload is cancelled.
 #[derive(Debug)]
 pub struct Receipt {
     slot: Arc<Slot>,
@@ -36,12 +36,13 @@ impl Receipt {
         Self { slot, given: Given::Upload(upload) }
     }
 
-    /// The answer reached its consumer, as far as that can be known; or the upload was finished.
+    /// Confirms that the response reached the consumer, as far as the caller can tell, or that the upload
+    /// finished.
     pub fn delivered(mut self) {
         self.given = Given::Nothing;
     }
 
-    /// The receipt of one of these grants, apart from the others: for an answer that is written piece by piece.
+    /// Moves one lease into its own receipt, so that a streamed response can confirm messages one at a time.
     #[must_use = "the grant is taken back if this is dropped"]
     pub fn split(&mut self, lease: &LeaseRef) -> Receipt {
         let mut given = Vec::new();
@@ -73,7 +74,7 @@ impl Drop for Receipt {
     }
 }
 
-/// Keeps the chunks of a message until it is dropped, and reads them.
+/// A reader for a chunked payload. The chunks are kept until it is dropped, even if the message is deleted.
 #[derive(Debug)]
 pub struct Pin {
     slot: Arc<Slot>,
@@ -87,10 +88,11 @@ impl Pin {
         Self { slot, opening, pin }
     }
 
-    /// Reads one chunk, from 0.
+    /// Reads the chunk with the given zero-based index.
     ///
     /// # Errors
-    /// `Unavailable` or `Corrupt`: there is no such chunk, or it cannot be read any more.
+    /// `Unavailable` or `Corrupt` if the chunk is missing or unreadable, including after the environment is
+    /// reopened; `ShuttingDown`.
     pub async fn chunk(&self, number: u32) -> Result<Vec<u8>, EngineError> {
         let (reply, receiver) = oneshot::channel();
         let work = ReadWork::Chunk(self.pin.sequence, number, reply);

@@ -1,32 +1,33 @@
-//! What a deployment may set; `Default` is what the documents state.
+//! Engine settings: thread pools, backpressure limits and timeouts.
 
 use std::time::Duration;
 
 use crate::environment::EnvironmentSettings;
 
-/// Settings of an engine.
+/// The settings of an [`Engine`](crate::Engine).
 #[derive(Clone, Copy, Debug)]
 pub struct EngineSettings {
-    /// Settings of each environment.
+    /// The settings applied to each environment.
     pub environment: EnvironmentSettings,
-    /// Threads that apply commands, for all environments.
+    /// The number of threads that apply commands, shared by all environments. Default: 2.
     pub apply_threads: usize,
-    /// Threads that commit, for all environments; an environment stays with one while it is open.
+    /// The number of threads that commit. An open environment always uses the same one. Default: 4.
     pub writer_threads: usize,
-    /// Threads that read, for all environments.
+    /// The number of threads that read from stores, shared by all environments. Default: 2.
     pub reader_threads: usize,
-    /// Commands that may wait in an environment; beyond it they are refused.
+    /// The maximum number of pending commands per environment. More fail with `Overloaded`. Default: 65,536.
     pub mailbox_commands: usize,
-    /// Bytes of sends that may wait in an environment; beyond it they are refused.
+    /// The maximum size of pending sends per environment. More fail with `Overloaded`. Default: 64 MiB.
     pub mailbox_bytes: usize,
-    /// Environments open at once; beyond it the longest idle are closed.
+    /// The number of open environments above which the longest idle are closed. Environments with triggers
+    /// stay open, so the limit can be exceeded. Default: 256.
     pub environments_open: usize,
-    /// Closed environments are remembered for [`Engine::closed_survey`](crate::Engine::closed_survey) up to so many
-    /// entries: one each, and one for each queue, of some 250 bytes.
+    /// The capacity of the [`Engine::closed_survey`](crate::Engine::closed_survey) cache. Each environment
+    /// and each queue takes one entry of about 250 bytes. Default: 20,000.
     pub closed_entries: usize,
-    /// An environment without work is closed after this time.
+    /// How long an environment can be idle before it is closed. Default: 60 s.
     pub idle_close: Duration,
-    /// While the store is unavailable commands wait for so long before they are refused.
+    /// How long commands wait for an unavailable store before they fail. Default: 5 s.
     pub unavailable_wait: Duration,
 }
 

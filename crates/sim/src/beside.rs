@@ -3,6 +3,8 @@
 //!
 //! Its model (`beside/ledger.rs`) is small and strict: what was committed is delivered once and never again after its handler's writes
 //! were committed. It stands beside the large one (`auditor.rs`), which knows nothing of such transactions.
+//!
+//! This is a separate simulation with one queue. It does not cover restores, topics, uploads or dead letters.
 
 mod failure;
 mod ledger;

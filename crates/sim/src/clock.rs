@@ -1,5 +1,5 @@
-//! The clocks of the simulated machine. The monotonic clock only advances; the wall clock also jumps by an hour and is
-//! set right again later (design-holes A12).
+//! The simulated machine's clocks. The monotonic clock only advances. The wall clock also jumps by an hour
+//! and is corrected later, which must neither freeze the engine's time nor move it backwards.
 
 use std::time::Duration;
 
@@ -87,9 +87,9 @@ impl SimClock {
         self.offset_millis = 0;
     }
 
-    /// Puts the wall clock ahead of everything that it ever showed, of `stamp`, and of `incarnations` openings a
-    /// second apart. A
-    /// restore relies on that: generations begin at the time of opening (design-holes A2).
+    /// Moves the wall clock past every earlier reading, past `stamp`, and past `incarnations` opens one
+    /// second apart. Lease generations derive from the open time, so a restore needs this to avoid reusing
+    /// them.
     pub fn pass_all_history(&mut self, incarnations: u64, stamp: Timestamp) {
         let target =
             self.highest_wall.max(stamp.as_millis()) + 1_000 * i64::try_from(incarnations + 2).unwrap_or(0);

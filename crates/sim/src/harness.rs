@@ -91,7 +91,8 @@ pub(crate) struct World {
     submitted: u64,
     openings: u64,
     faults_on: bool,
-    /// A restored copy has taken no commit yet: until its incarnation is stored, its clock is trusted (design-holes A2).
+    /// A restored copy has not committed yet. Until its incarnation is stored, only a correct clock prevents
+    /// the reuse of lease generations.
     trusts_clock: bool,
     plan: Vec<(u64, Planned)>,
     backups: Vec<Backup>,

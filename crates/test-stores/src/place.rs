@@ -1,4 +1,4 @@
-//! Where the rows of a test are: opened, and taken away with it.
+//! Temporary storage for one test, removed when the test ends.
 
 use std::any::Any;
 
@@ -13,7 +13,7 @@ use crate::directory;
 /// A server's reserve would be written for each test.
 const RESERVE_BYTES: u64 = 1 << 20;
 
-/// A factory, and what is taken away when it is dropped.
+/// A factory and the directory or schema that it uses.
 pub(crate) struct Place {
     // Until it is dropped; in this order, in which they go.
     parts: Option<(Box<dyn StoreFactory>, Box<dyn Any + Send + Sync>)>,

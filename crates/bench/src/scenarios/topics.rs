@@ -1,5 +1,5 @@
-//! Topics: what groups cost a publisher, and what a group costs that has something stuck, reads two deployments, or fails now and
-//! then (design-holes A8).
+//! Topic benchmarks: the cost of groups to a publisher, and the cost of a group that has a stuck message,
+//! reads two deployments or fails occasionally. None of these costs should grow with the log.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

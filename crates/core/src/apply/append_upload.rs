@@ -1,4 +1,6 @@
-//! Stores the next chunk of an upload. Checks in order: room, upload, place, length, bytes under way.
+//! Stores the next chunk of an upload.
+//!
+//! Validation order: free space, upload, chunk number, length, total upload bytes.
 
 use crate::apply::Stop;
 use crate::command::AppendUpload;

@@ -1,7 +1,7 @@
-//! Begins to send a message whose data comes in parts, or waits for its turn. Checks in order: queue, room, message, wait,
-//! idempotency key, key seen before, number of keys, quotas, uploads under way.
+//! Starts a chunked upload. Uploads that exceed the byte limit wait in strict FIFO order.
 //!
-//! First come first served: who does not fit into the bound on bytes waits in line, and nobody passes.
+//! Validation order: queue, free space, message, wait, idempotency key, key reuse, key count, quotas,
+//! concurrent uploads.
 
 use std::time::Duration;
 

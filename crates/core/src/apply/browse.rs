@@ -1,4 +1,6 @@
-//! Looks at a page of a queue's messages in one state (`state/browsing.rs`). Checks in order: queue, number, times, place.
+//! Reads a page of a queue's messages in one state (`state/browsing.rs`).
+//!
+//! Validation order: queue, page size, time range, cursor.
 
 use crate::apply::Stop;
 use crate::command::{Browse, Cursor};

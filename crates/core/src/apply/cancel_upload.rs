@@ -1,4 +1,4 @@
-//! Gives uploads up: those whose sender is gone, and those that bring nothing any more.
+//! Cancels abandoned and stalled uploads.
 
 use crate::id::UploadId;
 use crate::outcome::Outcome;

@@ -1,8 +1,12 @@
-//! Ends leases that could be settled from beside the owner: only once their keys are claimed (design-holes A5).
+//! Claims a lease before ending it, on queues that SQL can settle. Otherwise the owner could redeliver a
+//! message while an open transaction completes it. Other queues skip this step.
 //!
-//! Queues without the flag pay nothing. Nothing here ends a lease that its holder acks, that nobody saw, or whose queue is gone: nobody
-//! gets the message again, or nobody can settle it from beside. A lease that a restored copy brought can be settled until the copy is
-//! opened: by a transaction that is open still.
+//! No claim is needed if the holder acks, the lease never reached a client or the queue is deleted: the
+//! message is either not redelivered or cannot be settled from SQL. Leases in a restored copy do need one,
+//! because a transaction that started before the copy was opened may be settling them.
+//!
+//! Claims are final. If the lease survives one, because it is extended in time or a nack is rejected with the
+//! rest of its request, SQL's `complete` raises MP010. The lease can still be settled through the API.
 
 use std::time::Duration;
 

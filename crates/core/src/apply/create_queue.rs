@@ -1,5 +1,6 @@
-//! Makes a queue, a topic, or a group or partition of a topic. Checks in order: name, annotations, spec, taken, dead-letter queue,
-//! the topic, limit.
+//! Creates a queue, topic, group or partition.
+//!
+//! Validation order: name, annotations, spec, name conflict, dead-letter queue, parent topic, count limit.
 
 use std::time::Duration;
 

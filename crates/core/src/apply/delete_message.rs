@@ -1,4 +1,6 @@
-//! Removes one message. Checks in order: queue, message, leased.
+//! Deletes one message.
+//!
+//! Validation order: queue, message, active lease.
 
 use crate::apply::Stop;
 use crate::command::MessageRef;

@@ -1,4 +1,6 @@
-//! Removes a queue at once; its rows leave in steps. Checks in order: there, etag, in use.
+//! Deletes a queue. It disappears immediately, and its rows are removed in the background.
+//!
+//! Validation order: existence, etag, use as a dead-letter queue.
 
 use crate::apply::Stop;
 use crate::command::DeleteQueue;

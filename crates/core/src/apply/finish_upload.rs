@@ -1,7 +1,9 @@
-//! Makes a message of an upload. Checks in order: those of a send (`send.rs`), the upload and its length, quotas.
+//! Turns a completed upload into a message.
 //!
-//! The message gets the sequence under which its chunks are stored. It was drawn when the upload began, so that it says
-//! nothing about when the message entered its queue: `entered` is drawn anew, as for a move.
+//! The message keeps the sequence of its chunks. That was allocated when the upload started and does not
+//! reflect arrival order, so `entered` gets a new value, as it does for a move.
+//!
+//! Validation order: the checks in `send.rs`, the upload and its length, quotas.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! Looks at one message. Checks in order: queue, message.
+//! Reads one message.
+//!
+//! Validation order: queue, message.
 
 use crate::apply::Stop;
 use crate::change::RowKey;

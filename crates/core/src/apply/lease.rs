@@ -1,8 +1,13 @@
-//! Takes messages to work on, or waits for them. Checks in order: queue or group, numbers, timeout, waits, how a group is read,
-//! waiting calls, what the call allows in flight.
+//! Leases messages, long-polling if too few are ready.
 //!
-//! A call that finds too little waits; whoever changes a queue calls [`Core::serve_stirred`], which serves the waiting
-//! calls in order. So the rule who gets a message is in one place, whether it came before or after the call.
+//! Every change to a queue is followed by [`Core::serve_stirred`], which serves waiting requests in order.
+//! The same code therefore assigns a message whether it arrives before or after the request.
+//!
+//! For a group, `min_messages` and the start of `max_wait` consider all its ready messages, even if the
+//! request reads one partition or has a lower in-flight limit.
+//!
+//! Validation order: queue or group, message counts, timeout, wait times, group options, number of waiters,
+//! the request's in-flight limit.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

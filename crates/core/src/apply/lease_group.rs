@@ -1,5 +1,8 @@
-//! Hands messages of a topic out to a group. A message that was never handed out moves the group's position and gets a delivery of
-//! the group's own; one that came back has one.
+//! Leases topic messages to a group. A first delivery advances the group's position and creates a progress
+//! row, which redeliveries reuse.
+//!
+//! A peek returns nothing if the group is paused, or if it is at its concurrency limit and a log page would
+//! have to be read.
 
 use crate::apply::create_queue::draw_uid;
 use crate::command::Reading;

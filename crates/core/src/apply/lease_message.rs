@@ -1,5 +1,7 @@
-//! Takes one message of a topic to work on, by its id. Checks in order: group, timeout, the call's limit, message, whether it is
-//! visible, the group's progress with it, whether the group is paused, the group's limits, runs.
+//! Leases one topic message by ID. A peek by ID works even if the group is paused.
+//!
+//! Validation order: group, timeout, the request's in-flight limit, message, visibility, the group's
+//! progress, pause, the group's limits, run count.
 
 use crate::apply::Stop;
 use crate::apply::claim::LOOK_AGAIN_AFTER;

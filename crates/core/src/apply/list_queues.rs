@@ -1,4 +1,4 @@
-//! Shows queues, topics, or what belongs to a topic, in the order of their ids, a page at a time.
+//! Lists a page of queues, topics, groups or partitions, ordered by ID.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};

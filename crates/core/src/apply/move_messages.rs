@@ -1,7 +1,9 @@
-//! Moves dead letters to another queue in one commit. Checks in order: queue, the queue that takes them, number of messages.
+//! Moves dead letters to another queue in one commit (redrive).
 //!
-//! They arrive as if they had just been sent, with the id and the generations that they had (design-holes A2), and are
-//! dead letters no more.
+//! They arrive like newly sent messages and are no longer dead letters. They keep their ID, and also their
+//! lease generation so that an old lease cannot match a new one.
+//!
+//! Validation order: source queue, destination queue, message count.
 
 use crate::apply::Stop;
 use crate::apply::revive::{check_messages, distinct};

@@ -1,7 +1,9 @@
-//! Lets somebody read the data of one message. Checks in order: queue, message, lease.
+//! Opens a message's payload for reading.
 //!
-//! Chunks that are being read stay, whatever becomes of the message: who acks while the data is still on its way to
-//! him gets all of it.
+//! The chunks are pinned, so a client that acks during a download still receives all of it. Nothing bounds
+//! the disk space that slow readers can keep pinned.
+//!
+//! Validation order: queue, message, lease.
 
 use crate::apply::Stop;
 use crate::command::{LeaseRef, OpenData, PinId};

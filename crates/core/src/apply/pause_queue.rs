@@ -1,4 +1,5 @@
-//! Stops and starts handing out. A pause is a stored flag, not a limit of zero: sends, settles and expiry go on.
+//! Pauses and resumes delivery. A pause is a stored flag, separate from the concurrency limit. Sends,
+//! settlements and expiry continue.
 
 use crate::apply::Stop;
 use crate::outcome::{Outcome, Rejection};

@@ -1,8 +1,11 @@
-//! Removes many messages at once: a watermark makes them gone, their rows leave in steps. Leased messages that entered
-//! before a purge of what waits leave when their lease ends.
+//! Purges messages. A watermark hides them immediately, and their rows are deleted in the background.
+//! Messages that are leased during a purge of waiting messages are deleted when their lease ends.
 //!
-//! A purge of a topic or a partition concerns its groups too: what they would have tried again is gone with it. A purge of a group
-//! skips what lies before the group, and leaves the topic as it is.
+//! Until the rows are deleted, scans have to skip them. After a large purge this slows dead-letter listings
+//! and the first lease after a restart.
+//!
+//! Purging a topic or partition also removes its groups' pending retries. Purging a group skips its backlog
+//! and leaves the topic unchanged.
 
 use crate::apply::Stop;
 use crate::command::PurgeTarget;

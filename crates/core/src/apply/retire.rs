@@ -1,5 +1,8 @@
-//! Removes what nobody uses any more: groups that nobody reads, and partitions that are empty (design-holes A8). Looked for once an
-//! hour, a bounded number of topics at a time.
+//! Deletes unread groups and empty partitions, which are created on first use and would otherwise accumulate.
+//! Runs hourly, on a bounded number of topics at a time.
+//!
+//! Polls that lease nothing are persisted only once a day, so after a crash a group can be deleted up to a
+//! day early, but never before six days without a poll.
 
 use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;

@@ -1,7 +1,11 @@
-//! What becomes of a delivery whose lease ended without the work being done: nacked, lost, undone or void.
+//! Handles a lease that ends without an ack: nacked, expired, undone, or voided by a restore.
 //!
-//! leased → ready | delayed (another attempt) | dead, moved or dropped (out of attempts) | removed (its time is over, or
-//! its queue was purged while it was held).
+//! - With attempts left, the delivery becomes ready or delayed.
+//! - Out of attempts, it is dead-lettered, moved or dropped.
+//! - If it expired or was purged while leased, it is deleted.
+//!
+//! A trigger's dead letter is copied within one commit. A 100 MiB payload, or many large ones together,
+//! delays the whole environment.
 
 use std::time::Duration;
 

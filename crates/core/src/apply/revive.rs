@@ -1,6 +1,9 @@
-//! Makes dead letters ready again where they are. Checks in order: queue, where its dead letters go, number of messages.
+//! Makes dead letters ready again in the same queue (replay).
 //!
-//! A dead letter that is to expire soon gets a minute: whoever brings it back wants it to be delivered (design-holes C8).
+//! A replayed message gets at least a minute to live, so that it does not expire before it can be delivered.
+//! A queue whose spec names a dead-letter queue cannot be replayed, even if that queue was force-deleted.
+//!
+//! Validation order: queue, dead-letter policy, message count.
 
 use std::collections::BTreeSet;
 

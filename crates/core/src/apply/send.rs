@@ -1,5 +1,7 @@
-//! Puts messages into a queue, all or none. Checks in order: queue, room in the store, number of messages, each message,
-//! idempotency key, key seen before, number of keys, the environment's quotas.
+//! Sends a batch of messages atomically.
+//!
+//! Validation order: queue, free space, message count, each message, idempotency key, key reuse, key count,
+//! quotas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

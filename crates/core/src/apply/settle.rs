@@ -1,9 +1,11 @@
-//! Ends and extends leases, and sends, all in one commit. Checks in order: numbers, queues and values of the settlements,
-//! rows in memory, sends, stale leases, the environment's quotas, in which what the call acks makes room for what it sends.
-//! A lease named again in the same call is settled once.
+//! Acks, nacks and extends leases and sends messages, all in one commit. A repeated lease is settled once.
 //!
-//! With sends in it one stale lease refuses the whole: otherwise a handler that lost its lease would send the next
-//! messages a second time (design-holes A11).
+//! If there are sends, one stale lease rejects the whole command. Otherwise a handler that lost its lease and
+//! the handler that replaced it would both send the follow-up messages.
+//!
+//! Validation order: counts, each settlement's queue and values, cached rows, sends, stale leases, quotas.
+//! Acks free quota for sends in the same command. Its keyed sends can together exceed the idempotency key
+//! limit by up to their number.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

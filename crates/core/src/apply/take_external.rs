@@ -1,9 +1,17 @@
-//! Takes in what was written beside the owner: a page of the intake, in its order and as a whole. Nobody waits for an answer, so
-//! nothing is refused: what cannot be done is passed over, and a message that cannot be sent is kept as cancelled, with the reason
-//! (design-holes A13). Quotas and room in the store concern no message that is committed already.
+//! Applies a page of commands sent from SQL, atomically and in order.
 //!
-//! A settlement wins over everything but an ack by the holder, also when its lease is over by now: its key was stored before the owner
-//! could claim it (design-holes A5).
+//! The sender has already committed and cannot receive an error. Commands that no longer apply are skipped,
+//! and a message that cannot be sent is stored as cancelled, with the reason. Quotas and low disk space do
+//! not reject committed messages.
+//!
+//! A settlement claimed its lease before the owner could, so it applies even if the lease has since expired.
+//! Only an ack by the holder takes precedence.
+//!
+//! # Caveats
+//!
+//! - A cancellation is skipped if an open transaction holds the message's lease.
+//! - Within one millisecond, API sends are delivered before SQL sends. SQL sends keep their relative order.
+//! - If a queue is deleted and recreated before the sender commits, the message goes to the new queue.
 
 use std::sync::Arc;
 use std::time::Duration;

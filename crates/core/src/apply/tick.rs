@@ -1,6 +1,8 @@
-//! Time has passed: ends of leases and delays, waits that are over, uploads that stall, sweeps. Bounded; what is left over is due at once.
+//! Processes timed work: expired leases, ended delays, long-poll timeouts, stalled uploads and sweeps. Each
+//! tick is bounded, and any remaining work is due immediately.
 //!
-//! Nothing depends on when this runs: due times are stored, and every lease call works off its own queue first.
+//! Correctness does not depend on tick timing. Due times are stored, and each lease request first processes
+//! its own queue.
 
 use crate::outcome::Outcome;
 use crate::stamp::Stamp;

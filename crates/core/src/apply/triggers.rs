@@ -1,5 +1,7 @@
-//! Makes, removes and shows triggers, and sets what pushes are signed with. Checks in order: number of triggers, each one's id, topic,
-//! group, target and policies, ids that are taken, dead-letter queues, topics that overlap, the environment's limit.
+//! Creates, deletes and lists triggers, and sets the signing secret.
+//!
+//! Validation order: trigger count; each trigger's ID, topic, group, target and policies; ID conflicts;
+//! dead-letter queues; overlapping topics; the environment's limit.
 
 use std::time::Duration;
 

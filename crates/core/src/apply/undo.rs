@@ -1,5 +1,7 @@
-//! Takes grants back whose answer nobody got: ready again at the old place, counts and limits as before, the generation
-//! not reused (design-holes B13). A lease that was extended since is somebody's.
+//! Revokes leases whose response never reached the client, so that disconnects do not use up attempts.
+//!
+//! The message regains its position and counts, but the generation is not reused. A lease that has been
+//! extended evidently reached a client and is kept.
 
 use crate::apply::Stop;
 use crate::change::RowKey;

@@ -1,9 +1,11 @@
-//! Gives a queue other policies or annotations. Checks in order: name, annotations, spec, there, etag, dead-letter queue if
-//! it is another; where the queue is made, those of making one.
+//! Replaces a queue's policies and annotations.
 //!
-//! A change concerns what happens from now on (docs/decisions/0006, design-holes C7): leases that are held end when they
-//! were to end, a lower limit ends none of them, and messages keep the place in the order and the end of their life that
-//! they have. So no row and no window changes here; only calls that wait may find that there is room for them now.
+//! Updates are not retroactive (docs/decisions/0006), so they never disrupt work in progress. Leases keep
+//! their deadlines even if a limit is lowered, and messages keep their position and expiry. No delivery row
+//! or window changes, though a raised limit may unblock waiting requests.
+//!
+//! Validation order: name, annotations, spec, existence, etag, dead-letter queue if changed. If the queue has
+//! to be created, the checks in `create_queue.rs` apply.
 
 use crate::apply::Stop;
 use crate::apply::create_queue::check_queue;

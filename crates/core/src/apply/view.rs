@@ -1,4 +1,4 @@
-//! Shows a queue: its row, its exact counts, and why it hands nothing out.
+//! Builds the view of a queue: its row, exact counts and delivery status.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Calls that look at messages. Each takes pages of a stored order, lays over them what memory knows better, and goes on
-//! while what it found is gone or over: a bounded step at a time, between other commands.
+//! Browse requests in progress. Each reads pages of a stored index, overlays newer in-memory changes and
+//! skips deleted or expired rows, in bounded steps between other commands.
 //!
-//! Memory holds everything that changed since the page was asked for, because the read holds its settling up: what is
-//! `unsettled` and the batch being applied is all that a page can lack.
+//! A pending read keeps later changes in memory, so `unsettled` and the current batch contain everything that
+//! a page can be missing.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Compares memory with a full scan of what is stored. For the simulator and tests; never in a request path.
+//! Verifies in-memory state against a full scan of the store. Used only by the simulator and tests.
 
 use std::collections::{BTreeMap, BTreeSet};
 

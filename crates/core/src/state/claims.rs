@@ -1,7 +1,7 @@
-//! What is known of the right to end leases that could be settled from beside the owner (design-holes A5).
+//! Caches the results of lease claims, which decide whether the owner or a SQL transaction ends a lease.
 //!
-//! Invariant: what is known to be free stays known until the lease has ended: the store gave it to the owner for good. Anything else
-//! may be different a moment later, and is forgotten when the batch is sealed that used it.
+//! Invariant: a claim won by the owner is final and stays cached until the lease ends. Any other result can
+//! change at any time, and is discarded when the batch that used it is sealed.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,10 +1,12 @@
-//! How far a group is with one log, and the page of the log that lies before it.
+//! A group's position in one log, and its read-ahead page.
 //!
-//! A position moves when a message is handed out, not when it is settled: what was handed out and is not settled has a delivery of
-//! its own, in windows like a queue's. So a stuck message costs one row, whatever is settled behind it.
+//! The position advances on delivery, not on ack. Each unsettled message has its own delivery row, cached in
+//! windows like a queue's. A stuck message therefore costs one row, however many later messages are settled.
 //!
-//! Invariant: a number at or below the position and above the start, or in a run, was handed out; it has a delivery, or is settled.
-//! No run lies between the start and the position.
+//! The number of cursors (groups × partitions) has no limit of its own, and all are loaded on open.
+//!
+//! Invariant: an offset in (start, position] or in a run has been delivered, and either has a delivery row or
+//! is settled. No run lies between the start and the position.
 
 use std::collections::{BTreeMap, VecDeque};
 

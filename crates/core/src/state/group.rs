@@ -1,4 +1,7 @@
-//! One group of a topic: its cursors, and the acks that can be repeated; and the names of topics and of what belongs to them.
+//! A consumer group's cursors and recent acks, and the parsing of topic, group and partition names.
+//!
+//! Recent acks and the order of extensions are kept only in memory. They are lost when the environment
+//! closes, including when it is idle.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,5 @@
-//! A fast map from sequences. The same insertions give the same iteration order on every run and machine, so a
-//! simulation replays; keys are numbers that the core itself hands out, so nobody can aim at its buckets.
+//! A fast hash map keyed by sequence. Iteration order is the same on every run and machine, so simulations
+//! are reproducible. The core assigns the keys, so clients cannot force collisions.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};

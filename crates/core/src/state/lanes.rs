@@ -1,7 +1,10 @@
-//! Where a group reads: each log of its topic, and how far the group is with it.
+//! Merges a group's lanes, each a log paired with the group's cursor over it.
 //!
-//! Messages that were never handed out come from the logs, in the order of their numbers; those that came back come from the ready
-//! windows of the group's cursors. They are merged by class, time, and place.
+//! New messages come from the logs in offset order, and retries from the cursors' ready windows. They are
+//! merged by retry class, time and position.
+//!
+//! A lagging group reads pages of up to 256 messages. A request may get fewer messages than are ready, and
+//! one that reads all partitions waits while any of them is loading a page.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -50,7 +53,7 @@ pub(crate) struct Picks {
     pub(crate) unread: Vec<Lane>,
 }
 
-/// The place of a message among those of other lanes: what came back uncounted goes before what became visible with it.
+/// The key for merging lanes. An undone delivery sorts before messages that became visible at the same time.
 type Place = (bool, Timestamp, bool, u64);
 
 /// Messages of one log behind a position.

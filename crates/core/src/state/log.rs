@@ -1,10 +1,10 @@
-//! The ready messages of a topic or a partition: they stay when they are handed out, in the order of their numbers.
+//! The log of a topic or partition: visible messages in offset order, retained after delivery.
 //!
-//! Memory holds the newest ones, where groups that keep up read, and for every stretch of the log which of its messages are still
-//! there. A group that is far behind reads pages of the store (`state/cursor.rs`).
+//! The tail is cached for groups that keep up; lagging groups read from the store (`state/cursor.rs`).
+//! Bitmaps of live messages take 128 bytes per 1,024 offsets, and all are loaded on open.
 //!
-//! Invariant: every ready message of the log with a number above `from` is in the tail; the bits of the segments are those of all
-//! ready messages, in memory or not.
+//! Invariant: every ready message with an offset above `from` is in the tail. The bitmaps cover all ready
+//! messages, cached or not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};

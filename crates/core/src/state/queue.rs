@@ -1,4 +1,4 @@
-//! One queue in memory: its row, its counters, its windows and who waits.
+//! One queue's in-memory state: its row, counters, windows and waiters.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
-//! What memory asks the store for, and how an answer that is older than memory is laid under it.
+//! Plans store reads and merges their results with newer in-memory changes.
 //!
-//! Windows read on when they run low. Sweeps walk an order once and remove what is over: expired messages, expired
-//! idempotency keys, rows of purged and deleted queues, leases of a restored copy.
+//! Windows refill when they run low. Sweeps scan an index once to remove expired messages and idempotency
+//! keys, the rows of purged and deleted queues, and the leases of a restored copy.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,8 @@
-//! The delivery rows that memory holds, and when it may let go of them.
+//! The delivery row cache and its eviction rule.
 //!
-//! Invariant: a row leaves memory only when its last change is durable and visible to every read that was begun
-//! (design-holes A6). Until then it lies over whatever a read brings. A removed row stays as a marker for as long.
+//! Invariant: a row is evicted only when its last change is durable and visible to every read in flight.
+//! Until then it overrides read results, and a deleted row remains as a tombstone. Otherwise a stale read
+//! could bring back a leased or acknowledged message.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, VecDeque};

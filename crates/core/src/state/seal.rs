@@ -1,4 +1,4 @@
-//! From a batch in memory to one [`ChangeSet`], and from a durable commit to what memory may forget.
+//! Seals a batch into a [`ChangeSet`], and releases cached state once the commit is durable.
 
 use std::sync::Arc;
 

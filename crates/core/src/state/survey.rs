@@ -1,5 +1,8 @@
-//! What an operator watches of the queues: counts, ages, who waits. It is a look and not a command: it needs no rows and
-//! changes nothing that is stored.
+//! Queue statistics for monitoring: counts, ages and waiters. Unlike a command, a survey waits for no rows
+//! and writes nothing.
+//!
+//! Topics and groups are left out. Counting a group's backlog takes time proportional to its topic's bitmaps,
+//! and a metrics scrape must not stall the environment.
 
 use std::ops::Bound;
 

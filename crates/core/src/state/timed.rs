@@ -1,7 +1,10 @@
-//! Walks through an order by time, which remove what is over.
+//! Incremental expiry sweeps over a time-ordered index.
 //!
-//! Invariant: every stored row of the order sorts behind `after`, but for those that somebody holds beyond their time: they are written
-//! once more when they are let go, and so noted. A walk goes on from there, never again over what it has passed.
+//! Invariant: every stored row sorts after `after`, where the sweep resumes without rescanning. The exception
+//! is a row leased past its expiry, which is noticed when the lease ends and the row is rewritten.
+//!
+//! A sweep can miss a message whose commit outlasts its time to live. That message is never delivered, but is
+//! counted until the next sweep.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,6 @@
-//! How much there is of messages: of an environment against its quotas, or of a part of it.
+//! Message and byte totals, used to enforce quotas.
 //!
-//! Invariant: the environment's totals are the sums of its queues' counters; a deleted queue counts nothing.
+//! Invariant: an environment's totals equal the sums of its queues' counters, excluding deleted queues.
 
 use crate::row::{CountersRow, DeliveryRow, MessageContent};
 

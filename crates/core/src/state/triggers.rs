@@ -1,4 +1,5 @@
-//! Triggers in memory: who pushes what, and whose policies lie over a group's.
+//! The in-memory trigger index. It finds the trigger that pushes a message and overrides its group's
+//! policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Included, Unbounded};

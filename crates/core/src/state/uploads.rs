@@ -1,13 +1,13 @@
-//! Chunks that belong to no message: of uploads under way, and of messages that are gone.
+//! Tracks chunks without a message: those of unfinished uploads and of deleted messages.
 //!
-//! Each sequence with such chunks has one stored row ([`UploadRow`]) that says how many there are; a message takes them by
-//! the removal of that row, and leaves them by its insertion. Those that nobody will take are owed to be removed, in steps
-//! from the high end, but not while somebody reads them.
+//! One [`UploadRow`] per sequence records the chunk count. Finishing an upload deletes that row, and deleting
+//! a message inserts one. Orphaned chunks are deleted in steps from the highest number down, unless a reader
+//! has pinned them.
 //!
 //! Invariants:
-//! - chunks 0 to `chunks` of a sequence in here are stored or written by the batch being applied, and no message has them;
-//! - memory knows every owed row up to the window's edge; a row leaves memory only when its last change is durable and
-//!   visible to every read that was begun (design-holes A6).
+//! - chunks 0 to `chunks` of a tracked sequence are stored or in the current batch, and belong to no message;
+//! - every row awaiting cleanup is cached up to the window's edge. It is evicted only when its last change is
+//!   durable and visible to every read in flight, so a stale read cannot bring it back.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Lease calls that wait for messages, of one queue.
+//! The long polls waiting on one queue.
 //!
-//! A batch waiter (`min_messages` above 1) holds nothing back: whoever is first among those whose condition is met is
-//! served (design-holes B14). Adding, serving and removing cost nothing that grows with the number of waiters.
+//! The oldest waiter whose condition is met is served first. A batch waiter (`min_messages` above 1) reserves
+//! nothing, so it cannot starve smaller requests. Adding, serving and removing a waiter never scans the
+//! others.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,8 +1,8 @@
-//! The front of one stored order, held in memory.
+//! A window: the head of one stored index, cached in memory.
 //!
-//! Invariant: every row of the order whose key is at or before the edge has its key `inside`. What sorts behind the
-//! edge is only written; it is kept `aside` until its change is durable and no read that might miss it is under way,
-//! so that a page that was read meanwhile can be completed (design-holes A6).
+//! Invariant: every key at or before the edge is `inside`. A key written beyond the edge is kept `aside`
+//! until it is durable and visible to every read in flight. Otherwise a concurrent refill could move the edge
+//! past it and the row would be skipped.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Attempt limits and backoff under the policies of the five systems (design.md, rule 4).
+//! Attempt limits and backoff. The five supported systems count attempts differently, so each policy is
+//! tested.
 
 use crate::check::check;
 

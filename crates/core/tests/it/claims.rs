@@ -1,4 +1,5 @@
-//! Who may end a lease that could be settled beside the owner: whoever has its claim (design-holes A5).
+//! A lease that SQL can settle is ended only by the holder of its claim, so its message is never both
+//! completed and redelivered.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! What is written beside the owner and taken in: sends (design-holes A13).
+//! Sends from SQL. The sender has already committed, so a rejected message must stay visible as cancelled.
 
 use crate::check::check;
 

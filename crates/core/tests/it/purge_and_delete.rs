@@ -1,4 +1,4 @@
-//! Purge and delete: gone at once, removed in steps (design-holes B10).
+//! Purge and delete take effect immediately but remove rows in steps, which keeps every commit bounded.
 
 use crate::check::check;
 

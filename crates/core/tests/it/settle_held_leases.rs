@@ -1,4 +1,4 @@
-//! Settles of leases that are held, with and without sends (design-holes A11), on one queue and across two.
+//! Settling valid leases is atomic, with or without sends, on one queue or across two.
 
 use crate::check::check;
 

@@ -1,4 +1,5 @@
-//! Settles of leases that are stale or unknown, with and without sends (design-holes A11), on one queue and across two.
+//! Settling stale or unknown leases, on one queue or across two. Accompanying sends must be rejected, because
+//! the message's next worker will send them again.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! Leases that are settled, extended or cancelled beside the owner (design-holes A5).
+//! Leases that are settled, extended or cancelled from SQL.
 
 use crate::check::check;
 

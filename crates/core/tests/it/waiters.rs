@@ -1,4 +1,4 @@
-//! Calls that wait (design-holes B14).
+//! Long polls. A request waiting for a full batch must neither block smaller requests nor be starved by them.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! Windows of one to three entries behave as one of ten thousand (design.md, section 5).
+//! A window is only a cache: sizes of one to three entries must behave the same as 10,000.
 
 use crate::check::check;
 

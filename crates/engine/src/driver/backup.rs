@@ -1,5 +1,6 @@
-//! Backups while environments are open. Each is copied on the connection that writes it, a few pages between two commits: so a copy
-//! ends however much is written, and a commit waits for one step of it and as many pages as were added since (design-holes B15).
+//! Online backups. Each environment is copied on its writer's connection, a few pages between commits,
+//! because a copy on another connection would restart at every write. The copy finishes under any load. A
+//! commit waits for at most one step, plus the pages added since the previous step.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,16 +19,16 @@ use crate::driver::{Shared, lock, unavailable};
 /// Pages that are copied at once.
 const STEP_PAGES: u32 = 256;
 
-/// How far a backup is.
+/// The progress of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupProgress {
     /// The environment that is being copied.
     pub environment: String,
-    /// Environments that were copied and checked.
+    /// The number of environments copied and verified.
     pub done: usize,
-    /// Environments that there are to copy.
+    /// The total number of environments to copy.
     pub total: usize,
-    /// How far the copy of this one is.
+    /// The progress of the current environment.
     pub copy: CopyProgress,
 }
 

@@ -1,5 +1,5 @@
-//! Questions about environments that are not open. The store may have to ask a database, so they are asked from a thread of
-//! their own: whoever serves callers waits for nothing but answers.
+//! Catalogue operations for environments that are not open. They may block on the database, so they run on a
+//! dedicated thread instead of the caller's.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};

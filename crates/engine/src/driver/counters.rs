@@ -1,4 +1,4 @@
-//! What the engine counts while it works, and what can be read of it.
+//! The engine's counters and metrics snapshots.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,70 +12,70 @@ use crate::driver::Shared;
 use crate::driver::slot::Failure;
 use crate::histogram::{COUNT_BOUNDS, DURATION_BOUNDS, Histogram, HistogramReading};
 
-/// What the engine has done since it was started.
+/// Summary counters since the engine started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EngineStats {
-    /// Commands answered.
+    /// Commands completed.
     pub commands: u64,
     /// Commits made durable; each is one flush.
     pub commits: u64,
-    /// Rows written or removed by them.
+    /// Rows written or deleted.
     pub rows: u64,
-    /// Environments open now.
+    /// Environments currently open.
     pub environments_open: u64,
-    /// Environments opened again after a failure.
+    /// Environments reopened after a failure.
     pub reopened: u64,
 }
 
-/// What an operator watches of the engine: counts since it was started, but for what is said to be so now.
+/// Metrics for monitoring. Values are cumulative since the engine started, unless described as current.
 #[derive(Clone, Debug)]
 pub struct EngineMetrics {
-    /// Commands answered.
+    /// Commands completed.
     pub commands: u64,
-    /// Commands taken in and not answered, now; lease calls that wait are among them.
+    /// Commands currently pending, including long polls.
     pub commands_waiting: u64,
-    /// Commands refused because too many waited in their environment.
+    /// Commands rejected by the `mailbox_commands` limit.
     pub overloaded_by_commands: u64,
-    /// Commands refused because too many bytes of sends waited in their environment.
+    /// Commands rejected by the `mailbox_bytes` limit.
     pub overloaded_by_bytes: u64,
     /// Commits made durable.
     pub commits: u64,
-    /// Rows written or removed by them.
+    /// Rows written or deleted.
     pub rows: u64,
-    /// From the moment at which a commit was handed to its thread to its beginning, in nanoseconds.
+    /// The time that commits spent queued for a writer thread, in nanoseconds.
     pub commit_wait: HistogramReading,
-    /// From the beginning of a commit to its end, in nanoseconds.
+    /// The duration of commits, in nanoseconds.
     pub commit_duration: HistogramReading,
-    /// The part of it in which the store waited for its flush, in nanoseconds; of stores that can tell.
+    /// The time that commits spent flushing, in nanoseconds, if the store reports it.
     pub commit_flush: HistogramReading,
-    /// Commands applied in the round of a commit.
+    /// The number of commands per commit.
     pub commit_commands: HistogramReading,
-    /// Jobs that wait for each of the threads that commit, now.
+    /// The current queue length of each writer thread.
     pub writer_jobs: Vec<u64>,
-    /// Environments open, now.
+    /// Environments currently open.
     pub environments_open: u64,
-    /// Environments whose store failed and that are not open again, now.
+    /// Environments currently waiting to be reopened after a failure.
     pub environments_failed: u64,
-    /// Environments opened again after a failure.
+    /// Environments reopened after a failure.
     pub reopened: u64,
     /// Failures by cause.
     pub failures: Failures,
-    /// Grants taken back because nobody got their answer.
+    /// Leases revoked because their response never reached the client.
     pub grants_undone: u64,
-    /// Answers to which they belonged.
+    /// The responses that those leases belonged to.
     pub receipts_undone: u64,
-    /// Messages from beside the owner that were refused when they were taken in, by reason.
+    /// Counts of messages sent from SQL and rejected at intake, by reason.
     pub external_refused: ExternalRefused,
 }
 
-/// How many messages from beside the owner were refused when they were taken in.
+/// Counts of messages sent from SQL and rejected at intake, by reason.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ExternalRefused {
-    /// Their idempotency key was remembered.
+    /// The idempotency key was a duplicate.
     pub deduplicated: u64,
-    /// There was no such queue any more.
+    /// The queue had been deleted.
     pub queue_deleted: u64,
-    /// Something of them was beyond what the queue allowed by then.
+    /// The message violated the queue's limits at the time of intake.
     pub refused: u64,
 }
 
@@ -100,16 +100,16 @@ impl ExternalRefused {
     }
 }
 
-/// How often environments failed, by what failed.
+/// Counts of environment failures, by cause.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Failures {
-    /// Commits.
+    /// Failed commits.
     pub commit: u64,
-    /// Openings.
+    /// Failed opens.
     pub open: u64,
-    /// Turns that ended in a panic.
+    /// Panics while running an environment.
     pub panic: u64,
-    /// Reads.
+    /// Failed reads.
     pub read: u64,
 }
 

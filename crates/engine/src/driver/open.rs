@@ -1,4 +1,7 @@
-//! Opens a slot's environment, opens it again after a failure, and closes it.
+//! Opens and closes a slot's environment, and reopens it after a failure.
+//!
+//! A caller's thread may be the one that closes a failed store, and then blocks for the commit in flight.
+//! Readers of a newly opened environment can also block for one commit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

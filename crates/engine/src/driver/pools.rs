@@ -1,4 +1,4 @@
-//! The threads: those that apply, those that commit, those that read. They end when the engine is dropped.
+//! The apply, writer and reader thread pools. The threads exit when the engine is dropped.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! One turn of a slot: take what was brought, let the environment work, do what it asks for.
+//! Runs one turn of a slot: drains its input, steps the environment and dispatches the resulting actions.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -179,7 +179,7 @@ impl Slot {
 
     pub(super) fn carry_out(self: &Arc<Self>, shared: &Shared, state: &mut State, actions: &mut Vec<Action>) {
         let opening = state.opening;
-        // Somebody else may have had the place meanwhile (design-holes A7): what memory says is of the past.
+        // Another server may have held the ownership lease in the meantime, so in-memory state may be stale.
         let held = actions.is_empty() || shared.factory.hold() == open_hold(state);
         for action in actions.drain(..) {
             let slot = Arc::clone(self);

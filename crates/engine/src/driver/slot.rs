@@ -1,6 +1,7 @@
-//! An environment's place in the engine: what was brought to it, and who runs it (`turn.rs`).
+//! A slot: one environment's state, pending input and scheduling status (`turn.rs`).
 //!
-//! Invariant: only the thread that has the turn touches the state; what is brought meanwhile makes it run again.
+//! Invariant: only the thread that has the turn accesses the state. Input that arrives meanwhile causes
+//! another turn.
 
 use std::collections::HashMap;
 use std::fmt;

@@ -1,8 +1,8 @@
-//! Looks at the queues of environments, for who watches them. A look takes its turn like a command, but is no reason to
-//! open an environment or to keep it open, and waits for nothing but the commits that were under way.
+//! Queue statistics for monitoring. A survey is scheduled like a command and waits only for commits in
+//! flight. It neither opens an environment nor keeps it open.
 //!
-//! What an environment that was idle had in its queues is remembered while it is closed: nobody changes it, and whoever
-//! watches for messages that nobody works on must not lose sight of them because nobody does.
+//! Statistics are cached when an idle environment closes. Otherwise a backlog would vanish from the metrics
+//! exactly when its workers stopped.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -15,24 +15,24 @@ use crate::driver::slot::{Phase, Slot, State};
 use crate::driver::{Shared, lock};
 use crate::environment::Environment;
 
-/// Queues of an environment, some or all of them, in the order of their names.
+/// Statistics for a page of an environment's queues, ordered by name.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Survey {
-    /// The queues. Fewer than were asked for: there are no more.
+    /// The queues. A short page is the last one.
     pub queues: Vec<QueueReading>,
-    /// The store has no room for sends.
+    /// Whether sends are being rejected for lack of space.
     pub space_low: bool,
 }
 
-/// Which queues to look at.
+/// The page of queues to survey.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SurveyPage {
-    /// Those behind this name; `None`: from the first on.
+    /// Starts after this name. `None` starts at the beginning.
     pub after: Option<Box<str>>,
-    /// At most so many.
+    /// The maximum number of queues.
     pub most: usize,
-    /// Where the front of a ready order was not read since the environment was opened, have it read, for the next look.
-    /// It stays in memory, some 16 KiB a queue.
+    /// Whether to load the head of each ready index that is not cached yet, for the next survey. This keeps
+    /// about 16 KiB per queue in memory.
     pub read_heads: bool,
 }
 

@@ -1,5 +1,8 @@
-//! One thread that wakes slots when something of theirs is due, and once a second looks after all of them: room in the
-//! store, idle environments, closed environments in which something is due.
+//! The timer thread. It wakes slots when their work is due. Once a second it also checks free space, closes
+//! idle environments and opens closed ones that are due.
+//!
+//! Each pass opens at most 64 environments, so 64 due ones that keep failing to open can starve the rest. A
+//! request still opens its environment.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,8 +1,8 @@
-//! Whose turn it is to run a slot.
+//! The scheduling state that lets one thread at a time run a slot.
 //!
-//! Invariant: at most one thread is between `Running` and `Idle`, and a turn begins after everything that was brought
-//! before it was asked for. What is asked for while one runs makes it run again; the decision is one atomic step, because
-//! a turn may end between a look and what follows from it.
+//! Invariant: at most one thread is between `Running` and `Idle`, and a turn sees all input submitted before
+//! it was requested. A request during a turn schedules another. That decision is one atomic operation,
+//! because the turn could end between a separate check and update.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 

@@ -1,4 +1,4 @@
-//! Answers on their way out: they wait for their commit and, with messages in them, for the contents of these.
+//! Holds responses until their commit is durable and their message contents are loaded.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use millpond_core::{Command, Outcome};
 use crate::environment::reads::ContentRead;
 use crate::environment::{Action, Environment, ReadId, Ticket};
 
-/// A durable answer.
+/// The durable response to a command.
 #[derive(Debug)]
 pub struct EnvironmentAnswer {
-    /// What the core answered.
+    /// The command's outcome.
     pub outcome: Outcome,
-    /// The contents of the messages granted or shown, in their order, or of the one whose data was asked for.
+    /// The contents of the messages in `outcome`, in the same order.
     pub contents: Vec<Arc<MessageContent>>,
 }
 
@@ -134,7 +134,7 @@ impl Environment {
         }
     }
 
-    /// Contents that were missing were read.
+    /// Supplies the result of an [`Action::Contents`] read.
     pub fn contents_read(
         &mut self,
         id: ReadId,

@@ -1,5 +1,7 @@
-//! The end of an environment's memory: a commit failed, so what was applied after it is void. Nothing is guessed; the
-//! driver opens the store again and goes on with what is left over.
+//! Recovery from a store failure. Everything applied after a failed commit is invalid, so the in-memory state
+//! is discarded. The driver reopens the store and resubmits the remaining commands.
+//!
+//! Long polls restart their full `wait`. Uploads and chunked downloads fail and must be retried.
 
 use millpond_core::command::LeaseRef;
 use millpond_core::id::Incarnation;
@@ -9,23 +11,23 @@ use millpond_core::{Command, Outcome};
 use crate::environment::answers::Held;
 use crate::environment::{Environment, Mail, Ticket};
 
-/// Which of the commits under way the store may have, now or soon.
+/// The in-flight commits whose outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Doubt {
-    /// The first failed, so the later ones never reach the store.
+    /// Only the first: it failed, so later ones never reach the store.
     First,
-    /// A read failed: nobody waited for the commits.
+    /// All of them: a read failed and the commits were not awaited.
     All,
 }
 
-/// What a failed environment leaves behind.
+/// The unfinished work of a failed environment.
 #[derive(Debug, Default)]
 pub struct Leftovers {
-    /// Commands of commits that are in doubt: applied or not, as the commit happened or not.
+    /// Commands in commits with an unknown outcome.
     pub doubtful: Vec<Ticket>,
-    /// Commands of later commits, which never reached the store: not applied.
+    /// Commands in later commits, which were definitely not applied.
     pub later: Vec<Ticket>,
-    /// Grants of the commits in doubt that nobody got; to be taken back if they happened.
+    /// Undelivered leases from the in-doubt commits, to revoke if those commits succeeded.
     pub grants: Vec<LeaseRef>,
     /// The opening that ends. None of its generations may be given again, not even those that were never committed:
     /// a grant that is yet to be taken back must not name another one.
@@ -62,7 +64,7 @@ impl Leftovers {
 }
 
 impl Environment {
-    /// Ends this environment's memory.
+    /// Discards the environment's state and returns its unfinished work.
     #[must_use]
     pub fn fail(self, doubt: Doubt) -> Leftovers {
         let incarnation = self.core.environment().incarnation;
@@ -95,7 +97,7 @@ impl Environment {
         left
     }
 
-    /// Goes on with what a predecessor left over. The grants are taken back first.
+    /// Resumes a failed predecessor's work, first revoking its undelivered leases.
     pub fn resume(&mut self, left: Leftovers) {
         self.core.begin_after(left.incarnation);
         if !left.grants.is_empty() {

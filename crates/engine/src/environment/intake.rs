@@ -1,12 +1,11 @@
-//! Takes in what was written beside the owner: reads the intake page by page, applies each page as a whole and in order, and names
-//! what it took in the commit that has what came of it.
+//! Applies commands sent from SQL. Each intake page is applied atomically and in order, and its commands are
+//! consumed in the same commit as their effects.
 //!
-//! No wake-up is lost: whoever wakes makes a read wanted, and a read that is wanted is begun after that, whatever was under way. And
-//! what is taken by a commit under way is on every page that does not see that commit: it lies over the page, and is passed over
-//! (design-holes A6).
+//! Wake-ups are never lost: each is followed by a new read, even if one is already in flight. A read can
+//! return commands that a newer commit has consumed; these are skipped so that none is applied twice.
 //!
-//! Who commits beside the owner and then asks finds what was committed: an answer that there is nothing, or how a queue is, is given
-//! only after a read of the intake that was begun after it was asked for.
+//! SQL sends have read-your-writes consistency. An empty result or a queue's status is returned only after an
+//! intake read that started after the request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -152,12 +151,12 @@ impl Intake {
 }
 
 impl Environment {
-    /// External commands may have come.
+    /// Signals that external commands may be pending.
     pub fn wake_external(&mut self) {
         self.intake.wanted = true;
     }
 
-    /// A page of the intake was read. It is taken in by the next round.
+    /// Supplies the result of an [`Action::External`] read, which the next round applies.
     pub fn external_read(&mut self, id: ReadId, page: ExternalPage) {
         if self.reads.remove(&id).is_none() || self.intake.reading != Some(id) {
             return;

@@ -1,5 +1,5 @@
-//! Reads under way. A read may miss what was committed after it began, so memory keeps every later change until the
-//! answer has been taken in (design-holes A6).
+//! Tracks reads in flight. A read can miss commits that finish after it starts, so those changes stay in
+//! memory until its result is merged. Otherwise a stale row could be leased twice.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -88,7 +88,8 @@ impl Environment {
         }
     }
 
-    /// Rows that commands wait for were read; these commands go first in the next round. Of claims on leases that ran out memory is told.
+    /// Supplies the result of an [`Action::Rows`] read, including claims on expired leases. Commands that
+    /// needed the rows go first in the next round.
     pub fn rows_read(&mut self, id: ReadId, rows: Rows) {
         if self.reads.remove(&id).is_none() {
             return;
@@ -102,7 +103,8 @@ impl Environment {
         }
     }
 
-    /// A page was read. It is taken in by the next round, or, if it is a sweep's, when commands leave room.
+    /// Supplies the result of an [`Action::Scan`]. The next round applies it, except that a sweep's page
+    /// yields to pending commands.
     pub fn page_read(&mut self, id: ReadId, page: Page) {
         let Some(ticket) = self.reads.get(&id).and_then(|read| read.ticket) else { return };
         let pages = if ticket.is_sweep() { &mut self.sweep_pages } else { &mut self.pages };

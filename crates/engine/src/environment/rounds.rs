@@ -1,4 +1,5 @@
-//! A round: what is waiting is applied, command by command, and sealed into one commit; answers go with it.
+//! Group commit: a round applies pending commands, seals them into one commit and attaches their responses to
+//! it.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use super::{
 };
 
 impl Environment {
-    /// One round at the time of `stamp`. Does nothing while the pipeline is full.
+    /// Runs one round at the time in `stamp`. Does nothing while the pipeline is full.
     pub fn step(&mut self, stamp: &Stamp, actions: &mut Vec<Action>) {
         if self.pipeline_is_full() {
             return;

@@ -18,7 +18,7 @@ pub(super) struct Handed {
     pub(super) place: Option<Place>,
 }
 
-/// A place in the ready order, as far as clients can tell.
+/// A position in the ready order, as far as clients can observe it.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub(super) priority: i32,

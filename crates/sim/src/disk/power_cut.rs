@@ -1,7 +1,7 @@
-//! The real SQLite store over a disk in memory that loses power (design-holes A1).
+//! The real SQLite store on a simulated disk that loses power, which exposes missing flushes.
 //!
-//! Every crash is a power cut: at once, or in the middle of a write or flush some way ahead. Flushes fail now and then,
-//! which is a commit of unknown outcome. The lineage is random text: nothing of it may reach a trace.
+//! Every crash is a power cut, either immediate or during a later write or flush. Flushes sometimes fail,
+//! leaving a commit in doubt. The lineage ID is random and must not appear in a trace.
 
 use millpond_store::{MemoryDump, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
 use millpond_store_sqlite::power_cut::{Backup, Disk as Medium};

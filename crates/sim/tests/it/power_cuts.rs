@@ -1,5 +1,7 @@
-//! The simulator over the real SQLite store: every answered operation is there after each power cut (design-holes A1).
-//! `MILLPOND_POWER_CUT_SEED=n` runs one seed and prints its history on failure, `MILLPOND_POWER_CUT_SEEDS=n` so many.
+//! Runs the simulator on the real SQLite store: every acknowledged operation must survive every power cut.
+//!
+//! `MILLPOND_POWER_CUT_SEED=n` runs one seed and prints its history on failure. `MILLPOND_POWER_CUT_SEEDS=n`
+//! runs n seeds.
 
 use std::time::Instant;
 
@@ -9,7 +11,7 @@ use millpond_store_sqlite::Synchronous;
 use crate::seeds::{live_through, number, report};
 
 const SEEDS_BY_DEFAULT: u64 = 40;
-/// Cuts and commands that each seed has to have (design-holes B18).
+/// The minimum power cuts and commands per seed, so that a trivial run cannot pass.
 const CUTS_LEAST: u64 = 3;
 const COMMANDS_LEAST: u64 = 500;
 /// How often everything has to occur in a run of [`SEEDS_FOR_COVERAGE`].

@@ -83,7 +83,7 @@ pub(crate) fn state(name: &str) -> DeliveryState {
     }
 }
 
-/// The policies of the systems that are served (design.md, rule 4).
+/// The attempt policies of the supported systems.
 fn policy(name: &str) -> QueueSpec {
     let counts = |spends_attempt, in_a_row_max| LostLease { backs_off: true, in_a_row_max, spends_attempt };
     let deliveries = |max| Some(AttemptLimit { max, counts: Counted::Deliveries });
