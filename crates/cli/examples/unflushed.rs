@@ -1,7 +1,7 @@
-//! `millpond` without a single flush: the same command, the same server, on a store with `synchronous=OFF`.
+//! `millpond serve` with `synchronous=OFF`, so that commits are never flushed.
 //!
-//! It exists to be caught: the test of the real binary that looks for a flush before each answer has to fail on it. An
-//! example, so that no feature or flag of the product can turn flushing off.
+//! The test that checks for a flush before each response must fail on this binary. It is an example so that
+//! no feature or flag of the product can turn flushing off.
 
 #[path = "../src/descriptors.rs"]
 mod descriptors;
@@ -28,7 +28,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 mod wiring {
-    //! In the place of the product's wiring.
+    //! Replaces the product's store wiring.
 
     use std::sync::Arc;
 
@@ -40,7 +40,7 @@ mod wiring {
     pub(crate) struct Opened {
         pub(crate) factory: Arc<dyn StoreFactory>,
         pub(crate) clock: Arc<dyn Clock>,
-        pub(crate) place: String,
+        pub(crate) location: String,
     }
 
     pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
@@ -48,7 +48,7 @@ mod wiring {
         Ok(Opened {
             factory: Arc::new(SqliteFactory::open(&settings.data_dir, sqlite)?),
             clock: Arc::new(SystemClock::default()),
-            place: settings.data_dir.display().to_string(),
+            location: settings.data_dir.display().to_string(),
         })
     }
 }

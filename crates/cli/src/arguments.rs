@@ -1,4 +1,4 @@
-//! What the command line takes. What a command takes by itself stands with the command.
+//! The top-level commands. Each command declares its options in its own module.
 
 use clap::{Parser, Subcommand};
 
@@ -25,7 +25,7 @@ use crate::commands::why::Why;
 use crate::commands::work::Work;
 use crate::serve_arguments::ServeArguments;
 
-/// A durable queue server, and everything to work with its queues
+/// A durable queue server and its command-line client
 #[derive(Debug, Parser)]
 #[command(name = "millpond", version, disable_help_subcommand = true)]
 pub(crate) struct Arguments {
@@ -35,63 +35,63 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Settle leases: the work is done
+    /// Acknowledge leased messages as processed
     Ack(Ack),
-    /// Copy environments, while a server runs or of a directory that nobody serves
+    /// Back up a running server or an offline data directory
     Backup(Backup),
-    /// Measure what a server reaches on this machine
+    /// Benchmark a server's throughput and latency
     Bench(millpond_load::Arguments),
-    /// Print a script that completes this command line in a shell
+    /// Generate a shell completion script
     Completions(Completions),
-    /// Settings of this program
+    /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Dead letters of a queue
+    /// Inspect a queue's dead letters
     #[command(subcommand)]
     Dead(DeadCommand),
-    /// Register the triggers of a project, so that messages are pushed to its app
+    /// Register a Vercel project's triggers for push delivery
     Deploy(Deploy),
-    /// Triggers that were deployed together
+    /// Manage deployments (sets of triggers)
     #[command(subcommand)]
     Deployment(DeploymentCommand),
-    /// Write an environment as lines, for a store of any kind
+    /// Export an environment as JSON Lines
     Export(Export),
-    /// Have leases last longer
+    /// Extend leases
     Extend(Extend),
-    /// Groups of a topic
+    /// Manage a topic's consumer groups
     #[command(subcommand)]
     Group(GroupCommand),
-    /// Fill an environment with what was exported
+    /// Import an export into an empty environment
     Import(Import),
-    /// Take messages
+    /// Lease messages from a queue or consumer group
     Lease(Lease),
-    /// One message
+    /// Show or delete a single message
     #[command(subcommand)]
     Message(MessageCommand),
-    /// Settle leases: the work failed, the messages come back
+    /// Report leased messages as failed, so that they are retried
     Nack(Nack),
-    /// Look at messages without taking them
+    /// List messages without leasing them
     Peek(Peek),
-    /// Queues
+    /// Manage queues
     #[command(subcommand)]
     Queue(QueueCommand),
-    /// Put environments of a backup into a directory that nobody serves
+    /// Restore a backup into an offline data directory
     Restore(Restore),
-    /// Send messages
+    /// Send messages to a queue or topic
     Send(Send),
-    /// Serve queues over HTTP from a data directory
+    /// Run the server on SQLite or PostgreSQL
     Serve(ServeArguments),
-    /// What pushes are signed with
+    /// Show or rotate the secret that signs push requests
     #[command(subcommand)]
     SigningSecret(SigningSecretCommand),
-    /// Topics
+    /// Manage topics
     #[command(subcommand)]
     Topic(TopicCommand),
-    /// What pushes messages of topics to a URL
+    /// Manage triggers, which push topic messages to a URL
     #[command(subcommand)]
     Trigger(TriggerCommand),
-    /// Say why a queue or a group delivers nothing, and what to do about it
+    /// Explain why a queue or consumer group is not delivering
     Why(Why),
-    /// Run a command for each message
+    /// Run a shell command for each message
     Work(Work),
 }

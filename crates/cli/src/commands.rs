@@ -1,4 +1,4 @@
-//! The commands that talk to a server, or open its data while none runs: one file a command, or a small family of them.
+//! Client and offline commands, one module per command or family of commands.
 
 pub(crate) mod backup;
 pub(crate) mod completions;
@@ -33,7 +33,7 @@ use crate::connection::Connection;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
-/// What every command takes that makes calls.
+/// Options shared by the commands that call a server.
 #[derive(Debug, Args)]
 pub(crate) struct Common {
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! Asks before what cannot be taken back. Where nobody can be asked it has to be said beforehand, with `--yes`.
+//! Confirmation prompts for irreversible operations. Without a terminal, `--yes` is required.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -8,7 +8,7 @@ use crate::exit::{Exit, Failure, Outcome};
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Confirm {
-    /// Do it without asking
+    /// Skip the confirmation prompt
     #[arg(long, short)]
     yes: bool,
 }
@@ -24,8 +24,8 @@ impl Confirm {
         if self.yes || (io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Ok(());
         }
-        let why = "it cannot be taken back, and there is no terminal to ask on";
-        Err(Failure::usage(format!("cannot {what}"), why).advise("add --yes if you mean it"))
+        let why = "it cannot be undone, and there is no terminal for a confirmation prompt";
+        Err(Failure::usage(format!("cannot {what}"), why).advise("add --yes to confirm"))
     }
 
     /// Asks, and fails unless the answer is yes.

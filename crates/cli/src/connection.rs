@@ -1,4 +1,4 @@
-//! Which server a command talks to.
+//! Options that select the server and environment.
 
 use clap::Args;
 use millpond_client::Client;
@@ -11,12 +11,12 @@ pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8400";
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// Address of the server
+    /// Server URL
     #[arg(long, env = "MILLPOND_URL", default_value = DEFAULT_URL, value_name = "URL")]
     server: String,
 
-    /// Environment of queues that are named by their id, as orgs/ORG/projects/PROJECT/envs/ENV; the server's default
-    /// unless given
+    /// Environment in which IDs are resolved, as orgs/ORG/projects/PROJECT/envs/ENV [default: the server's
+    /// default environment]
     #[arg(long, env = "MILLPOND_ENVIRONMENT", value_name = "NAME")]
     environment: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Descriptors of files and connections. Systems start programs with a low limit on them that the programs may raise.
+//! Raises the soft limit on file descriptors and caps the number of connections to fit it.
 
 use millpond_server::CONNECTIONS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -15,13 +15,17 @@ pub(crate) fn connections_that_fit(wanted: usize) -> usize {
     let Some(descriptors) = limit.current else { return wanted };
     let fit = usize::try_from(fit(descriptors)).unwrap_or(usize::MAX);
     if fit < wanted && wanted == CONNECTIONS {
-        tracing::info!(descriptors, connections = fit, "fewer connections than usual: too few descriptors");
+        tracing::info!(
+            descriptors,
+            connections = fit,
+            "default connection limit lowered: too few descriptors"
+        );
     } else if fit < wanted {
         tracing::warn!(
             descriptors,
             wanted,
             connections = fit,
-            "fewer connections than set: too few descriptors"
+            "configured connection limit lowered: too few descriptors"
         );
     }
     wanted.min(fit)

@@ -1,4 +1,4 @@
-//! How a command ends: the exit code, and on stderr what could not be done, why, and what to do about it.
+//! Exit codes and error output: the failed operation, its cause and a suggested fix.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -121,14 +121,14 @@ fn advice(error: &Error) -> Option<String> {
             "" => format!("see {}", problem.type_uri),
             advice => advice.to_owned(),
         }),
-        Error::Unanswered { .. } => Some(
-            "look whether it has happened before you do it again; the server's log may say more".to_owned(),
-        ),
+        Error::Unanswered { .. } => {
+            Some("check whether the request took effect before retrying; see also the server log".to_owned())
+        }
         Error::Unexpected { .. } => {
             Some("check that --server or MILLPOND_URL is the address of a Millpond server".to_owned())
         }
         Error::Unreachable { .. } => Some(
-            "start a server with `millpond serve`, or name another with --server URL or MILLPOND_URL"
+            "start a server with `millpond serve`, or select another with --server URL or MILLPOND_URL"
                 .to_owned(),
         ),
         _ => None,
@@ -139,47 +139,51 @@ fn advice(error: &Error) -> Option<String> {
 fn refusal_advice(code: &ErrorCode) -> &'static str {
     match code {
         ErrorCode::ByteLimit | ErrorCode::MessageLimit | ErrorCode::QueueLimit => {
-            "make room in the environment, or start the server with higher limits (--max-…)"
+            "delete unneeded messages or queues, or restart the server with higher limits (--max-…)"
         }
-        ErrorCode::BeyondExpiry => "let the lease last no longer than its message lives",
-        ErrorCode::DeploymentNotFound => "`millpond deployment list` shows the deployments there are",
+        ErrorCode::BeyondExpiry => "request a lease that ends before the message expires",
+        ErrorCode::DeploymentNotFound => "list deployments with `millpond deployment list`",
         ErrorCode::EnvironmentNotFound => "check --environment or MILLPOND_ENVIRONMENT",
-        ErrorCode::EtagMismatch => "look at it with `millpond queue show` or the like, then decide again",
-        ErrorCode::GroupAlreadyExists => "use it, or delete it first to begin anew",
+        ErrorCode::EtagMismatch => {
+            "review the current state, for example with `millpond queue show`, and retry with its etag"
+        }
+        ErrorCode::GroupAlreadyExists => "use the existing group, or delete it first to reset its position",
         ErrorCode::GroupNotFound => {
-            "`millpond group list --topic TOPIC` shows the groups there are; a lease makes one"
+            "list groups with `millpond group list --topic TOPIC`; the first lease creates a group"
         }
         ErrorCode::HostNotAllowed => "use the server's own address, or start it with --allow-host",
         ErrorCode::IdempotencyKeyReused => {
-            "use another --idempotency-key, or send exactly what was sent under it"
+            "use another --idempotency-key, or repeat the original request exactly"
         }
         ErrorCode::InvalidField | ErrorCode::MissingField | ErrorCode::UnknownField => {
-            "correct it; docs/reference/queues.md, docs/reference/topics.md and docs/reference/triggers.md list every field with its range"
+            "fix the field; see docs/reference/queues.md, docs/reference/topics.md and docs/reference/triggers.md for valid values"
         }
-        ErrorCode::MessageNotFound => "it was acked, deleted or has expired, or is in another queue",
-        ErrorCode::OutcomeUnknown => "look whether it has happened before you do it again",
-        ErrorCode::PayloadTooLarge => "send less at once, or store it elsewhere and send its address",
+        ErrorCode::MessageNotFound => {
+            "check the queue and ID; the message may have been acked or deleted, or have expired"
+        }
+        ErrorCode::OutcomeUnknown => "check whether the request took effect before retrying",
+        ErrorCode::PayloadTooLarge => {
+            "send a smaller batch, or store the payload elsewhere and send a reference"
+        }
         ErrorCode::QueueAlreadyExists => "change it with `millpond queue update`",
         ErrorCode::QueueNotFound => {
-            "`millpond queue list` shows the queues there are, `millpond queue create QUEUE` makes one"
+            "list queues with `millpond queue list`, or create one with `millpond queue create QUEUE`"
         }
         ErrorCode::ServerOverloaded | ErrorCode::ShuttingDown | ErrorCode::StorageUnavailable => {
             "try again in a moment"
         }
         ErrorCode::TopicAlreadyExists => "change it with `millpond topic update`",
         ErrorCode::TopicNotFound => {
-            "`millpond topic list` shows the topics there are, `millpond topic create TOPIC` makes one"
+            "list topics with `millpond topic list`, or create one with `millpond topic create TOPIC`"
         }
-        ErrorCode::TargetNotAllowed => {
-            "use a target on the server's own machine, or have its operator allow the network"
-        }
+        ErrorCode::TargetNotAllowed => "use a loopback target, or start the server with --push-allow NETWORK",
         ErrorCode::TriggerAlreadyExists => "delete it first, or choose another id",
         ErrorCode::TriggerLimit => "remove deployments that are no longer used, or use a `*` for many topics",
         ErrorCode::TriggerNotFound => {
-            "`millpond trigger list` shows the triggers there are, `millpond trigger create` makes one"
+            "list triggers with `millpond trigger list`, or create one with `millpond trigger create`"
         }
         ErrorCode::TriggerOverlaps => "use another group, or topics that do not overlap",
-        ErrorCode::StorageFull => "free some disk space; acks and leases go on meanwhile",
+        ErrorCode::StorageFull => "free some disk space; acks and leases still work",
         _ => "",
     }
 }

@@ -1,4 +1,4 @@
-//! The log, on stderr. That it cannot be written must not stop what it tells of.
+//! Logging to stderr. Write errors are ignored so that a broken log cannot stop the server.
 
 use std::io::{self, Write};
 

@@ -6,6 +6,7 @@ mod commands;
 mod confirm;
 mod connection;
 mod descriptors;
+mod examples;
 mod exit;
 mod log;
 mod output;
@@ -29,7 +30,7 @@ use serve::DatabaseFailed;
 use serve_arguments::ArgumentError;
 
 fn main() -> ExitCode {
-    let matches = Arguments::command().get_matches();
+    let matches = examples::add_to(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),

@@ -1,4 +1,4 @@
-//! What goes to stdout: JSON for programs, tables and sentences for people.
+//! Output formatting: JSON, tables and text, with control characters made safe for terminals.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -15,7 +15,7 @@ const DATA_SHOWN_CHARS: usize = 60;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Format {
-    /// Print JSON: one object, or one a line where there may be several (docs/schemas/)
+    /// Print JSON, one object per line (schemas in docs/schemas/)
     #[arg(long)]
     pub(crate) json: bool,
 }

@@ -1,4 +1,4 @@
-//! Progress on stderr, if that is a terminal; nothing at all elsewhere.
+//! Progress bars on stderr, shown only when it is a terminal.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `millpond serve`: opens the store, starts the engine, listens, and puts everything in order when it is told to stop.
+//! `millpond serve`: opens the store, starts the engine, serves HTTP and shuts down gracefully on a signal.
 
 use std::fmt::{self, Display};
 use std::io::Write as _;
@@ -20,25 +20,25 @@ pub(crate) fn run(arguments: ServeArguments, matches: &ArgMatches) -> anyhow::Re
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
-        .context("cannot start the threads that serve")?;
+        .context("cannot start the async runtime")?;
     // Before anything else: until then a signal to stop ends the process as if it had failed.
     let signals = {
         let _inside = runtime.enter();
-        StopSignals::install().context("cannot catch signals")?
+        StopSignals::install().context("cannot install signal handlers")?
     };
-    matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check_place(own))?;
+    matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check_location(own))?;
     log::start(arguments.log_filter()?, arguments.log_format);
     let settings = arguments.settings().resolve()?;
     runtime.block_on(serve_until_stopped(settings, signals))
 }
 
 async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> anyhow::Result<()> {
-    let place = || match &settings.database {
+    let location = || match &settings.database {
         Some(database) => database.to_string(),
         None => settings.data_dir.display().to_string(),
     };
     let store = wiring::open_store(&settings).map_err(|error| {
-        let what = format!("cannot serve {}", place());
+        let what = format!("cannot serve {}", location());
         // What the store says by itself says what to do.
         let is_databases = settings.database.is_some() && error.source.is_some();
         let error = told(error);
@@ -52,11 +52,11 @@ async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> an
         engine
             .create_environment(&name)
             .await
-            .with_context(|| format!("cannot make {name} in {}", store.place))?;
+            .with_context(|| format!("cannot create {name} in {}", store.location))?;
     }
     let listener =
         bind(settings.listen).await.with_context(|| format!("cannot listen on {}", settings.listen))?;
-    let address = listener.local_addr().context("cannot tell the address listened on")?;
+    let address = listener.local_addr().context("cannot determine the listen address")?;
 
     let shutdown = Shutdown::default();
     let hosts = AllowedHosts::new(address, settings.allow_hosts.clone());
@@ -72,9 +72,9 @@ async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> an
     }
     let connections = served.connections(descriptors::connections_that_fit(settings.max_connections));
     let router = app(served);
-    if let Err(error) = announce(address, &store.place) {
+    if let Err(error) = announce(address, &store.location) {
         engine.shut_down().await;
-        return Err(error).context("cannot write to stdout where the server listens");
+        return Err(error).context("cannot write to stdout to announce the listen address");
     }
     // Handlers under way can still say what becomes of their messages while nothing new is pushed.
     let stop = async {
@@ -115,9 +115,10 @@ fn push_settings(settings: &Settings) -> PushSettings {
 
 /// Scripts wait for the first line; with port 0 nothing else tells where the server is. They may hang up once they have read it, so
 /// both lines are one write.
-fn announce(address: SocketAddr, place: &str) -> std::io::Result<()> {
-    let place = place.replace(char::is_control, " ");
+fn announce(address: SocketAddr, location: &str) -> std::io::Result<()> {
+    let location = location.replace(char::is_control, " ");
     let mut stdout = std::io::stdout().lock();
-    stdout.write_all(format!("listening on http://{address}\nserving the data in {place}\n").as_bytes())?;
+    stdout
+        .write_all(format!("listening on http://{address}\nserving the data in {location}\n").as_bytes())?;
     stdout.flush()
 }

@@ -1,4 +1,4 @@
-//! What `millpond serve` takes. Each option can come from the environment too.
+//! Options of `millpond serve`. Each can also be set by an environment variable.
 
 use std::path::PathBuf;
 
@@ -17,81 +17,80 @@ const LOG_DEFAULT: &str = "warn";
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {
-    /// Address to listen on, on this machine only; port 0 takes any free port
+    /// Loopback address to listen on; port 0 picks a free port
     #[arg(long, env = "MILLPOND_LISTEN", default_value = DEFAULT_LISTEN, value_name = "ADDRESS:PORT")]
     listen: String,
 
-    /// Directory of the data, made if there is none; one process serves it at a time
+    /// SQLite data directory, created if missing; only one server can use it at a time
     #[arg(long, env = "MILLPOND_DATA_DIR", default_value = DEFAULT_DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
 
-    /// Directory of the backups that `millpond backup` has this server make [default: backups in the directory of the data]
+    /// Directory for online backups (`millpond backup`) [default: backups in the data directory]
     #[arg(long, env = "MILLPOND_BACKUP_DIR", value_name = "DIR")]
     backup_dir: Option<PathBuf>,
 
     #[command(flatten)]
     pub(crate) database: DatabaseArguments,
 
-    /// A further host name under which the server may be asked, as behind a proxy; can be repeated
+    /// Additional Host header value to accept, for example behind a proxy; can be repeated
     #[arg(long, env = "MILLPOND_ALLOW_HOST", value_delimiter = ',', value_name = "HOST[:PORT]")]
     allow_host: Vec<String>,
 
-    /// The environment that /v1/queues stands for; made if there is none
+    /// Environment for short paths such as /v1/queues, created if missing
     #[arg(long, env = "MILLPOND_DEFAULT_ENVIRONMENT", default_value = DEFAULT_ENVIRONMENT, value_name = "NAME")]
     default_environment: String,
 
-    /// Take the data for what the last server left, although it looks like a restored copy: leases in it stay good
+    /// Keep existing leases valid even if the data looks like a restored copy
     #[arg(long, env = "MILLPOND_ASSUME_RESTART")]
     assume_restart: bool,
 
-    /// What to log on stderr: a level, or a filter like millpond_server=debug; RUST_LOG counts if this is not given, and
-    /// without it warnings are logged
+    /// Log level, or a filter such as millpond_server=debug; logs go to stderr [default: RUST_LOG, else warn]
     #[arg(long, env = "MILLPOND_LOG", value_name = "FILTER")]
     log: Option<String>,
 
-    /// How to log
+    /// Log format
     #[arg(long, env = "MILLPOND_LOG_FORMAT", default_value = "text", value_name = "FORMAT")]
     pub(crate) log_format: LogFormat,
 
-    /// Connections served at once; one more is refused
+    /// Maximum concurrent connections; further connections are refused
     #[arg(long, env = "MILLPOND_MAX_CONNECTIONS", default_value_t = CONNECTIONS, value_name = "COUNT")]
     max_connections: usize,
 
-    /// Queues that /metrics shows singly; of the others it shows what they sum up to
+    /// Maximum queues with their own series in /metrics; the rest are aggregated
     #[arg(long, env = "MILLPOND_METRICS_QUEUES", default_value_t = METRICS_QUEUES, value_name = "COUNT")]
     metrics_queues: usize,
 
-    /// Bytes of data that a message in binary mode can have; more are refused with payload_too_large
+    /// Maximum payload size in binary mode; larger payloads fail with payload_too_large
     #[arg(long, env = "MILLPOND_MAX_DATA_BYTES", default_value_t = DATA_BYTES, value_name = "BYTES")]
     max_data_bytes: usize,
 
-    /// Queues that an environment can hold; one more is refused with queue_limit
+    /// Maximum queues per environment; exceeding it fails with queue_limit
     #[arg(long, env = "MILLPOND_MAX_QUEUES", default_value_t = QUEUES, value_name = "COUNT")]
     max_queues: usize,
 
-    /// Messages that an environment can hold, in any state; one more is refused with message_limit [default: no limit]
+    /// Maximum messages per environment, in any state; exceeding it fails with message_limit [default: no
+    /// limit]
     #[arg(long, env = "MILLPOND_MAX_MESSAGES", value_name = "COUNT")]
     max_messages: Option<u64>,
 
-    /// Bytes of messages that an environment can hold; more are refused with byte_limit [default: no limit]
+    /// Maximum total message size per environment; exceeding it fails with byte_limit [default: no limit]
     #[arg(long, env = "MILLPOND_MAX_BYTES", value_name = "BYTES")]
     max_bytes: Option<u64>,
 
-    /// Bytes of Vercel's runtime cache, which is kept in memory at /v1/cache; 8388608 to 1073741824 [default: it is off]
+    /// Size of the in-memory Vercel runtime cache at /v1/cache, 8388608 to 1073741824 [default: disabled]
     #[arg(long, env = "MILLPOND_RUNTIME_CACHE", value_name = "BYTES")]
     runtime_cache: Option<usize>,
 
-    /// The environment of a region, for Vercel's clients whose base URL ends with /r/REGION; made if there is none; can be
-    /// repeated [default: every region is the default environment]
+    /// Environment for Vercel clients whose base URL ends in /r/REGION, created if missing; can be repeated
+    /// [default: all regions use the default environment]
     #[arg(long, env = "MILLPOND_VERCEL_REGION", value_delimiter = ',', value_name = "REGION=ENVIRONMENT")]
     vercel_region: Vec<String>,
 
-    /// A network that triggers may push to, as an address or with a prefix length; can be repeated, and what is given takes the
-    /// place of the default, which is this machine
+    /// IP address or CIDR network that triggers may push to; replaces the loopback default; can be repeated
     #[arg(long, env = "MILLPOND_PUSH_ALLOW", value_delimiter = ',', default_values = ALLOWED_DEFAULT, value_name = "NETWORK")]
     push_allow: Vec<String>,
 
-    /// Pushes under way at once; further messages wait
+    /// Maximum pushes in flight across all environments, up to 100000
     #[arg(long, env = "MILLPOND_PUSH_CONCURRENCY", default_value_t = PUSHES, value_name = "COUNT")]
     push_concurrency: usize,
 }
@@ -99,12 +98,11 @@ pub(crate) struct ServeArguments {
 /// The database that holds the data, in place of a directory.
 #[derive(Debug, Args)]
 pub(crate) struct DatabaseArguments {
-    /// PostgreSQL database that holds the data in place of the directory, as postgres://USER:PASSWORD@HOST:PORT/DATABASE; one
-    /// process serves a schema of it at a time
+    /// Use PostgreSQL instead of a data directory, as postgres://USER:PASSWORD@HOST:PORT/DATABASE
     #[arg(long, env = "MILLPOND_DATABASE_URL", value_name = "URL", hide_env_values = true)]
     pub(crate) database_url: Option<String>,
 
-    /// Schema of the database, made if there is none
+    /// PostgreSQL schema, created if missing by serve and import; only one server can use it at a time
     #[arg(long, env = "MILLPOND_DATABASE_SCHEMA", default_value = DEFAULT_SCHEMA, value_name = "NAME")]
     database_schema: String,
 }
@@ -119,9 +117,9 @@ impl DatabaseArguments {
 /// How lines of the log look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum LogFormat {
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
-    /// For people
+    /// Human-readable text
     Text,
 }
 
@@ -140,7 +138,7 @@ impl std::error::Error for ArgumentError {}
 impl ServeArguments {
     /// Whoever names a directory on the command line means it: a variable that the shell still has must not put the data elsewhere.
     /// `matches` are those of the command: only they know where a value comes from.
-    pub(crate) fn check_place(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
+    pub(crate) fn check_location(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
         let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         if self.database.database().is_none() || !is_given("data_dir") {
             return Ok(());
@@ -148,12 +146,12 @@ impl ServeArguments {
         let directory = self.data_dir.display();
         Err(ArgumentError(if is_given("database_url") {
             format!(
-                "both a directory (--data-dir {directory}) and a database (--database-url) are named: give one of them"
+                "both a directory (--data-dir {directory}) and a database (--database-url) are specified: pass only one"
             )
         } else {
             format!(
-                "both a directory (--data-dir {directory}) and a database (MILLPOND_DATABASE_URL) are named: \
-                 `unset MILLPOND_DATABASE_URL` to serve the directory, or leave --data-dir away to serve the database"
+                "both a directory (--data-dir {directory}) and a database (MILLPOND_DATABASE_URL) are specified: \
+                 `unset MILLPOND_DATABASE_URL` to serve the directory, or omit --data-dir to serve the database"
             )
         }))
     }

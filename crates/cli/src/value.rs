@@ -1,4 +1,4 @@
-//! Values on the command line: durations, moments, leases, assignments.
+//! Parsers for argument values: durations, timestamps, leases and assignments.
 
 use std::time::{Duration, SystemTime};
 
@@ -19,7 +19,7 @@ pub(crate) fn moment(text: &str) -> Result<SystemTime, String> {
     if let Ok(time) = humantime::parse_rfc3339_weak(text) {
         return Ok(time);
     }
-    let expected = || format!("{text} is neither a time like 2026-10-07T12:30:00Z nor a time ago like 2h");
+    let expected = || format!("{text} is neither a timestamp like 2026-10-07T12:30:00Z nor an age like 2h");
     let ago = duration(text).map_err(|_| expected())?;
     SystemTime::now().checked_sub(ago).ok_or_else(expected)
 }
@@ -40,7 +40,7 @@ pub(crate) fn lease(text: &str) -> Result<Lease, String> {
             Ok(Lease { message_id: message_id.to_owned(), lease_generation, delivery })
         }
         _ => Err(format!(
-            "{text} is no lease, expected MESSAGE_ID@GENERATION as `millpond lease` prints it, of groups with @DELIVERY behind it"
+            "{text} is not a lease, expected MESSAGE_ID@GENERATION[@DELIVERY] as printed by `millpond lease`"
         )),
     }
 }
@@ -55,7 +55,7 @@ pub(crate) fn show_lease(lease: &Lease) -> String {
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
-        _ => Err(format!("{text} is no assignment, expected KEY=VALUE")),
+        _ => Err(format!("{text} is not an assignment, expected KEY=VALUE")),
     }
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn assignment(text: &str) -> Result<Assignment, String> {
 pub(crate) fn removal(path: &str) -> Result<Assignment, String> {
     let path: Vec<String> = path.split('.').map(str::to_owned).collect();
     if path.iter().any(String::is_empty) {
-        return Err(format!("{} is no field, expected names with dots between them", path.join(".")));
+        return Err(format!("{} is not a field path, expected names separated by dots", path.join(".")));
     }
     Ok(Assignment { path, value: None })
 }

@@ -1,4 +1,4 @@
-//! Which store the server runs on. Nothing else in the workspace names a backend, tests apart.
+//! Opens the configured storage backend. No other product code depends on a specific backend.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -18,20 +18,20 @@ pub(crate) struct Opened {
     pub(crate) factory: Arc<dyn StoreFactory>,
     pub(crate) clock: Arc<dyn Clock>,
     /// Where the data is, for messages.
-    pub(crate) place: String,
+    pub(crate) location: String,
 }
 
 pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
     if let Some(database) = &settings.database {
         let factory = open_database(database, settings.assume_restart)?;
         let clock = DatabaseClock { own: SystemClock::default(), factory: factory.clone() };
-        let place = format!("schema {} of database {}", database.schema, database_of(&database.url)?);
-        return Ok(Opened { factory: Arc::new(factory), clock: Arc::new(clock), place });
+        let location = format!("schema {} of database {}", database.schema, database_of(&database.url)?);
+        return Ok(Opened { factory: Arc::new(factory), clock: Arc::new(clock), location });
     }
     let sqlite = SqliteSettings { assume_restart: settings.assume_restart, ..SqliteSettings::default() };
     let factory = Arc::new(SqliteFactory::open(&settings.data_dir, sqlite)?);
-    let place = settings.data_dir.display().to_string();
-    Ok(Opened { factory, clock: Arc::new(SystemClock::default()), place })
+    let location = settings.data_dir.display().to_string();
+    Ok(Opened { factory, clock: Arc::new(SystemClock::default()), location })
 }
 
 /// Takes a schema of a database, making it if there is none.
@@ -54,8 +54,8 @@ fn address(database: &Database) -> Result<String, StoreError> {
     with_password(&database.url, given.as_deref(), file.as_deref())
 }
 
-/// The wall clock of the database, on the monotonic clock of this machine: whichever server owns an environment, its times are
-/// of one clock (design-holes A12).
+/// Combines the database's wall clock with the local monotonic clock, so that clock skew between servers does
+/// not shift deadlines when ownership changes.
 struct DatabaseClock {
     own: SystemClock,
     factory: PostgresFactory,

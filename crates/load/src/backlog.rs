@@ -1,4 +1,4 @@
-//! A backlog: filled and half drained by the hundred, and the first lease behind it.
+//! The backlog scenario: fills a queue, drains half of it in batches and times the first lease.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

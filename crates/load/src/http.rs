@@ -1,4 +1,4 @@
-//! One connection, kept alive, with one request at a time.
+//! A keep-alive HTTP connection with one request in flight.
 
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -36,7 +36,7 @@ impl Connection {
     pub(crate) async fn call(&mut self, method: Method, uri: &Uri, body: Vec<u8>) -> anyhow::Result<Bytes> {
         let (status, body) = self.request(method, uri, ("content-type", "application/json"), body).await?;
         if status != StatusCode::OK {
-            bail!("{uri} was answered {status}: {}", String::from_utf8_lossy(&body));
+            bail!("{uri} returned {status}: {}", String::from_utf8_lossy(&body));
         }
         Ok(body)
     }

@@ -1,4 +1,4 @@
-//! The runtime of a measurement, which ends early when the user says so.
+//! Runs a benchmark on a single-threaded runtime until it finishes or SIGINT arrives.
 
 use std::fmt;
 

@@ -1,10 +1,10 @@
-//! A load generator for queue servers, and the report of what they reached.
+//! A load generator and benchmark report for queue servers.
 //!
-//! [`run`] is `millpond bench`: it drives a Millpond server over HTTP from this process. The loops know of the server only
-//! what [`System`] and [`Caller`] say, so that other queue servers can be put through the same work (`bench-peers/`).
+//! [`run`] implements `millpond bench`, which drives a Millpond server over HTTP. The load loops depend only
+//! on [`System`] and [`Caller`], so `bench-peers/` can run the same workloads on other servers.
 //!
-//! The generator shares the machine with what it measures. It runs on one thread, drives each connection within the task
-//! that uses it, and reports its own processor time beside the server's.
+//! The generator shares the machine with the server. It uses one thread, polls each connection in the task
+//! that owns it, and reports its own CPU time as well as the server's.
 
 #![warn(missing_docs)]
 

@@ -1,4 +1,4 @@
-//! The two kinds of load: callers that wait for each answer, and arrivals that do not wait.
+//! Closed-loop load (each caller waits for its response) and open-loop load (a fixed arrival rate).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ async fn live_again<C: Caller>(mut caller: C, batch: usize, tally: &Tally) -> an
             if count > 0 {
                 caller.ack(leases).await?;
             }
-            left = left.checked_sub(count).context("more messages came than were asked for")?;
+            left = left.checked_sub(count).context("received more messages than requested")?;
             tally.add(count);
         }
         tally.took(begun);

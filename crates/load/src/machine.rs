@@ -1,4 +1,4 @@
-//! What the figures were taken on.
+//! Describes the benchmark machine and measures its disk flush latency.
 
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom, Write as _};

@@ -1,4 +1,4 @@
-//! Millpond as a system under load: its JSON calls over HTTP.
+//! Implements [`System`] for Millpond's HTTP API.
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -68,7 +68,7 @@ impl Millpond {
     pub async fn create(&self) -> anyhow::Result<()> {
         let mut connection = Connection::open(&self.authority).await?;
         let created = connection.call(Method::POST, &self.queues, b"{}".to_vec()).await;
-        created.map(drop).with_context(|| format!("cannot make the queue {}", self.queue_id))
+        created.map(drop).with_context(|| format!("cannot create queue {}", self.queue_id))
     }
 
     /// Removes the queue with all that is in it.
@@ -156,10 +156,10 @@ impl Caller for Client {
     async fn lease(&mut self, most: usize) -> anyhow::Result<Vec<Leased<Box<str>>>> {
         let body = format!(r#"{{"max_messages":{most},{LEASE}}}"#).into_bytes();
         let answer = self.connection.call(Method::POST, &self.queue.lease, body).await?;
-        let answer: LeaseAnswer<'_> = serde_json::from_slice(&answer).context("reading a lease answer")?;
+        let answer: LeaseAnswer<'_> = serde_json::from_slice(&answer).context("parsing a lease response")?;
         let leased = |message: LeasedMessage<'_>| {
             let stamp = Stamp::of_payload(message.event.data.as_bytes());
-            let stamp = stamp.context("a message that this load did not send")?;
+            let stamp = stamp.context("received a message that this benchmark did not send")?;
             Ok(Leased { lease: message.lease.get().into(), stamp })
         };
         answer.messages.into_iter().map(leased).collect()
@@ -176,7 +176,7 @@ impl Caller for Client {
         body.extend_from_slice(b"]}");
         let answer = self.connection.call(Method::POST, &self.queue.ack, body).await?;
         let text = String::from_utf8_lossy(&answer);
-        ensure!(*answer == *NO_STALE_LEASES, "an ack was answered {text}");
+        ensure!(*answer == *NO_STALE_LEASES, "unexpected ack response: {text}");
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! What a measurement takes from the command line.
+//! Command-line options of the benchmark.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use clap::{ArgGroup, Args};
 
 use crate::scenario::Scenario;
 
-/// How hard and how long.
+/// Load intensity and duration.
 #[derive(Args, Clone, Debug)]
 pub struct LoadOptions {
-    /// How long each scenario is measured in each round
+    /// Seconds to measure each scenario per round
     #[arg(long, default_value_t = 30, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub seconds: u64,
 
-    /// How often each scenario is measured; scenarios take turns
+    /// Number of rounds; each round runs every selected scenario once
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100))]
     pub rounds: u64,
 
@@ -22,19 +22,19 @@ pub struct LoadOptions {
     #[arg(long, default_value_t = 2, value_name = "N", value_parser = clap::value_parser!(u64).range(0..=3_600))]
     pub warm_up: u64,
 
-    /// Connections, each with one call at a time in flight
+    /// Number of connections, each with one request in flight
     #[arg(long, default_value_t = 64, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_024))]
     pub connections: u64,
 
-    /// Bytes of data of each message
+    /// Payload size in bytes
     #[arg(long, default_value_t = 256, value_name = "N", value_parser = clap::value_parser!(u64).range(20..=8_192))]
     pub data_bytes: u64,
 
-    /// Messages a second of the scenario latency
+    /// Messages per second in the latency scenario
     #[arg(long, default_value_t = 500, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub rate: u64,
 
-    /// Receives a second of the scenario receives
+    /// Requests per second in the receives scenario
     #[arg(long, default_value_t = 5_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub receive_rate: u64,
 
@@ -59,35 +59,35 @@ impl LoadOptions {
 #[derive(Args, Clone, Debug)]
 #[command(group = ArgGroup::new("target").required(true).args(["server", "own"]))]
 pub struct Arguments {
-    /// What to measure; without any, all of them
+    /// Scenarios to run [default: all]
     #[arg(value_enum, value_name = "SCENARIO")]
     pub scenarios: Vec<Scenario>,
 
-    /// A server that runs already; queues named bench-… are made in it and removed
+    /// Benchmark a running server, using temporary queues named bench-…
     #[arg(long, value_name = "URL")]
     pub server: Option<String>,
 
-    /// The process of that server on this machine, for its processor time and memory
+    /// Local process ID of --server, to report its CPU time and memory
     #[arg(long, value_name = "PID", requires = "server")]
     pub server_pid: Option<u32>,
 
-    /// A server of this binary's own for each measurement, on a free port and an empty directory
+    /// Start a temporary server for each measurement, on a free port with an empty data directory
     #[arg(long)]
     pub own: bool,
 
-    /// Where the own server's directory is made; it is removed again
+    /// Parent of the temporary data directories used by --own
     #[arg(long, default_value = ".", value_name = "DIR")]
     pub directory: PathBuf,
 
-    /// Messages that the scenario backlog fills in
+    /// Number of messages to preload in the backlog scenario
     #[arg(long, default_value_t = 1_000_000, value_name = "N", value_parser = clap::value_parser!(u64).range(200..))]
     pub backlog: u64,
 
-    /// How hard and how long.
+    /// Load intensity and duration.
     #[command(flatten)]
     pub load: LoadOptions,
 
-    /// Print one JSON object in place of a table
+    /// Print one JSON object instead of a table
     #[arg(long)]
     pub json: bool,
 }

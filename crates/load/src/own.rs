@@ -1,4 +1,4 @@
-//! A server of our own: started on a free port, killed with what holds it.
+//! A temporary server process, started on a free port and killed on drop.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -48,9 +48,9 @@ impl OwnServer {
         let mut server = Self { child, url: String::new() };
         let stdout = server.child.stdout.take().context("stdout is a pipe")?;
         let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line).context("cannot read what the server says")?;
+        BufReader::new(stdout).read_line(&mut line).context("cannot read the server's output")?;
         let Some(url) = line.trim_end().strip_prefix(READY) else {
-            bail!("the server ended before it was ready");
+            bail!("the server exited before it was ready");
         };
         url.clone_into(&mut server.url);
         Ok(server)

@@ -1,4 +1,4 @@
-//! What processes have used, from `/proc`.
+//! CPU time and memory use of processes, read from `/proc`.
 
 use std::fs;
 

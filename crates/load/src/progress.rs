@@ -1,4 +1,4 @@
-//! One line on stderr that says how far it is, if stderr is a terminal.
+//! A progress bar on stderr, shown only when it is a terminal.
 
 use indicatif::{ProgressBar, ProgressStyle};
 

@@ -1,5 +1,4 @@
-//! Receives of nothing: what workers that poll a topic with nothing in it cost the server. Over the Vercel protocol, whose workers do
-//! not wait in the server.
+//! Measures the cost of polling an empty topic over the Vercel protocol, which has no long polling.
 
 use std::time::Duration;
 
@@ -50,7 +49,7 @@ async fn receive_nothing(connection: &mut Connection, uri: &Uri, tally: &Tally) 
     let begun = Stamp::now();
     let (status, body) = connection.request(Method::POST, uri, ACCEPT, Vec::new()).await?;
     let text = String::from_utf8_lossy(&body);
-    ensure!(status == StatusCode::NO_CONTENT, "a receive of nothing was answered {status}: {text}");
+    ensure!(status == StatusCode::NO_CONTENT, "an empty receive returned {status}: {text}");
     tally.took(begun);
     tally.add(1);
     Ok(())

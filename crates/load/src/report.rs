@@ -1,4 +1,4 @@
-//! The report: JSON for programs, a table for people.
+//! Renders the benchmark report as JSON or a table.
 
 use std::fmt::Write as _;
 
@@ -59,7 +59,7 @@ impl Report<'_> {
                 let _ = writeln!(out, "              {name}: {:.2}", summary.median);
             }
         }
-        out.push_str("* processor time for each message\n");
+        out.push_str("* CPU time per message\n");
         out
     }
 
@@ -72,11 +72,11 @@ impl Report<'_> {
         }
         let server = match &self.arguments.server {
             Some(url) => format!("the server at {url}"),
-            None => format!("an own server for each measurement; {DURABILITY}"),
+            None => "a temporary server for each measurement; SQLite, WAL, synchronous=FULL".to_owned(),
         };
         let _ = write!(
             out,
-            "\n{server}\nmedians of {} x {} s, {} connections, {} bytes of data\n\n",
+            "\n{server}\nmedians of {} x {} s, {} connections, {}-byte payloads\n\n",
             load.rounds, load.seconds, load.connections, load.data_bytes
         );
         out

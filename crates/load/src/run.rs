@@ -63,7 +63,7 @@ fn flush_of(directory: &Path) -> anyhow::Result<Flush> {
 
 fn data_dir(directory: &Path) -> anyhow::Result<TempDir> {
     let made = tempfile::Builder::new().prefix("millpond-bench-").tempdir_in(directory);
-    made.with_context(|| format!("cannot make a directory in {}", directory.display()))
+    made.with_context(|| format!("cannot create a directory in {}", directory.display()))
 }
 
 struct Measurement<'a> {

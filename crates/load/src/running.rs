@@ -1,4 +1,4 @@
-//! A load that runs: its tasks, what they count, and what they did in a while.
+//! A running workload: its tasks, counters and measurement interval.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! What is measured.
+//! The benchmark scenarios.
 
 use clap::ValueEnum;
 
@@ -15,17 +15,17 @@ pub(crate) const BATCH: usize = 100;
 /// One kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
-    /// Sends of one message, one at a time on each connection
+    /// Send one message per request
     Sends,
-    /// Send, lease and ack of one message, each a call
+    /// Send, lease and ack one message per request
     Lifecycle,
-    /// The same with a hundred messages in each call
+    /// Send, lease and ack 100 messages per request
     Batches,
-    /// Messages at a steady rate to handlers that wait: the time from send to handler
+    /// Measure send-to-handler latency at a fixed rate
     Latency,
-    /// Receives of nothing at a steady rate, over the Vercel protocol
+    /// Poll an empty topic at a fixed rate, over the Vercel protocol
     Receives,
-    /// Lifecycles behind a backlog, after half of it was drained and an own server was killed and started again
+    /// Run lifecycle on a half-drained backlog; with --own, kill and restart the server first
     Backlog,
 }
 

@@ -1,4 +1,4 @@
-//! Figures of one measurement, and what several of them come to.
+//! Results of one measurement, and summaries across rounds.
 
 use serde_json::{Map, Value, json};
 

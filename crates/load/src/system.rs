@@ -1,4 +1,4 @@
-//! What the loops know of a system under load.
+//! Traits that a queue server implements to be benchmarked.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;

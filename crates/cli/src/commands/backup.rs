@@ -1,4 +1,4 @@
-//! `millpond backup`: copies of environments, by the server that has them open, or of a directory that nobody serves.
+//! `millpond backup`: an online backup through the server, or an offline copy of a data directory.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,22 +19,22 @@ use crate::{progress, wiring};
 /// How often a server is asked how far it is.
 const LOOK: Duration = Duration::from_millis(200);
 
-const WHAT: &str = "make a backup";
+const WHAT: &str = "create a backup";
 
 /// How a server says that there are no files to copy.
 const IN_DATABASE: &str = "the data is in PostgreSQL, whose own backups hold it";
 
 #[derive(Debug, Args)]
 pub(crate) struct Backup {
-    /// Back up this directory, which no server serves; unless given, a server is asked
+    /// Back up this data directory instead of calling a server; its server must be stopped
     #[arg(long, value_name = "DIR", requires = "to")]
     data_dir: Option<PathBuf>,
 
-    /// Where to, a directory that is not there yet; a server makes its backups where it was told to (--backup-dir)
+    /// New directory for an offline backup; a running server writes to its own --backup-dir
     #[arg(long, value_name = "DIR", requires = "data_dir")]
     to: Option<PathBuf>,
 
-    /// Address of the server
+    /// Server URL
     #[arg(long, env = "MILLPOND_URL", default_value = DEFAULT_URL, value_name = "URL")]
     server: String,
 
@@ -79,10 +79,12 @@ impl Backup {
             let failure = store_failure(WHAT, &error);
             match error.context.strip_suffix(" is there already") {
                 Some(there) if there == to.display().to_string() => {
-                    failure.advise("name another directory with --to")
+                    failure.advise("choose another directory with --to")
                 }
                 // Another backup writes it, or one was killed.
-                Some(_) => failure.advise("wait for the backup that writes it; if there is none, remove it"),
+                Some(_) => failure.advise(
+                    "wait for the running backup to finish, or remove the directory if none is running",
+                ),
                 None => failure,
             }
         })?;
@@ -91,10 +93,10 @@ impl Backup {
             return Err(Failure::new(
                 Exit::Refused,
                 format!("cannot {WHAT}"),
-                format!("there is no environment {name}"),
+                format!("environment {name} does not exist"),
             )
             .detail(known)
-            .advise("name one of those above, or none for all"));
+            .advise("choose one of the environments above, or omit --environment for all"));
         }
         let names = if self.environments.is_empty() { &known } else { &self.environments };
         let bar = progress::of_pages();
@@ -129,11 +131,11 @@ impl Backup {
             None => Ok(Made { directory, environments }),
             Some(error) if error.contains(IN_DATABASE) => {
                 Err(Failure::new(Exit::Refused, format!("cannot {WHAT}"), IN_DATABASE).advise(
-                    "back up the database: `pg_dump` of all of it or of the schema alone, pg_basebackup, or what its host offers",
+                    "back up the database with `pg_dump` (the whole database or the schema), pg_basebackup or your provider's backups",
                 ))
             }
             Some(error) => Err(Failure::new(Exit::Refused, format!("cannot {WHAT}"), error)
-                .advise("the server's log may say more; nothing of the backup is left")),
+                .advise("check the server log; the partial backup was removed")),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `millpond completions`: a script that a shell completes this command line with.
+//! `millpond completions`: generates a shell completion script.
 
 use clap::{Args, CommandFactory as _};
 use clap_complete::{Shell, generate};
@@ -9,7 +9,7 @@ use crate::output::print_bytes;
 
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
-    /// Which shell
+    /// Shell to generate the script for
     #[arg(value_enum)]
     shell: Shell,
 }

@@ -1,5 +1,5 @@
-//! `millpond config print`: the settings in force, and where each comes from. It takes the options of `serve`, so that a
-//! command line can be tried before it is used.
+//! `millpond config print`: the effective settings and their sources. It accepts the options of `serve`, so
+//! it can validate a configuration without starting a server.
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory as _, Subcommand};
@@ -13,7 +13,7 @@ use crate::serve_arguments::{RUST_LOG, ServeArguments};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ConfigCommand {
-    /// Print every setting with its value and where that comes from
+    /// Validate the settings and print each one's value and source
     Print(Print),
 }
 
@@ -52,7 +52,7 @@ impl ConfigCommand {
         let refuse =
             |error: &dyn std::fmt::Display| Failure::usage("cannot use these settings", error.to_string());
         command.connection.client()?;
-        own.map_or(Ok(()), |own| command.serve.check_place(own)).map_err(|error| refuse(&error))?;
+        own.map_or(Ok(()), |own| command.serve.check_location(own)).map_err(|error| refuse(&error))?;
         command.serve.log_filter().map_err(|error| refuse(&error))?;
         command.serve.settings().resolve().map_err(|error| refuse(&error))?;
         if command.format.json {

@@ -15,7 +15,7 @@ const PAGE: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeadCommand {
-    /// List a queue's dead letters, in the order in which they died
+    /// List a queue's dead letters, oldest first
     List(List),
 }
 
@@ -29,18 +29,18 @@ impl DeadCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
-    /// At most so many
+    /// Maximum number of dead letters to list
     #[arg(long, default_value_t = 100, value_name = "COUNT")]
     max: usize,
 
-    /// Only those that died at or after this time (2026-10-07T12:30:00Z), or so long ago at most (2h)
+    /// Only messages dead-lettered at or after this time: a timestamp (2026-10-07T12:30:00Z) or an age (2h)
     #[arg(long, value_name = "TIME", value_parser = value::moment)]
     since: Option<SystemTime>,
 
-    /// Only those that died before this time, or longer ago than this
+    /// Only messages dead-lettered before this time: a timestamp or an age
     #[arg(long, value_name = "TIME", value_parser = value::moment)]
     until: Option<SystemTime>,
 
@@ -65,7 +65,7 @@ impl List {
         }
         peek::show_list(&messages, self.common.format.json)?;
         if more {
-            tell("there are more; --max COUNT shows them");
+            tell("more dead letters exist; raise --max COUNT to list them");
         } else if messages.is_empty() && !self.common.format.json {
             tell(&format!("no dead letters in {}", self.queue));
         }

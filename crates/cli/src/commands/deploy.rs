@@ -1,4 +1,4 @@
-//! `millpond deploy`: from a project directory to the triggers of a deployment.
+//! `millpond deploy`: discovers a project's triggers and registers them as a deployment.
 
 mod app;
 mod files;
@@ -36,35 +36,35 @@ const LEASE_SECONDS_MAX: u32 = 3_600;
 
 #[derive(Debug, Args)]
 pub(crate) struct Deploy {
-    /// The project: the directory of its vercel.json or pyproject.toml
+    /// Project directory, containing vercel.json or pyproject.toml
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 
-    /// Where the app answers; for one service of vercel.json SERVICE=URL; can be repeated
+    /// Base URL of the app, or SERVICE=URL for one service in vercel.json; can be repeated
     #[arg(long = "app", required = true, value_name = "[SERVICE=]URL", value_parser = app::app)]
     apps: Vec<App>,
 
-    /// What the deployment is called: 1 to 250 of A-Z, a-z, 0-9, _ and -
+    /// Deployment ID: 1 to 250 characters from A-Z, a-z, 0-9, _ and -
     #[arg(long, env = "VERCEL_DEPLOYMENT_ID", value_name = "ID")]
     deployment: Option<String>,
 
-    /// Python with the packages of the app [default: .venv/bin/python of the project, else python3]
+    /// Python interpreter with the app's packages [default: the project's .venv/bin/python, else python3]
     #[arg(long, value_name = "PATH")]
     python: Option<PathBuf>,
 
-    /// Where the app takes messages for its Python subscribers
+    /// URL path at which the app receives pushes for its Python subscribers
     #[arg(long, default_value = "/", value_name = "PATH", value_parser = app::path)]
     subscriber_path: String,
 
-    /// How long a push holds its message, in whole seconds
+    /// Lease duration of each push, 1 to 3600 seconds
     #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=i64::from(LEASE_SECONDS_MAX)))]
     lease: u32,
 
-    /// The queue that takes messages which are out of deliveries
+    /// Queue for messages that reach their delivery limit
     #[arg(long, value_name = "QUEUE")]
     dead_letter_queue: Option<String>,
 
-    /// Show what would be registered, and stop
+    /// Print the triggers without contacting the server
     #[arg(long)]
     dry_run: bool,
 
@@ -106,8 +106,7 @@ impl Deploy {
             self.confirm.ask(what, &format!("Register {count} for deployment {}?", plan.deployment)).await?;
         }
         client.deployments().deploy(&plan.deployment, &triggers, false).await.map_err(failed)?;
-        let shown =
-            || format!("{}\nregistered, and the current deployment", show::table(plan, Some(&current)));
+        let shown = || format!("{}\nregistered as the current deployment", show::table(plan, Some(&current)));
         self.common.format.show(&show::object(plan, Some(&current), true), shown)?;
         Ok(Exit::Done)
     }
@@ -130,15 +129,16 @@ impl Deploy {
 
     /// A default would have the next deployment take the place of this one unasked.
     fn deployment(&self, what: &str) -> Outcome<&str> {
-        let advice = "name one with --deployment ID or VERCEL_DEPLOYMENT_ID, the same that the app sends and reads with";
+        let advice =
+            "set --deployment ID or VERCEL_DEPLOYMENT_ID to the ID that the app uses to send and receive";
         match self.deployment.as_deref() {
             Some(id) if topic::is_name(id) && id.len() <= DEPLOYMENT_BYTES_MAX => Ok(id),
             Some(id) => {
-                let why = format!("the deployment is called {id:?}, expected {DEPLOYMENT}");
+                let why = format!("invalid deployment ID {id:?}, expected {DEPLOYMENT}");
                 Err(Failure::usage(format!("cannot {what}"), why).advise(advice))
             }
             None => {
-                Err(Failure::usage(format!("cannot {what}"), "the deployment has no name").advise(advice))
+                Err(Failure::usage(format!("cannot {what}"), "the deployment ID is missing").advise(advice))
             }
         }
     }

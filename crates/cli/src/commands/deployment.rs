@@ -1,4 +1,4 @@
-//! `millpond deployment`: triggers that were deployed together.
+//! `millpond deployment`: lists, shows and removes deployments.
 
 use clap::{Args, Subcommand};
 use millpond_client::{Deployment, ErrorCode};
@@ -13,7 +13,7 @@ use crate::output::{Table, count_of, fields, print, print_json, tell, when};
 pub(crate) enum DeploymentCommand {
     /// List the deployments of an environment
     List(List),
-    /// Remove a deployment with its triggers: nothing is pushed by them any more
+    /// Remove a deployment and its triggers, stopping their pushes
     Remove(Remove),
     /// Show a deployment with its triggers
     Show(Show),
@@ -61,7 +61,7 @@ impl List {
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
-    /// Id or name of the deployment
+    /// ID or full name of the deployment
     deployment: String,
 
     #[command(flatten)]
@@ -90,10 +90,10 @@ fn describe(deployment: &Deployment) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
-    /// Id or name of the deployment
+    /// ID or full name of the deployment
     deployment: String,
 
-    /// A deployment that is not there is no error
+    /// Succeed if the deployment does not exist
     #[arg(long)]
     allow_missing: bool,
 

@@ -1,4 +1,4 @@
-//! `millpond export`: an environment as lines, for a store of any kind.
+//! `millpond export`: writes an environment as JSON Lines that either storage backend can import.
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter};
@@ -12,7 +12,7 @@ use millpond_moving::{Moved, Origin, export};
 use millpond_store::Snapshots;
 
 use super::moved::{failure, show};
-use super::offline::{Place, environment_name};
+use super::offline::{DataLocation, environment_name};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, count_of, tell};
 use crate::progress;
@@ -25,18 +25,18 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct Export {
-    /// A backup, or the directory of the data of a server that does not run
+    /// Backup directory, or the data directory of a stopped server
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
     #[command(flatten)]
     database: DatabaseArguments,
 
-    /// The environment, as orgs/ORG/projects/PROJECT/envs/ENV [default: the only one that there is]
+    /// Environment to export, as orgs/ORG/projects/PROJECT/envs/ENV; required if there are several
     #[arg(long, env = "MILLPOND_ENVIRONMENT", value_name = "NAME", value_parser = environment_name)]
     environment: Option<String>,
 
-    /// File to make; - is stdout
+    /// File to create, or - for stdout
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
 
@@ -48,70 +48,70 @@ impl Export {
     pub(crate) fn run(&self) -> Outcome {
         let to_stdout = self.to == Path::new("-");
         if to_stdout && self.format.json {
-            let why = "stdout is for the export itself";
+            let why = "the export and --json cannot both use stdout";
             return Err(
-                Failure::usage(format!("cannot {WHAT}"), why).advise("leave --json away, or name a file")
+                Failure::usage(format!("cannot {WHAT}"), why).advise("omit --json, or export to a file")
             );
         }
         if !to_stdout && self.to.exists() {
-            let why = format!("{} is there already", self.to.display());
+            let why = format!("{} already exists", self.to.display());
             return Err(
-                Failure::new(Exit::Refused, format!("cannot {WHAT}"), why).advise("name another file")
+                Failure::new(Exit::Refused, format!("cannot {WHAT}"), why).advise("choose another file")
             );
         }
-        let place = Place::of(WHAT, self.data_dir.as_deref(), &self.database)?;
-        let snapshots = place.snapshots().map_err(|error| place.failure(WHAT, &error))?;
-        let name = self.name(&place, snapshots.as_ref())?;
+        let location = DataLocation::of(WHAT, self.data_dir.as_deref(), &self.database)?;
+        let snapshots = location.snapshots().map_err(|error| location.failure(WHAT, &error))?;
+        let name = self.name(&location, snapshots.as_ref())?;
         if to_stdout {
             let mut stdout = BufWriter::with_capacity(BUFFER_BYTES, io::stdout().lock());
-            let moved = self.write(&place, snapshots.as_ref(), &name, &mut stdout)?;
+            let moved = self.write(&location, snapshots.as_ref(), &name, &mut stdout)?;
             tell(&format!("exported {} of {name}", count_of(moved.counts.total(), "row")));
             return Ok(Exit::Done);
         }
-        let moved = self.to_file(&place, snapshots.as_ref(), &name)?;
+        let moved = self.to_file(&location, snapshots.as_ref(), &name)?;
         show(self.format, &self.to, &moved)
     }
 
-    fn name(&self, place: &Place, snapshots: &dyn Snapshots) -> Outcome<String> {
-        let known = snapshots.environments().map_err(|error| place.failure(WHAT, &error))?;
+    fn name(&self, location: &DataLocation, snapshots: &dyn Snapshots) -> Outcome<String> {
+        let known = snapshots.environments().map_err(|error| location.failure(WHAT, &error))?;
         let refused = |why: String, known: Vec<String>| {
             let failure = Failure::new(Exit::Refused, format!("cannot {WHAT}"), why);
-            Err(failure.detail(known).advise("name one of those above with --environment"))
+            Err(failure.detail(known).advise("choose one of the environments above with --environment"))
         };
         match (&self.environment, known.as_slice()) {
             (Some(name), _) if known.contains(name) => Ok(name.clone()),
-            (Some(name), _) => refused(format!("{place} does not hold {name}"), known),
+            (Some(name), _) => refused(format!("{location} does not contain {name}"), known),
             (None, [only]) => Ok(only.clone()),
             (None, _) => {
                 let count = count_of(known.len() as u64, "environment");
-                refused(format!("{place} holds {count}"), known)
+                refused(format!("{location} contains {count}"), known)
             }
         }
     }
 
     /// Under another name until it is whole.
-    fn to_file(&self, place: &Place, snapshots: &dyn Snapshots, name: &str) -> Outcome<Moved> {
+    fn to_file(&self, location: &DataLocation, snapshots: &dyn Snapshots, name: &str) -> Outcome<Moved> {
         let mut unfinished = self.to.as_os_str().to_owned();
         unfinished.push(".part");
         let unfinished = PathBuf::from(unfinished);
         let failed = |error: io::Error| {
             let why = format!("{}: {error}", unfinished.display());
             Failure::new(Exit::Refused, format!("cannot {WHAT}"), why)
-                .advise("check the path, and the room there")
+                .advise("check the path and the free disk space")
         };
         // It holds all messages, and the signing secret.
         let file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished);
         let file = file.map_err(|error| match error.kind() {
             // Another export writes it, or one was killed.
             io::ErrorKind::AlreadyExists => {
-                let why = format!("{} is there already", unfinished.display());
+                let why = format!("{} already exists", unfinished.display());
                 Failure::new(Exit::Refused, format!("cannot {WHAT}"), why)
-                    .advise("wait for the export that writes it; if there is none, remove it")
+                    .advise("wait for the running export to finish, or remove the file if none is running")
             }
             _ => failed(error),
         })?;
         let mut file = BufWriter::with_capacity(BUFFER_BYTES, file);
-        let moved = self.write(place, snapshots, name, &mut file);
+        let moved = self.write(location, snapshots, name, &mut file);
         let finish = |moved: Moved| {
             file.into_inner()?.sync_all()?;
             fs::rename(&unfinished, &self.to)?;
@@ -129,7 +129,7 @@ impl Export {
 
     fn write(
         &self,
-        place: &Place,
+        location: &DataLocation,
         snapshots: &dyn Snapshots,
         name: &str,
         to: &mut dyn io::Write,
@@ -146,8 +146,8 @@ impl Export {
             bar.set_position(progress.rows);
         });
         bar.finish_and_clear();
-        let moved = moved.map_err(|error| failure(WHAT, place, &error))?;
-        to.flush().map_err(|error| failure(WHAT, place, &millpond_moving::MoveError::Write(error)))?;
+        let moved = moved.map_err(|error| failure(WHAT, location, &error))?;
+        to.flush().map_err(|error| failure(WHAT, location, &millpond_moving::MoveError::Write(error)))?;
         Ok(moved)
     }
 }

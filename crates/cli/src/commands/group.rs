@@ -1,4 +1,4 @@
-//! `millpond group`: groups of a topic as resources.
+//! `millpond group`: manages a topic's consumer groups.
 
 use clap::{Args, Subcommand, ValueEnum};
 use millpond_client::{DeleteQueue, ErrorCode, Group, QueueQuery, Start};
@@ -14,17 +14,17 @@ use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
-    /// Make a group; its first lease does so as well
+    /// Create a group; the first lease also creates it
     Create(Create),
-    /// Delete a group: a later one of this id begins anew
+    /// Delete a group, with its leases and its position in the topic
     Delete(Delete),
     /// List the groups of a topic, with their counts
     List(List),
-    /// Stop handing messages out to a group
+    /// Pause delivery to a group
     Pause(Named),
-    /// Hand messages out to a group again
+    /// Resume delivery to a group
     Resume(Named),
-    /// Show a group: policies, counts, and why nothing is delivered
+    /// Show a group's policies, counts and delivery status
     Show(Named),
 }
 
@@ -43,22 +43,22 @@ impl GroupCommand {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Begin {
-    /// At the oldest message that is there
+    /// The oldest retained message
     Earliest,
-    /// Behind all that are visible by now
+    /// The next message to become visible
     Latest,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Its id: 1 to 255 of A-Z, a-z, 0-9, _ and -
+    /// Group ID: 1 to 255 characters from A-Z, a-z, 0-9, _ and -
     group: String,
 
-    /// Id or name of the topic
+    /// ID or full name of the topic
     #[arg(long, value_name = "TOPIC")]
     topic: String,
 
-    /// Where it begins
+    /// Where the group starts reading
     #[arg(long, value_enum, default_value_t = Begin::Earliest)]
     start: Begin,
 
@@ -77,7 +77,7 @@ impl Create {
         };
         let new = self.made.of(&self.group)?;
         let made = self.common.client()?.create_group(&self.topic, &new, start).await;
-        let what = format!("make group {} of topic {}", self.group, self.topic);
+        let what = format!("create group {} of topic {}", self.group, self.topic);
         let made = made.map_err(|error| Failure::call(&what, &error))?;
         let done = self.made.done();
         self.common.format.show(&made, || format!("{done} group {} of topic {}", made.id(), self.topic))?;
@@ -87,15 +87,15 @@ impl Create {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Id or name of the topic
+    /// ID or full name of the topic
     #[arg(long, value_name = "TOPIC")]
     topic: String,
 
-    /// Only some: AIP-160 over name, labels.KEY and paused, as paused = true
+    /// AIP-160 filter on name, labels.KEY and paused, such as 'paused = true'
     #[arg(long, default_value = "", value_name = "FILTER")]
     filter: String,
 
-    /// `name` or `name desc`
+    /// Sort order: `name` or `name desc`
     #[arg(long, default_value = "", value_name = "ORDER")]
     order_by: String,
 
@@ -134,7 +134,7 @@ impl List {
         match (self.common.format.json, count) {
             (true, _) => {}
             (false, 0) => tell(&format!(
-                "no groups; a lease makes one, as `millpond lease --topic {} --group GROUP`",
+                "no groups; the first lease creates one: `millpond lease --topic {} --group GROUP`",
                 self.topic
             )),
             (false, _) => print(&table.render())?,
@@ -157,10 +157,10 @@ fn row(group: &Group) -> [String; 5] {
 
 #[derive(Debug, Args)]
 pub(crate) struct Named {
-    /// Id of the group
+    /// Consumer group ID
     group: String,
 
-    /// Id or name of the topic
+    /// ID or full name of the topic
     #[arg(long, value_name = "TOPIC")]
     topic: String,
 
@@ -181,7 +181,7 @@ impl Named {
         let group = group.map_err(|error| self.failed("pause", &error))?;
         self.common.format.show(&group, || {
             let leased = count_of(group.status.leased_count, "message");
-            format!("paused {}; {leased} being worked on can still be finished", self.called())
+            format!("paused {}; {leased} in flight can still be acknowledged", self.called())
         })?;
         Ok(Exit::Done)
     }
@@ -218,8 +218,8 @@ fn describe(group: &Group, topic: &str) -> String {
         ("name", group.name.clone()),
         ("display name", safe(meta.display_name.as_deref().unwrap_or_default())),
         ("labels", labels.join(", ")),
-        ("made", when(meta.create_time)),
-        ("changed", when(meta.update_time)),
+        ("created", when(meta.create_time)),
+        ("updated", when(meta.update_time)),
         ("etag", meta.etag.clone()),
         ("messages", counts),
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
@@ -234,11 +234,11 @@ fn describe(group: &Group, topic: &str) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Only if it has this etag
+    /// Delete only if the current etag matches
     #[arg(long, value_name = "ETAG")]
     etag: Option<String>,
 
-    /// A group that is not there is no error
+    /// Succeed if the group does not exist
     #[arg(long)]
     allow_missing: bool,
 
@@ -262,7 +262,8 @@ impl Delete {
                 Ok(Group { status, .. }) => {
                     self.confirm.check(&what)?;
                     let left = count_of(status.unfinished_count(), "message");
-                    let question = format!("Delete {}, which has {left} to do?", self.named.called());
+                    let question =
+                        format!("Delete {}, which has {left} left to process?", self.named.called());
                     self.confirm.ask(&what, &question).await?;
                 }
                 // Nothing is lost, so there is nothing to ask.

@@ -1,4 +1,4 @@
-//! `millpond import`: commits what was exported into an empty environment.
+//! `millpond import`: loads an export into an empty environment.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
@@ -8,7 +8,7 @@ use clap::Args;
 use millpond_moving::import;
 
 use super::moved::{failure, show};
-use super::offline::{Place, environment_name, of_writer};
+use super::offline::{DataLocation, environment_name, of_writer};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 use crate::progress;
@@ -21,18 +21,18 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// Where to: the directory of the data, made if there is none; no server serves it
+    /// Destination data directory, created if missing; its server must be stopped
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 
     #[command(flatten)]
     database: DatabaseArguments,
 
-    /// What `millpond export` wrote; - is stdin
+    /// File written by `millpond export`, or - for stdin
     #[arg(long, value_name = "FILE")]
     from: PathBuf,
 
-    /// The environment to fill, as orgs/ORG/projects/PROJECT/envs/ENV [default: of the name that it had]
+    /// Destination environment, as orgs/ORG/projects/PROJECT/envs/ENV [default: the exported name]
     #[arg(long, value_name = "NAME", value_parser = environment_name)]
     environment: Option<String>,
 
@@ -42,7 +42,7 @@ pub(crate) struct Import {
 
 impl Import {
     pub(crate) fn run(&self) -> Outcome {
-        let place = Place::of(WHAT, self.data_dir.as_deref(), &self.database)?;
+        let location = DataLocation::of(WHAT, self.data_dir.as_deref(), &self.database)?;
         let mut from: Box<dyn BufRead> = if self.from == Path::new("-") {
             Box::new(BufReader::with_capacity(BUFFER_BYTES, io::stdin().lock()))
         } else {
@@ -52,13 +52,13 @@ impl Import {
             })?;
             Box::new(BufReader::with_capacity(BUFFER_BYTES, file))
         };
-        let into = place.make().map_err(|error| of_writer(place.failure(WHAT, &error), &error))?;
+        let into = location.make().map_err(|error| of_writer(location.failure(WHAT, &error), &error))?;
         let bar = progress::of_rows();
         let moved = import(&mut from, into.as_ref(), self.environment.as_deref(), &mut |progress| {
             bar.set_length(progress.rows_total);
             bar.set_position(progress.rows);
         });
         bar.finish_and_clear();
-        show(self.format, &self.from, &moved.map_err(|error| failure(WHAT, &place, &error))?)
+        show(self.format, &self.from, &moved.map_err(|error| failure(WHAT, &location, &error))?)
     }
 }

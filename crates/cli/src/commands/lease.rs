@@ -1,4 +1,4 @@
-//! `millpond lease`: takes messages by hand.
+//! `millpond lease`: leases messages and prints them with their leases.
 
 use std::time::Duration;
 
@@ -13,22 +13,22 @@ use crate::value;
 
 #[derive(Debug, Args)]
 pub(crate) struct Lease {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     #[arg(required_unless_present = "topic", conflicts_with = "topic")]
     queue: Option<String>,
 
     #[command(flatten)]
     group: GroupArguments,
 
-    /// Only messages of this partition
+    /// Lease only from this partition
     #[arg(long, value_name = "PARTITION", requires = "topic")]
     partition: Option<String>,
 
-    /// At most so many messages, 1 to 100
+    /// Maximum number of messages, 1 to 100
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     max: u32,
 
-    /// Wait for so many
+    /// Minimum number of messages to wait for
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     min: u32,
 
@@ -36,11 +36,11 @@ pub(crate) struct Lease {
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = value::duration)]
     wait: Duration,
 
-    /// Once something is there, how long to wait for --min messages, up to 20s and within --wait
+    /// How long to wait for --min once one message is available, up to 20s and within --wait
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     max_wait: Option<Duration>,
 
-    /// How long the leases last, 1s to 12h; the queue's timeout unless given
+    /// Lease duration, 1s to 12h [default: the visibility timeout of the queue or group]
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     visibility_timeout: Option<Duration>,
 
@@ -70,7 +70,7 @@ impl Lease {
             }
         }
         if messages.is_empty() && !self.common.format.json {
-            tell(&format!("nothing to lease; `millpond why {}` says why", reader.words()));
+            tell(&format!("nothing to lease; `millpond why {}` explains why", reader.words()));
         }
         Ok(Exit::Done)
     }

@@ -1,4 +1,4 @@
-//! `millpond message`: one message by its id.
+//! `millpond message`: shows or deletes a message by ID.
 
 use clap::{Args, Subcommand};
 use millpond_client::{Data, Message};
@@ -11,9 +11,9 @@ use crate::output::{fields, print_bytes, safe, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessageCommand {
-    /// Delete a message, whatever its state, unless it is leased
+    /// Delete a message that is not leased
     Delete(Delete),
-    /// Show a message: where it stands, and what it carries
+    /// Show a message's state, attributes and payload
     Show(Show),
 }
 
@@ -28,17 +28,17 @@ impl MessageCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
-    /// Id of the message
+    /// Message ID
     message: String,
 
-    /// Write its data to stdout, byte for byte, and nothing else
+    /// Write only the raw payload to stdout
     #[arg(long, conflicts_with = "json")]
     data: bool,
 
-    /// Generation of the lease, for large data of a leased message
+    /// Lease generation, required to read a large payload while the message is leased
     #[arg(long, requires = "data", value_name = "GENERATION")]
     lease_generation: Option<u64>,
 
@@ -78,8 +78,8 @@ fn describe(message: &Message) -> String {
         None => String::new(),
         Some(Data::Json(json)) => safe(json.get()),
         Some(Data::Text(text)) => safe(text),
-        Some(Data::Bytes(bytes)) => format!("{} bytes that are not text (--data writes them)", bytes.len()),
-        Some(Data::Url(_)) => "large (--data writes it)".to_owned(),
+        Some(Data::Bytes(bytes)) => format!("{} bytes of binary data (print with --data)", bytes.len()),
+        Some(Data::Url(_)) => "large payload (print with --data)".to_owned(),
     };
     fields(&[
         ("message", message.message_id.clone()),
@@ -92,9 +92,9 @@ fn describe(message: &Message) -> String {
         ("sent", when(message.send_time)),
         ("visible", time(message.visible_time)),
         ("leased until", time(message.lease_expire_time)),
-        ("died", time(message.dead_letter_time)),
-        ("died because", text(&message.dead_letter_reason)),
-        ("came from", text(&message.dead_letter_queue)),
+        ("dead-lettered", time(message.dead_letter_time)),
+        ("dead reason", text(&message.dead_letter_reason)),
+        ("source queue", text(&message.dead_letter_queue)),
         ("finished", time(message.finish_time)),
         ("expires", time(message.expire_time)),
         ("bytes", message.size_bytes.map(|bytes| bytes.to_string()).unwrap_or_default()),
@@ -111,10 +111,10 @@ fn describe(message: &Message) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
-    /// Id of the message
+    /// Message ID
     message: String,
 
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! What `export` and `import` tell: the same, so that the two can be compared.
+//! Output and errors of `export` and `import`. Both print the same summary, so the two can be compared.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,7 +8,7 @@ use millpond_moving::{MoveError, Moved};
 use millpond_store::RowKind;
 use serde::Serialize;
 
-use super::offline::Place;
+use super::offline::DataLocation;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, fields};
 
@@ -46,9 +46,9 @@ pub(super) fn show(format: Format, file: &Path, moved: &Moved) -> Outcome {
 }
 
 /// `what` completes "cannot".
-pub(super) fn failure(what: &str, place: &Place, error: &MoveError) -> Failure {
+pub(super) fn failure(what: &str, location: &DataLocation, error: &MoveError) -> Failure {
     let why = match error {
-        MoveError::Store(error) => return place.failure(what, error),
+        MoveError::Store(error) => return location.failure(what, error),
         MoveError::Write(error) if error.kind() == io::ErrorKind::BrokenPipe => return Failure::unread(),
         MoveError::Read(cause) | MoveError::Write(cause) => format!("{error}: {cause}"),
         other => other.to_string(),
@@ -56,20 +56,18 @@ pub(super) fn failure(what: &str, place: &Place, error: &MoveError) -> Failure {
     let failure = Failure::new(Exit::Refused, format!("cannot {what}"), why);
     match error {
         MoveError::Altered { .. } | MoveError::EndsEarly(_) | MoveError::Line { .. } => failure.advise(
-            "export again, or copy the file again; run with the whole file, the import goes on where it stopped",
+            "export or copy the file again; with the complete file, the import resumes where it stopped",
         ),
-        MoveError::NotEmpty(_) => {
-            failure.advise(
-                "name another environment with --environment, or another place; if an import of this file lost its last answer, all of \
-                 it may be there: compare counts first",
-            )
-        }
+        MoveError::NotEmpty(_) => failure.advise(
+            "choose another --environment or destination; if an earlier import of this file lost its \
+                 connection, it may have completed: compare counts first",
+        ),
         MoveError::OtherFile { .. } => {
-            failure.advise("go on with the file that it was begun with, or import into another environment")
+            failure.advise("resume with the original file, or import into another environment")
         }
         MoveError::Unfinished(_) => {
-            failure.advise("`millpond import` of the file that it was begun with goes on with it")
+            failure.advise("run `millpond import` with the original file to finish the import")
         }
-        _ => failure.advise("try again; an import goes on where it stopped"),
+        _ => failure.advise("retry; an import resumes where it stopped"),
     }
 }

@@ -1,4 +1,4 @@
-//! What the commands share that open a data directory or a database themselves.
+//! Shared code for commands that open a data directory or database directly, without a server.
 
 use std::fmt::{self, Display, Write as _};
 use std::path::{Path, PathBuf};
@@ -13,23 +13,26 @@ use crate::wiring;
 /// The name of an environment, as `--environment` takes it.
 pub(crate) fn environment_name(text: &str) -> Result<String, String> {
     let name = millpond_server::config::environment_name(text);
-    name.map_err(|_| format!("{text} is no environment, expected orgs/ORG/projects/PROJECT/envs/ENV"))
+    name.map_err(|_| {
+        format!("{text} is not an environment name, expected orgs/ORG/projects/PROJECT/envs/ENV")
+    })
 }
 
 /// What to do about a database that refuses.
-pub(crate) const CHECK_DATABASE: &str = "check the address, the password (in a URL, %40 stands for @ and so on; PGPASSWORD and ~/.pgpass count \
-     too), the schema, and what the role may do there: docs/operations/postgresql.md has it step by step";
+pub(crate) const CHECK_DATABASE: &str = "check the address, the password (percent-encode it in a URL, such as \
+    %40 for @, or use PGPASSWORD or ~/.pgpass), the schema and the role's privileges; see \
+    docs/operations/postgresql.md";
 
-/// Where environments are.
+/// The data directory or database schema that a command operates on.
 #[derive(Debug)]
-pub(crate) enum Place {
+pub(crate) enum DataLocation {
     /// A schema of a database.
     Database(Database),
     /// A data directory, or a backup.
     Directory(PathBuf),
 }
 
-impl Display for Place {
+impl Display for DataLocation {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Database(database) => database.fmt(formatter),
@@ -38,23 +41,22 @@ impl Display for Place {
     }
 }
 
-impl Place {
-    /// The one that was named. `what` completes "cannot".
+impl DataLocation {
+    /// Selects the location from the options, which must give exactly one. `what` completes "cannot".
     pub(crate) fn of(what: &str, directory: Option<&Path>, database: &DatabaseArguments) -> Outcome<Self> {
         let refused = |why: &str| {
-            let advice =
-                "give --data-dir DIR or --database-url URL, not both; MILLPOND_DATABASE_URL counts as given";
+            let advice = "pass either --data-dir DIR or --database-url URL; MILLPOND_DATABASE_URL also sets the latter";
             Err(Failure::usage(format!("cannot {what}"), why).advise(advice))
         };
         match (directory, database.database()) {
             (Some(directory), None) => Ok(Self::Directory(directory.to_owned())),
             (None, Some(database)) => Ok(Self::Database(database)),
-            (None, None) => refused("neither a directory nor a database is named"),
-            (Some(_), Some(_)) => refused("both a directory and a database are named"),
+            (None, None) => refused("neither a directory nor a database is specified"),
+            (Some(_), Some(_)) => refused("both a directory and a database are specified"),
         }
     }
 
-    /// What can be exported of it.
+    /// Opens the location for export.
     pub(crate) fn snapshots(&self) -> Result<Box<dyn Snapshots>, StoreError> {
         match self {
             Self::Database(database) => wiring::snapshots_of_database(database),
@@ -62,7 +64,7 @@ impl Place {
         }
     }
 
-    /// Takes it, making it if there is none.
+    /// Opens the location for exclusive writing, creating it if missing.
     pub(crate) fn make(&self) -> Result<Box<dyn StoreFactory>, StoreError> {
         Ok(match self {
             Self::Database(database) => Box::new(wiring::open_database(database, false)?),
@@ -70,7 +72,7 @@ impl Place {
         })
     }
 
-    /// It failed. `what` completes "cannot".
+    /// Converts a store error into a failure with advice. `what` completes "cannot".
     pub(crate) fn failure(&self, what: &str, error: &StoreError) -> Failure {
         if matches!(self, Self::Directory(_)) {
             return store_failure(what, error);
@@ -79,10 +81,10 @@ impl Place {
             Failure::new(Exit::Refused, format!("cannot {what}"), format!("{self}: {}", told(error)));
         failure.advise(match error.kind {
             StoreErrorKind::Unavailable if error.context.contains("is not taken in yet") => {
-                "let `millpond serve` run on it for a moment, then try again"
+                "run `millpond serve` on it until the pending SQL commands are applied, then retry"
             }
-            StoreErrorKind::Full => "make room for the database",
-            StoreErrorKind::Fenced => "a server has taken the schema meanwhile: stop it, and try again",
+            StoreErrorKind::Full => "free disk space on the database server",
+            StoreErrorKind::Fenced => "a server has taken ownership of the schema: stop it and retry",
             _ => CHECK_DATABASE,
         })
     }
@@ -100,7 +102,7 @@ fn told(error: &StoreError) -> String {
     why
 }
 
-/// A failure of a command that wants the place for itself: what a server has can be read by other ways, and written by none.
+/// Replaces the advice for commands that need exclusive access, where an online backup would not help.
 pub(crate) fn of_writer(failure: Failure, error: &StoreError) -> Failure {
     let is_served =
         ["another process serves", "another server"].iter().any(|held| error.context.starts_with(held));
@@ -112,11 +114,11 @@ pub(crate) fn store_failure(what: &str, error: &StoreError) -> Failure {
     let failure = Failure::new(Exit::Refused, format!("cannot {what}"), told(error));
     match error.kind {
         StoreErrorKind::Unavailable if error.context.starts_with("another process serves") => failure.advise(
-            "stop the server first; or have it make a backup while it works, by `millpond backup --server URL`: \
-             `export --data-dir` and `restore --from` take that",
+            "stop the server first, or take an online backup with `millpond backup --server URL`, which \
+             `export --data-dir` and `restore --from` can read",
         ),
-        StoreErrorKind::Corrupt => failure.advise("take another copy, if there is one; nothing was changed"),
-        StoreErrorKind::Full => failure.advise("make room on the disk"),
-        _ => failure.advise("check the path, and who may read and write there"),
+        StoreErrorKind::Corrupt => failure.advise("use another copy if you have one; nothing was changed"),
+        StoreErrorKind::Full => failure.advise("free some disk space"),
+        _ => failure.advise("check the path and its permissions"),
     }
 }

@@ -1,4 +1,4 @@
-//! `millpond peek`: looks at messages without taking them.
+//! `millpond peek`: lists messages without leasing them.
 
 use clap::{Args, ValueEnum};
 use millpond_client::{Message, MessageState};
@@ -9,15 +9,15 @@ use crate::output::{Table, data_line, print, print_json, safe, tell, when};
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum State {
-    /// Could be handed out
+    /// Available for delivery
     Ready,
-    /// Hidden until their time
+    /// Scheduled for later delivery
     Delayed,
-    /// Being worked on
+    /// Held by a worker
     Leased,
-    /// Out of attempts
+    /// Dead-lettered
     Dead,
-    /// Acked, and kept for a while
+    /// Acknowledged and still retained
     Completed,
 }
 
@@ -35,14 +35,14 @@ impl From<State> for MessageState {
 
 #[derive(Debug, Args)]
 pub(crate) struct Peek {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
-    /// In which state
+    /// State of the messages to list
     #[arg(long, value_enum, default_value_t = State::Ready)]
     state: State,
 
-    /// At most so many, 1 to 100
+    /// Maximum number of messages, 1 to 100
     #[arg(long, default_value_t = 10, value_name = "COUNT")]
     max: u32,
 
@@ -55,11 +55,10 @@ impl Peek {
         let client = self.common.client()?;
         let state = MessageState::from(self.state);
         let messages = client.peek(&self.queue, state, self.max).await;
-        let messages =
-            messages.map_err(|error| Failure::call(&format!("look into {}", self.queue), &error))?;
+        let messages = messages.map_err(|error| Failure::call(&format!("peek at {}", self.queue), &error))?;
         show_list(&messages, self.common.format.json)?;
         if messages.is_empty() && !self.common.format.json {
-            tell(&format!("nothing {} in {}", state.as_str(), self.queue));
+            tell(&format!("no {} messages in {}", state.as_str(), self.queue));
         }
         Ok(Exit::Done)
     }

@@ -1,4 +1,4 @@
-//! Policies, labels and names of what is made or changed: of queues, topics and groups alike.
+//! Policy and metadata options for creating and updating queues, topics and groups.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +12,27 @@ use serde_json::{Map, Value};
 use crate::exit::{Failure, Outcome};
 use crate::value::{self, Assignment};
 
-/// What something is made with.
+/// Options of the `create` commands.
 #[derive(Debug, Args)]
 pub(crate) struct Made {
-    /// A policy, as visibility_timeout=30s, max_deliveries=5 or backoff.initial=1s (docs/reference/queues.md, docs/reference/topics.md); can be repeated
+    /// Set a policy, such as max_deliveries=5 (see docs/reference/queues.md and docs/reference/topics.md);
+    /// can be repeated
     #[arg(long = "set", value_name = "FIELD=VALUE", value_parser = value::assignment)]
     set: Vec<Assignment>,
 
-    /// A label, for selecting; can be repeated
+    /// Set a label, which list filters can match; can be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = value::pair)]
     labels: Vec<(String, String)>,
 
-    /// A note for tools; can be repeated
+    /// Set an annotation (metadata for tools); can be repeated
     #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
     annotations: Vec<(String, String)>,
 
-    /// A name for people
+    /// Human-readable name
     #[arg(long, value_name = "TEXT")]
     display_name: Option<String>,
 
-    /// Check everything and make nothing
+    /// Validate the request without creating anything
     #[arg(long)]
     validate_only: bool,
 }
@@ -52,38 +53,39 @@ impl Made {
 
     /// What was done, in a word.
     pub(crate) fn done(&self) -> &'static str {
-        if self.validate_only { "could make" } else { "made" }
+        if self.validate_only { "would create" } else { "created" }
     }
 }
 
-/// What is changed of something.
+/// Options of the `update` commands.
 #[derive(Debug, Args)]
 pub(crate) struct Changed {
-    /// A policy, as visibility_timeout=30s or backoff.initial=1s (docs/reference/queues.md, docs/reference/topics.md); can be repeated
+    /// Set a policy, such as retention=2d (see docs/reference/queues.md and docs/reference/topics.md); can be
+    /// repeated
     #[arg(long = "set", value_name = "FIELD=VALUE", value_parser = value::assignment)]
     set: Vec<Assignment>,
 
-    /// A policy that is to have its default again; can be repeated
+    /// Reset a policy to its default; can be repeated
     #[arg(long = "unset", value_name = "FIELD", value_parser = value::removal)]
     unset: Vec<Assignment>,
 
-    /// A label to set; can be repeated
+    /// Set a label; can be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = value::pair)]
     labels: Vec<(String, String)>,
 
-    /// A label to take away; can be repeated
+    /// Remove a label; can be repeated
     #[arg(long = "unlabel", value_name = "KEY")]
     unlabel: Vec<String>,
 
-    /// A name for people; empty takes it away
+    /// Human-readable name; an empty value removes it
     #[arg(long, value_name = "TEXT")]
     display_name: Option<String>,
 
-    /// Only if it has this etag
+    /// Update only if the current etag matches
     #[arg(long, value_name = "ETAG")]
     etag: Option<String>,
 
-    /// Check everything and change nothing
+    /// Validate the request without changing anything
     #[arg(long)]
     validate_only: bool,
 }
@@ -93,8 +95,8 @@ impl Changed {
     pub(crate) fn check(&self, what: &str, example: &str) -> Outcome<()> {
         let nothing = self.set.is_empty() && self.unset.is_empty() && self.labels.is_empty();
         if nothing && self.unlabel.is_empty() && self.display_name.is_none() {
-            let failure = Failure::usage(format!("cannot {what}"), "nothing was named to change");
-            return Err(failure.advise(format!("name something, as with --set {example}")));
+            let failure = Failure::usage(format!("cannot {what}"), "no changes were specified");
+            return Err(failure.advise(format!("specify a change, such as --set {example}")));
         }
         Ok(())
     }
@@ -106,7 +108,7 @@ impl Changed {
 
     /// What was done, in a word.
     pub(crate) fn done(&self) -> &'static str {
-        if self.validate_only { "could update" } else { "updated" }
+        if self.validate_only { "would update" } else { "updated" }
     }
 
     /// What turns this into the wanted.

@@ -1,4 +1,4 @@
-//! `millpond queue`: queues as resources, and what is done to all that is in one.
+//! `millpond queue`: queue management and bulk operations.
 
 mod bulk;
 mod create;
@@ -14,23 +14,23 @@ pub(super) const PAGE: u32 = 1_000;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QueueCommand {
-    /// Make a queue
+    /// Create a queue
     Create(create::Create),
-    /// Delete a queue and all that is in it
+    /// Delete a queue and all its messages
     Delete(bulk::Delete),
     /// List the queues of an environment, with their counts
     List(show::List),
-    /// Stop handing messages out
+    /// Pause delivery
     Pause(show::Pause),
-    /// Remove the messages that wait, the dead ones, or both; what is leased stays
+    /// Remove waiting messages, dead letters or both; leased messages are kept
     Purge(bulk::Purge),
-    /// Move dead letters to another queue, or back to those they came from
+    /// Move dead letters to another queue, or back to their source queues
     Redrive(bulk::Redrive),
-    /// Make dead letters ready again where they are
+    /// Retry dead letters in the same queue
     Replay(bulk::Replay),
-    /// Hand messages out again
+    /// Resume delivery
     Resume(show::Resume),
-    /// Show a queue: policies, counts, and why nothing is delivered
+    /// Show a queue's policies, counts and delivery status
     Show(show::Show),
     /// Change a queue's policies or labels
     Update(update::Update),

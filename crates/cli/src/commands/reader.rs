@@ -1,4 +1,4 @@
-//! From what a command takes messages: a queue, or a topic on behalf of one of its groups.
+//! The source that a command consumes from: a queue, or a consumer group of a topic.
 
 use clap::Args;
 use millpond_client::{Destination, GroupReader, Source};
@@ -6,11 +6,11 @@ use millpond_client::{Destination, GroupReader, Source};
 /// Stands beside a QUEUE that need not be given then.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct GroupArguments {
-    /// Id or name of a topic, in place of QUEUE; with --group
+    /// ID or full name of a topic to use instead of QUEUE; requires --group
     #[arg(long, value_name = "TOPIC", requires = "group")]
     topic: Option<String>,
 
-    /// Id of the topic's group
+    /// Consumer group ID; requires --topic
     #[arg(long, value_name = "GROUP", requires = "topic")]
     group: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! `millpond restore`: puts environments of a backup into a data directory that nobody serves.
+//! `millpond restore`: restores environments from a backup into an offline data directory.
 
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -23,20 +23,20 @@ const INCARNATIONS_MAX: u64 = 1 << 33;
 
 #[derive(Debug, Args)]
 pub(crate) struct Restore {
-    /// The backup, as `millpond backup` made it
+    /// Backup directory created by `millpond backup`
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
 
-    /// Where to: the directory of the data, made if there is none; no server serves it
+    /// Destination data directory, created if missing; its server must be stopped
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
 
-    /// Restore this environment, as orgs/ORG/projects/PROJECT/envs/ENV; can be repeated [default: all that are in the backup]
+    /// Restore this environment, as orgs/ORG/projects/PROJECT/envs/ENV; can be repeated [default: all]
     #[arg(long = "environment", value_name = "NAME", value_parser = environment_name)]
     environments: Vec<String>,
 
-    /// No lease that was given until then, by whatever clock, is taken for one that is given from now on; needed only
-    /// if a clock stood ahead of the one that there is now
+    /// Start lease generations after this time, so old leases cannot match new ones; needed only if an
+    /// earlier server's clock was ahead of the current time
     #[arg(long, value_name = "TIME", value_parser = moment)]
     after: Option<SystemTime>,
 
@@ -75,11 +75,11 @@ impl Restore {
             self.environments.clone()
         };
         if let Some(name) = names.iter().find(|name| !held.iter().any(|of| of.environment == **name)) {
-            let why = format!("{} does not hold {name}", self.from.display());
+            let why = format!("{} does not contain {name}", self.from.display());
             let known = held.iter().map(|of| of.environment.clone());
             return Err(Failure::new(Exit::Refused, format!("cannot {WHAT}"), why)
                 .detail(known)
-                .advise("name one of those above, or none for all"));
+                .advise("choose one of the environments above, or omit --environment for all"));
         }
         let directory = wiring::make_directory(&self.data_dir)
             .map_err(|error| of_writer(store_failure(WHAT, &error), &error))?;
@@ -106,11 +106,11 @@ impl Restore {
         if there.is_empty() || self.confirm.is_given() {
             return Ok(());
         }
-        let what = "restore over environments that are there";
+        let what = "overwrite existing environments";
         self.confirm.check(what).map_err(|failure| failure.detail(there.to_vec()))?;
         there.iter().for_each(|name| tell(name));
         let count = count_of(there.len() as u64, "environment");
-        self.confirm.ask(what, &format!("Replace {count} with what the backup holds?")).await
+        self.confirm.ask(what, &format!("Replace {count} with the contents of the backup?")).await
     }
 
     fn show(&self, environments: Vec<RestoredEnvironment>) -> Outcome {
@@ -118,9 +118,9 @@ impl Restore {
             print_json(&Restored { data_dir: self.data_dir.display().to_string(), environments })?;
             return Ok(Exit::Done);
         }
-        let mut table = Table::new(&["ENVIRONMENT", "QUEUES", "DELIVERIES", "BEFORE"]);
+        let mut table = Table::new(&["ENVIRONMENT", "QUEUES", "DELIVERIES", "RESULT"]);
         for of in environments {
-            let before = if of.replaced { "replaced" } else { "was not there" };
+            let before = if of.replaced { "replaced" } else { "created" };
             table.row([of.name, of.queue_count, of.delivery_count, before.to_owned()]);
         }
         print(&table.render())?;
@@ -143,8 +143,8 @@ fn incarnation(after: SystemTime) -> Outcome<Incarnation> {
     let incarnation =
         Incarnation::by_clock(Timestamp::from_millis(i64::try_from(millis).unwrap_or(i64::MAX)));
     if incarnation.0 >= INCARNATIONS_MAX {
-        let why = format!("{} is too far ahead", humantime::format_rfc3339_seconds(after));
-        return Err(Failure::usage(format!("cannot {WHAT}"), why).advise("give --after a time before 2054"));
+        let why = format!("{} is too far in the future", humantime::format_rfc3339_seconds(after));
+        return Err(Failure::usage(format!("cannot {WHAT}"), why).advise("set --after to a time before 2054"));
     }
     Ok(incarnation)
 }

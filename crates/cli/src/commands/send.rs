@@ -1,7 +1,7 @@
 //! `millpond send`: one event, or a file of them in batches.
 //!
-//! A long send can be taken up again. Each event's id and each batch's idempotency key follow from one key and the number
-//! of the line, so the same file under the same key is sent once, however often the command runs within a day.
+//! A file send is resumable. Event IDs and batch idempotency keys derive from one key and the line number, so
+//! running it again with the same file and key sends no duplicates while the server retains the keys.
 
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _};
@@ -32,63 +32,64 @@ const EVENT_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct Send {
-    /// Id or name of the queue; left out with --topic
+    /// ID or full name of the queue; omit with --topic
     #[arg(required_unless_present = "topic", allow_hyphen_values = true)]
     queue: Option<String>,
 
-    /// The data: JSON, or else text; - reads lines from stdin as --file does
+    /// Payload, sent as JSON if it parses and as text otherwise; - reads JSON Lines from stdin
     #[arg(required_unless_present_any = ["file", "data_file", "topic"], conflicts_with_all = ["file", "data_file"], allow_hyphen_values = true)]
     data: Option<String>,
 
-    /// Id or name of a topic, in place of QUEUE
+    /// ID or full name of a topic to use instead of QUEUE
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
 
-    /// Id of a partition of the topic; made if it is not there
+    /// Partition of the topic, created if missing
     #[arg(long, value_name = "PARTITION", requires = "topic")]
     partition: Option<String>,
 
-    /// Send a file of JSON lines: each is an event's data, or a whole event if it has specversion; - is stdin
+    /// Send a JSON Lines file (- for stdin); each line is a payload, or a complete event if it has
+    /// specversion
     #[arg(long, value_name = "FILE")]
     file: Option<String>,
 
-    /// Send one message whose data is the content of a file, as it is, up to 100 MiB; - is stdin
+    /// Send a file (- for stdin) as the raw payload of one message, up to 100 MiB
     #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "events"])]
     data_file: Option<String>,
 
-    /// What the content of --data-file is
+    /// Media type of --data-file
     #[arg(long, value_name = "TYPE", default_value = "application/octet-stream", requires = "data_file")]
     content_type: String,
 
-    /// Every line is a whole event
+    /// Treat each line, or DATA, as a complete event
     #[arg(long)]
     events: bool,
 
-    /// Type of the events
+    /// CloudEvents type, for events that have none
     #[arg(long = "type", default_value = "message", value_name = "TYPE")]
     kind: String,
 
-    /// Source of the events
+    /// CloudEvents source, for events that have none
     #[arg(long, default_value = "/millpond/send", value_name = "SOURCE")]
     source: String,
 
-    /// Subject of the events
+    /// CloudEvents subject, for events that have none
     #[arg(long, value_name = "TEXT")]
     subject: Option<String>,
 
-    /// How long the messages stay hidden (30s, 5m); the queue's delay unless given
+    /// Delay before delivery, such as 30s or 5m [default: the delay of the queue or topic]
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     delay: Option<Duration>,
 
-    /// Higher is handed out first
+    /// Delivery priority, highest first; queues only
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     priority: Option<i32>,
 
-    /// The messages live at most so long; the queue's retention unless given
+    /// Time to live [default: the retention of the queue or topic]
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     ttl: Option<Duration>,
 
-    /// Send once, however often this is run within a day with the same key and the same data
+    /// Deduplicate repeated runs with the same key and input for up to 24 hours
     #[arg(long, value_name = "KEY")]
     idempotency_key: Option<String>,
 
@@ -118,7 +119,7 @@ impl Send {
         match &self.topic {
             None => Ok(second),
             Some(_) if first.is_some() == elsewhere || second.is_some() => {
-                let why = "with --topic it takes the data alone, or --file or --data-file";
+                let why = "with --topic, omit QUEUE and pass exactly one of DATA, --file or --data-file";
                 Err(Failure::usage("cannot send", why))
             }
             Some(_) => Ok(first),
@@ -194,7 +195,7 @@ impl Send {
             let again = if lines.is_stdin && self.idempotency_key.is_none() {
                 "send the rest".to_owned()
             } else {
-                format!("run it again with --idempotency-key {key}: what was sent is not sent twice")
+                format!("run it again with --idempotency-key {key}: messages already sent are skipped")
             };
             let count = count_of(sent, "message");
             let advice = match (failure.is_usage(), sent) {
@@ -416,7 +417,7 @@ impl Lines {
             Some(Err(error)) => {
                 let why = match error.kind() {
                     io::ErrorKind::InvalidData => {
-                        "it is not UTF-8; --data-file sends a file as it is".to_owned()
+                        "it is not UTF-8; use --data-file to send binary data".to_owned()
                     }
                     _ => error.to_string(),
                 };

@@ -1,4 +1,4 @@
-//! `millpond ack`, `nack` and `extend`: settles leases by hand.
+//! `millpond ack`, `nack` and `extend`: operate on leases given as arguments or on stdin.
 
 use std::time::Duration;
 
@@ -18,12 +18,12 @@ const LEASES_PER_CALL: usize = 100;
 
 #[derive(Debug, Args)]
 struct Leases {
-    /// Id or name of the queue; left out with --topic
+    /// ID or full name of the queue; omit with --topic
     #[arg(required_unless_present = "topic")]
     queue: Option<String>,
 
-    /// Leases as `lease` prints them, MESSAGE_ID@GENERATION, of groups with @DELIVERY behind it; - reads them from stdin, one a
-    /// line, also in JSON
+    /// Leases as printed by `lease`: MESSAGE_ID@GENERATION, followed by @DELIVERY for groups; - reads one per
+    /// line from stdin, in this form or as JSON
     #[arg(required_unless_present = "topic", value_name = "LEASE")]
     leases: Vec<String>,
 
@@ -42,7 +42,7 @@ pub(crate) struct Ack {
 
 #[derive(Debug, Args)]
 pub(crate) struct Nack {
-    /// When the messages come back (0s, 5m); by the queue's backoff unless given
+    /// Delay before redelivery, such as 0s or 5m [default: the backoff of the queue or group]
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     delay: Option<Duration>,
 
@@ -52,7 +52,7 @@ pub(crate) struct Nack {
 
 #[derive(Debug, Args)]
 pub(crate) struct Extend {
-    /// How long the leases last from now, 1s to 12h; the queue's timeout unless given
+    /// New lease duration from now, 1s to 12h [default: the visibility timeout of the queue or group]
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     visibility_timeout: Option<Duration>,
 
@@ -125,8 +125,8 @@ impl Leases {
         }
         let named: Vec<String> = stale.iter().map(value::show_lease).collect();
         let why = format!("no longer held: {}", named.join(", "));
-        let advice = "they ran out or were settled before; lease the messages again, if they are still there";
-        Err(Failure::new(Exit::Refused, format!("could not {verb} all"), why).advise(advice))
+        let advice = "the leases expired or were already acked or nacked; lease any remaining messages again";
+        Err(Failure::new(Exit::Refused, format!("could not {verb} every lease"), why).advise(advice))
     }
 
     async fn read(&self, verb: &str) -> Outcome<Vec<Lease>> {
@@ -135,7 +135,7 @@ impl Leases {
         // Of a group there is no queue before the leases.
         let first = self.queue.as_ref().filter(|_| self.group.is_given());
         if first.is_none() && self.leases.is_empty() {
-            return Err(refuse("no lease is named".to_owned()).advise("name leases, or - for stdin"));
+            return Err(refuse("no leases were specified".to_owned()).advise("pass leases, or - for stdin"));
         }
         for text in first.into_iter().chain(&self.leases) {
             if text != "-" {
@@ -167,7 +167,7 @@ fn read_line(line: &str) -> Result<Lease, String> {
     }
     match serde_json::from_str(line) {
         Ok(Form::Message { lease } | Form::Lease(lease)) => Ok(lease),
-        Err(_) => Err(format!("{line} holds no lease, expected what `millpond lease --json` prints")),
+        Err(_) => Err(format!("{line} contains no lease, expected the output of `millpond lease --json`")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `millpond signing-secret`: what the pushes of an environment are signed with.
+//! `millpond signing-secret`: shows and rotates the secret that signs an environment's push requests.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::value::duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SigningSecretCommand {
-    /// Replace the secret; the one so far signs as well for a while
+    /// Rotate the secret; pushes carry both signatures during a grace period
     Rotate(Rotate),
-    /// Print the secret; it is made when it is first asked for
+    /// Print the secret, generating it on first use
     Show(Show),
 }
 
@@ -44,7 +44,7 @@ impl Show {
 
 #[derive(Debug, Args)]
 pub(crate) struct Rotate {
-    /// How long the secret so far signs as well, up to 30 days; 0s ends it at once
+    /// How long pushes are also signed with the previous secret, up to 30 days; 0s revokes it immediately
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "24h")]
     grace: Duration,
 
@@ -57,13 +57,12 @@ pub(crate) struct Rotate {
 
 impl Rotate {
     async fn run(&self) -> Outcome {
-        let what = "replace the signing secret";
+        let what = "rotate the signing secret";
         self.confirm.check(what)?;
         let client = self.common.client()?;
         if !self.confirm.is_given() {
             let grace = humantime::format_duration(self.grace);
-            let question =
-                format!("Replace the signing secret, so that the one so far signs for {grace} more?");
+            let question = format!("Rotate the signing secret with a grace period of {grace}?");
             self.confirm.ask(what, &question).await?;
         }
         let secret = client.rotate_signing_secret(Some(self.grace)).await;
@@ -71,7 +70,7 @@ impl Rotate {
         if !self.common.format.json
             && let Some(until) = secret.previous_until
         {
-            tell(&format!("the one so far signs as well until {}", when(until)));
+            tell(&format!("pushes are also signed with the previous secret until {}", when(until)));
         }
         self.common.format.show(&secret, || secret.secret.clone())?;
         Ok(Exit::Done)

@@ -1,4 +1,4 @@
-//! `millpond topic`: topics as resources.
+//! `millpond topic`: manages topics.
 
 use clap::{Args, Subcommand};
 use millpond_client::{Client, DeleteQueue, Error, ErrorCode, QueueQuery, Topic};
@@ -13,13 +13,13 @@ use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
-    /// Make a topic
+    /// Create a topic
     Create(Create),
     /// Delete a topic with its messages, groups and partitions
     Delete(Delete),
     /// List the topics of an environment, with their counts
     List(List),
-    /// Show a topic: policies and counts
+    /// Show a topic's policies and counts
     Show(Show),
     /// Change a topic's policies or labels
     Update(Update),
@@ -39,7 +39,7 @@ impl TopicCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Its id: 1 to 255 of A-Z, a-z, 0-9, _ and -
+    /// Topic ID: 1 to 255 characters from A-Z, a-z, 0-9, _ and -
     topic: String,
 
     #[command(flatten)]
@@ -52,7 +52,7 @@ pub(crate) struct Create {
 impl Create {
     async fn run(&self) -> Outcome {
         let made = self.common.client()?.create_topic(&self.made.of(&self.topic)?).await;
-        let made = made.map_err(|error| Failure::call(&format!("make topic {}", self.topic), &error))?;
+        let made = made.map_err(|error| Failure::call(&format!("create topic {}", self.topic), &error))?;
         self.common.format.show(&made, || format!("{} topic {}", self.made.done(), made.id()))?;
         Ok(Exit::Done)
     }
@@ -60,11 +60,11 @@ impl Create {
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only some: AIP-160 over name and labels.KEY, as labels.team = "news"
+    /// AIP-160 filter on name and labels.KEY, such as 'labels.team = "news"'
     #[arg(long, default_value = "", value_name = "FILTER")]
     filter: String,
 
-    /// `name` or `name desc`
+    /// Sort order: `name` or `name desc`
     #[arg(long, default_value = "", value_name = "ORDER")]
     order_by: String,
 
@@ -103,7 +103,7 @@ impl List {
         }
         match (self.common.format.json, count) {
             (true, _) => {}
-            (false, 0) => tell("no topics; make one with `millpond topic create TOPIC`"),
+            (false, 0) => tell("no topics; create one with `millpond topic create TOPIC`"),
             (false, _) => print(&table.render())?,
         }
         Ok(Exit::Done)
@@ -112,7 +112,7 @@ impl List {
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
-    /// Id or name of the topic
+    /// ID or full name of the topic
     topic: String,
 
     #[command(flatten)]
@@ -135,8 +135,8 @@ fn describe(topic: &Topic) -> String {
         ("name", topic.name.clone()),
         ("display name", safe(meta.display_name.as_deref().unwrap_or_default())),
         ("labels", labels.join(", ")),
-        ("made", when(meta.create_time)),
-        ("changed", when(meta.update_time)),
+        ("created", when(meta.create_time)),
+        ("updated", when(meta.update_time)),
         ("etag", meta.etag.clone()),
         ("messages", format!("{} ready, {} delayed", status.ready_count, status.delayed_count)),
     ];
@@ -149,7 +149,7 @@ fn describe(topic: &Topic) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {
-    /// Id or name of the topic
+    /// ID or full name of the topic
     topic: String,
 
     #[command(flatten)]
@@ -182,14 +182,14 @@ impl Update {
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id or name of the topic
+    /// ID or full name of the topic
     topic: String,
 
-    /// Only if it has this etag
+    /// Delete only if the current etag matches
     #[arg(long, value_name = "ETAG")]
     etag: Option<String>,
 
-    /// A topic that is not there is no error
+    /// Succeed if the topic does not exist
     #[arg(long)]
     allow_missing: bool,
 

@@ -1,4 +1,4 @@
-//! `millpond trigger`: what pushes messages of topics to a URL, for a group.
+//! `millpond trigger`: manages triggers, which push a consumer group's messages to a URL.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use crate::value::duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TriggerCommand {
-    /// Make a trigger
+    /// Create a trigger
     Create(Create),
-    /// Delete a trigger: nothing is pushed by it any more
+    /// Delete a trigger, stopping its pushes
     Delete(Delete),
-    /// List the triggers of an environment, those of deployments too
+    /// List the triggers of an environment, including those of deployments
     List(List),
-    /// Show the last pushes of a trigger
+    /// List a trigger's most recent pushes
     Pushes(Pushes),
-    /// Show a trigger: what it pushes where to, and how it is doing
+    /// Show a trigger's target, policies and health
     Show(Show),
 }
 
@@ -40,46 +40,46 @@ impl TriggerCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Its id: 1 to 255 of A-Z, a-z, 0-9, _ and - [default: the server makes one]
+    /// Trigger ID: 1 to 255 characters from A-Z, a-z, 0-9, _ and - [default: generated]
     trigger: Option<String>,
 
-    /// The id of the topic whose messages are pushed, or the start of such ids and a `*` behind it
+    /// Topic ID, or a prefix followed by `*` to match several topics
     #[arg(long, value_name = "TOPIC")]
     topic: String,
 
-    /// The id of the group that they are pushed for
+    /// Consumer group ID
     #[arg(long, value_name = "GROUP")]
     group: String,
 
-    /// Where to: an http or https URL that the server may push to
+    /// HTTP or HTTPS URL to push to; the server's --push-allow must include its address
     #[arg(long, value_name = "URL")]
     target: String,
 
-    /// How long a message waits whose push failed [default: 60s]
+    /// Delay before a failed push is retried [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     retry_after: Option<Duration>,
 
-    /// For how long nothing is pushed at first [default: 0s]
+    /// Delay before the trigger starts pushing [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     initial_delay: Option<Duration>,
 
-    /// After so many deliveries a message leaves the group [default: never]
+    /// Maximum deliveries per message [default: no limit]
     #[arg(long, value_name = "COUNT")]
     max_deliveries: Option<u32>,
 
-    /// So many messages of the group in flight at once [default: no limit]
+    /// Maximum messages in flight for the group [default: no limit]
     #[arg(long, value_name = "COUNT")]
     max_concurrency: Option<u32>,
 
-    /// Takes messages that are out of deliveries
+    /// Queue for messages that reach --max-deliveries
     #[arg(long, value_name = "QUEUE")]
     dead_letter_queue: Option<String>,
 
-    /// How long the lease of a push lasts [default: 300s]
+    /// Lease duration of each push [default: 300s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     visibility_timeout: Option<Duration>,
 
-    /// Check everything and make nothing
+    /// Validate the request without creating anything
     #[arg(long)]
     validate_only: bool,
 
@@ -103,8 +103,8 @@ impl Create {
         let client = self.common.client()?;
         let made = client.triggers().create(self.trigger.as_deref(), &trigger, self.validate_only).await;
         let called = self.trigger.as_ref().map(|id| format!(" {id}")).unwrap_or_default();
-        let made = made.map_err(|error| Failure::call(&format!("make trigger{called}"), &error))?;
-        let done = if self.validate_only { "could make" } else { "made" };
+        let made = made.map_err(|error| Failure::call(&format!("create trigger{called}"), &error))?;
+        let done = if self.validate_only { "would create" } else { "created" };
         self.common.format.show(&made, || format!("{done} trigger {}", made.trigger_id))?;
         Ok(Exit::Done)
     }
@@ -123,7 +123,7 @@ impl List {
         if self.common.format.json {
             triggers.iter().try_for_each(print_json)?;
         } else if triggers.is_empty() {
-            tell("no triggers; make one with `millpond trigger create`");
+            tell("no triggers; create one with `millpond trigger create`");
         } else {
             print(&table(&triggers))?;
         }
@@ -152,7 +152,7 @@ pub(super) fn table(triggers: &[Trigger]) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
-    /// Id or name of the trigger
+    /// ID or full name of the trigger
     trigger: String,
 
     #[command(flatten)]
@@ -185,7 +185,7 @@ fn describe(trigger: &Trigger) -> String {
     let state = match (trigger.state.as_str(), &trigger.trouble) {
         ("starting", _) => format!("starting {}", when(trigger.starts_at)),
         (state, Some(trouble)) => format!(
-            "{state} since {}: {}; tried again {}",
+            "{state} since {}: {}; next attempt {}",
             when(trouble.since),
             safe(&trouble.error),
             when(trouble.next_try)
@@ -198,7 +198,7 @@ fn describe(trigger: &Trigger) -> String {
         ("topic", trigger.topic.clone()),
         ("group", trigger.group.clone()),
         ("target", trigger.target.clone()),
-        ("made", when(trigger.create_time)),
+        ("created", when(trigger.create_time)),
         ("state", state),
         ("pushes", trigger.pushes.as_ref().map(counts).unwrap_or_default()),
     ];
@@ -218,22 +218,22 @@ fn counts(pushes: &PushCounts) -> String {
         (pushes.succeeded, "succeeded"),
         (pushes.failed, "failed"),
         (pushes.broken, "broken"),
-        (pushes.gave_up, "without an answer"),
+        (pushes.gave_up, "timed out"),
         (pushes.unreachable, "unreachable"),
         (pushes.unwritable, "unwritable"),
         (pushes.in_flight, "in flight"),
     ];
     let counted = counted.iter().filter(|(count, how)| *count > 0 || *how == "succeeded");
     let mut text = counted.map(|(count, how)| format!("{count} {how}")).collect::<Vec<_>>().join(", ");
-    if let (Some(half), Some(most)) = (pushes.duration_p50_ms, pushes.duration_p99_ms) {
-        text.push_str(&format!("; half within {half} ms, 99 of 100 within {most} ms"));
+    if let (Some(p50), Some(p99)) = (pushes.duration_p50_ms, pushes.duration_p99_ms) {
+        text.push_str(&format!("; p50 {p50} ms, p99 {p99} ms"));
     }
     text
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Pushes {
-    /// Id or name of the trigger
+    /// ID or full name of the trigger
     trigger: String,
 
     #[command(flatten)]
@@ -249,9 +249,9 @@ impl Pushes {
         if self.common.format.json {
             pushes.last.iter().try_for_each(print_json)?;
         } else if pushes.pushes.is_none() {
-            tell("this server does not push this trigger");
+            tell("this server is not running this trigger");
         } else if pushes.last.is_empty() {
-            tell("nothing was pushed since the server was started");
+            tell("no pushes since the server started");
         } else {
             print(&table_of_pushes(&pushes.last))?;
         }
@@ -261,7 +261,7 @@ impl Pushes {
 
 fn table_of_pushes(pushes: &[PushRecord]) -> String {
     let mut table =
-        Table::new(&["ENDED", "MESSAGE", "DELIVERY", "OUTCOME", "STATUS", "TOOK", "DATA", "ERROR"]);
+        Table::new(&["ENDED", "MESSAGE", "DELIVERY", "OUTCOME", "STATUS", "DURATION", "DATA", "ERROR"]);
     for push in pushes {
         table.row([
             humantime::format_rfc3339_millis(push.at).to_string(),
@@ -279,10 +279,10 @@ fn table_of_pushes(pushes: &[PushRecord]) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id or name of the trigger
+    /// ID or full name of the trigger
     trigger: String,
 
-    /// A trigger that is not there is no error
+    /// Succeed if the trigger does not exist
     #[arg(long)]
     allow_missing: bool,
 
@@ -307,7 +307,7 @@ impl Delete {
                     self.confirm.check(&what)?;
                     let id = &self.trigger;
                     let question = format!(
-                        "Delete trigger {id}, so that {} is pushed to {} no more?",
+                        "Delete trigger {id} and stop pushing {} to {}?",
                         safe(&topic),
                         safe(&target)
                     );

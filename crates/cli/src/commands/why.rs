@@ -1,4 +1,4 @@
-//! `millpond why`: one sentence that says why nothing is delivered, and what to do about it; and another if there are dead letters beside.
+//! `millpond why`: explains why a queue or group is not delivering, suggests a fix and reports dead letters.
 
 use clap::Args;
 use millpond_client::{Client, Why as Reason};
@@ -7,11 +7,11 @@ use serde::Serialize;
 use super::Common;
 use super::reader::{GroupArguments, Reader};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::safe;
+use crate::output::{count_of, safe};
 
 #[derive(Debug, Args)]
 pub(crate) struct Why {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     #[arg(required_unless_present = "topic", conflicts_with = "topic")]
     queue: Option<String>,
 
@@ -43,13 +43,13 @@ impl Why {
             Reader::Group { topic, group, .. } => client.why_group(topic, group).await,
             Reader::Queue(queue) => client.why(queue).await,
         };
-        let why = why.map_err(|error| Failure::call(&format!("ask about {}", asked(&reader)), &error))?;
+        let why = why.map_err(|error| Failure::call(&format!("diagnose {}", asked(&reader)), &error))?;
         let (queue, topic, group) = match &reader {
             Reader::Group { topic, group, .. } => (None, Some(topic.as_str()), Some(group.as_str())),
             Reader::Queue(queue) => (Some(queue.as_str()), None, None),
         };
         let answer = Answer { queue, topic, group, why: &why, advice: advice(&reader, &why.reason) };
-        let dead = if self.common.format.json { None } else { dead_beside(&client, &reader, &why).await? };
+        let dead = if self.common.format.json { None } else { dead_letters(&client, &reader, &why).await? };
         self.common.format.show(&answer, || {
             std::iter::once(sentence(&reader, &why)).chain(dead).collect::<Vec<_>>().join("\n")
         })?;
@@ -57,20 +57,20 @@ impl Why {
     }
 }
 
-/// Dead letters stand in nobody's way, so the server's reason passes over them; but who asks wants to know where messages are.
-async fn dead_beside(client: &Client, reader: &Reader, why: &Reason) -> Outcome<Option<String>> {
+/// Returns a line with the dead-letter count. The server's reason omits it because dead letters do not block
+/// delivery.
+async fn dead_letters(client: &Client, reader: &Reader, why: &Reason) -> Outcome<Option<String>> {
     let Reader::Queue(queue) = reader else { return Ok(None) };
     if why.reason == "all_dead" {
         return Ok(None);
     }
     let looked_at = client.get_queue(queue).await;
-    let looked_at = looked_at.map_err(|error| Failure::call(&format!("look at queue {queue}"), &error))?;
-    let are = match looked_at.status.dead_letter_count {
+    let looked_at = looked_at.map_err(|error| Failure::call(&format!("read queue {queue}"), &error))?;
+    let dead = match looked_at.status.dead_letter_count {
         0 => return Ok(None),
-        1 => "1 is".to_owned(),
-        count => format!("{count} are"),
+        count => count_of(count, "dead letter"),
     };
-    Ok(Some(format!("{}: {are} dead: `millpond dead list {queue}`", reader.called())))
+    Ok(Some(format!("{}: {dead}: `millpond dead list {queue}`", reader.called())))
 }
 
 fn asked(reader: &Reader) -> String {
@@ -99,23 +99,23 @@ fn advice(reader: &Reader, reason: &str) -> String {
 
 fn advice_on_group(reader: &Reader, topic: &str, reason: &str) -> String {
     match reason {
-        "all_delayed" => "wait: they failed, and come back by themselves".to_owned(),
+        "all_delayed" => "wait: failed messages are retried automatically".to_owned(),
         "all_leased" => "wait for the workers".to_owned(),
-        "concurrency_full" => "wait for the workers, or allow the group more (concurrency_max)".to_owned(),
-        "delivering" => "nothing to do while a worker runs".to_owned(),
-        "held_by_transactions" => "end the transactions that settle them".to_owned(),
-        "empty" => format!("send something with `millpond send --topic {topic} DATA`"),
+        "concurrency_full" => "wait for the workers, or raise the group's concurrency_max".to_owned(),
+        "delivering" => "no action needed while a worker is running".to_owned(),
+        "held_by_transactions" => "commit or roll back the transactions that hold the leases".to_owned(),
+        "empty" => format!("send a message with `millpond send --topic {topic} DATA`"),
         "leased_limit" => {
-            "ack what is done, shorten the leases, or allow the group more (leased_max)".to_owned()
+            "ack finished messages, shorten the leases, or raise the group's leased_max".to_owned()
         }
         "no_consumer" => format!("start a worker, such as `millpond work {} --exec CMD`", reader.words()),
         "no_deployment" => format!(
-            "deploy it again, take them with `millpond lease {} --partition ID`, or let them expire",
+            "redeploy, lease the messages with `millpond lease {} --partition ID`, or let them expire",
             reader.words()
         ),
-        "paused" => format!("`{}` lets it deliver again", reader.resume()),
-        "target_down" => "start what should answer there; it is found by itself".to_owned(),
-        "trigger_starts" => "wait".to_owned(),
+        "paused" => format!("resume delivery with `{}`", reader.resume()),
+        "target_down" => "start the target; pushes resume automatically".to_owned(),
+        "trigger_starts" => "wait for the initial delay to pass".to_owned(),
         _ => String::new(),
     }
 }
@@ -123,23 +123,25 @@ fn advice_on_group(reader: &Reader, topic: &str, reason: &str) -> String {
 fn advice_on_queue(queue: &str, reason: &str) -> String {
     match reason {
         "all_dead" => format!(
-            "look at them with `millpond dead list {queue}`, and once their cause is gone `millpond queue replay {queue}`"
+            "inspect them with `millpond dead list {queue}`, fix the cause, then run `millpond queue replay {queue}`"
         ),
-        "all_delayed" => format!("wait, or look at them with `millpond peek {queue} --state delayed`"),
+        "all_delayed" => format!("wait, or inspect them with `millpond peek {queue} --state delayed`"),
         "all_leased" => {
-            format!("wait for the workers, or see what they hold with `millpond peek {queue} --state leased`")
+            format!(
+                "wait for the workers, or list their messages with `millpond peek {queue} --state leased`"
+            )
         }
         "concurrency_full" => format!(
             "wait for the workers, or raise the limit with `millpond queue update {queue} --set concurrency_max=N`"
         ),
-        "delivering" => "nothing to do while a worker runs".to_owned(),
-        "held_by_transactions" => "end the transactions that settle them".to_owned(),
-        "empty" => format!("send something with `millpond send {queue} DATA`"),
+        "delivering" => "no action needed while a worker is running".to_owned(),
+        "held_by_transactions" => "commit or roll back the transactions that hold the leases".to_owned(),
+        "empty" => format!("send a message with `millpond send {queue} DATA`"),
         "leased_limit" => format!(
-            "ack what is done, shorten the leases, or raise the limit with `millpond queue update {queue} --set leased_max=N`"
+            "ack finished messages, shorten the leases, or raise the limit with `millpond queue update {queue} --set leased_max=N`"
         ),
         "no_consumer" => format!("start a worker, such as `millpond work {queue} --exec CMD`"),
-        "paused" => format!("`millpond queue resume {queue}` lets it deliver again"),
+        "paused" => format!("resume delivery with `millpond queue resume {queue}`"),
         _ => String::new(),
     }
 }

@@ -1,7 +1,7 @@
-//! `millpond work`: has a command work on each message, and acks what it did.
+//! `millpond work`: runs a shell command for each message and acks or nacks by its exit code.
 //!
-//! The command is run by `sh -c`, in a process group of its own: a Ctrl-C in the terminal reaches this program alone,
-//! which takes nothing more and lets what runs finish. A second signal ends the commands too, a third leaves all as it is.
+//! Each command has its own process group, so Ctrl-C reaches only the worker, which stops leasing and waits
+//! for running commands. A second signal terminates them; a third exits without releasing the leases.
 
 mod child;
 mod report;
@@ -23,38 +23,41 @@ use crate::value;
 
 /// With `--drain`, a server that is away for so long ends the work.
 const GIVE_UP: Duration = Duration::from_secs(60);
-/// A message that this machine could not work on comes back after so long, for another machine or when this one is mended.
+/// Redelivery delay after a local fault, such as a missing shell. The message is returned with an ordinary
+/// nack, so the delivery still counts towards `max_deliveries`.
 const FAULT_DELAY: Duration = Duration::from_secs(30);
 /// After the third signal, how long what was told so far may take to be written.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct Work {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     #[arg(required_unless_present = "topic", conflicts_with = "topic")]
     queue: Option<String>,
 
     #[command(flatten)]
     group: GroupArguments,
 
-    /// Only messages of this partition
+    /// Process only this partition
     #[arg(long, value_name = "PARTITION", requires = "topic")]
     partition: Option<String>,
 
-    /// Command for each message, run by sh -c: the data on its stdin, attributes in its environment (MILLPOND_MESSAGE_ID,
-    /// MILLPOND_TYPE and so on, see docs/reference/cli.md). Exit code 0 acks the message, any other nacks it
+    /// Command to run with sh -c. It receives the payload on stdin and attributes in environment variables
+    /// such as MILLPOND_MESSAGE_ID (see docs/reference/cli.md). Exit code 0 acks the message; any other nacks
+    /// it
     #[arg(long, value_name = "COMMAND")]
     exec: String,
 
-    /// How many run at once
+    /// Maximum number of commands running at once, 1 to 1000
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1_000))]
     concurrency: u16,
 
-    /// How long a lease lasts; it is extended at a third of that while the command runs. The queue's timeout unless given
+    /// Lease duration, extended automatically while the command runs [default: the visibility timeout of the
+    /// queue or group]
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     visibility_timeout: Option<Duration>,
 
-    /// End when the queue is empty, or the group has had everything: nothing ready, delayed or leased
+    /// Exit when the queue or group has no ready, delayed or leased messages
     #[arg(long)]
     drain: bool,
 
@@ -165,8 +168,8 @@ async fn work_on(delivery: Delivery, runner: &Runner, report: &Report) -> Result
     let (id, lost) = (delivery.message.message_id.clone(), delivery.lost.clone());
     tokio::select! {
         biased;
-        () = lost.cancelled() => return Err(Nack::new("its lease was lost before the command began")),
-        () = runner.kill.cancelled() => return Err(Nack::new("this worker was told to stop before the command began")),
+        () = lost.cancelled() => return Err(Nack::new("its lease was lost before the command started")),
+        () = runner.kill.cancelled() => return Err(Nack::new("the worker was stopped before the command started")),
         () = report.room(&id) => {}
     }
     let ended = runner.run(delivery).await;
@@ -191,13 +194,13 @@ fn watch_signals(stops: Stops, report: Arc<Report>) -> Outcome<impl Future<Outpu
         caught.push(SignalKind::hangup());
     }
     let signals: std::io::Result<Vec<Signal>> = caught.into_iter().map(signal).collect();
-    let mut signals =
-        signals.map_err(|error| Failure::new(Exit::Refused, "cannot catch signals", error.to_string()))?;
+    let mut signals = signals
+        .map_err(|error| Failure::new(Exit::Refused, "cannot install signal handlers", error.to_string()))?;
     Ok(async move {
         for (token, told) in [
-            (&stops.drain, "finishing what runs; a second signal ends it"),
-            (&stops.kill, "ending what runs; a third signal waits for nothing"),
-            (&stops.abandon, "leaving the rest to others, when its leases run out"),
+            (&stops.drain, "waiting for running commands; a second signal terminates them"),
+            (&stops.kill, "terminating running commands; a third signal exits immediately"),
+            (&stops.abandon, "exiting; unfinished messages are redelivered when their leases expire"),
         ] {
             std::future::poll_fn(|context| {
                 let came = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());

@@ -51,7 +51,7 @@ fn an_environment_moves_from_a_directory_to_a_database_and_back() {
     assert!(refused.contains("another server") && refused.contains("schema moved"), "{refused}");
     assert!(refused.ends_with("what to do: stop the server first, then run this again\n"), "{refused}");
     let refused = server.run(&["backup"]).failed(1);
-    let why = "millpond: cannot make a backup: the data is in PostgreSQL, whose own backups hold it\n  what to do: back up";
+    let why = "millpond: cannot create a backup: the data is in PostgreSQL, whose own backups hold it\n  what to do: back up";
     assert!(refused.starts_with(why) && refused.contains("`pg_dump`"), "{refused}");
     stop(server);
 

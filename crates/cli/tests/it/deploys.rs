@@ -113,8 +113,8 @@ fn what_is_passed_over_is_told() {
 fn a_deployment_has_a_name() {
     let shop = shop();
     let told = Ran::of(run(deploy(shop.path()).args(APP).arg("--dry-run"))).failed(2);
-    assert!(told.contains("the deployment has no name"), "{told}");
-    assert!(told.contains("what to do: name one with --deployment ID or VERCEL_DEPLOYMENT_ID"), "{told}");
+    assert!(told.contains("the deployment ID is missing"), "{told}");
+    assert!(told.contains("what to do: set --deployment ID or VERCEL_DEPLOYMENT_ID"), "{told}");
     let mut command = deploy(shop.path());
     let command = command.args(APP).args(["--dry-run", "--json"]).env("VERCEL_DEPLOYMENT_ID", "dpl_9");
     let found = schema::check("deploy", &Ran::of(run(command)).done());
@@ -128,7 +128,10 @@ fn a_deployment_has_a_name() {
 fn without_a_terminal_a_deploy_wants_yes() {
     let shop = shop();
     let told = Ran::of(run(deploy(shop.path()).args(APP).args(DEPLOYMENT))).failed(2);
-    assert!(told.contains("there is no terminal to ask on") && told.contains("add --yes"), "{told}");
+    assert!(
+        told.contains("there is no terminal for a confirmation prompt") && told.contains("add --yes"),
+        "{told}"
+    );
 }
 
 #[test]
@@ -154,7 +157,7 @@ fn wrong_options_are_refused() {
 fn a_project_without_triggers_is_refused() {
     for (files, said) in [
         (&[][..], "has neither vercel.json nor pyproject.toml"),
-        (&[("vercel.ts", "")], "vercel.ts is not run"),
+        (&[("vercel.ts", "")], "vercel.ts is not evaluated"),
         (&[("vercel.json", "{}")], "has experimentalTriggers for queues"),
         (&[("pyproject.toml", "")], "has no [[tool.vercel.subscribers]]"),
         (&[("vercel.json", "{}"), ("pyproject.toml", "")], "and no subscribers in pyproject.toml"),
@@ -164,7 +167,7 @@ fn a_project_without_triggers_is_refused() {
         assert!(told.contains("cannot find triggers") && told.contains(said), "{told}");
     }
     let told = dry(Path::new("/nowhere/at/all"), &[]).failed(2);
-    assert!(told.contains("/nowhere/at/all is no directory"), "{told}");
+    assert!(told.contains("/nowhere/at/all is not a directory"), "{told}");
 }
 
 #[test]
@@ -174,12 +177,9 @@ fn a_glob_that_means_several_files_is_refused_with_their_names() {
     let project = project(&[("vercel.json", &document.to_string()), ("api/a.ts", ""), ("api/b.ts", "")]);
     let told = dry(project.path(), &[]).failed(2);
     let lines: Vec<&str> = told.lines().collect();
-    assert!(
-        lines[0].ends_with("functions[\"api/*.ts\"] means 2 files, and messages can go to one only"),
-        "{told}"
-    );
+    assert!(lines[0].ends_with("functions[\"api/*.ts\"] matches 2 files, expected exactly one"), "{told}");
     assert_eq!(lines[1..3], ["    api/a.ts", "    api/b.ts"]);
-    assert!(lines[3].starts_with("  what to do: name one file"), "{told}");
+    assert!(lines[3].starts_with("  what to do: specify exactly one file"), "{told}");
 }
 
 #[test]
@@ -191,15 +191,12 @@ fn errors_of_python_are_told_with_what_to_do() {
     };
     let told = failed("", "/nowhere/python").failed(2);
     assert!(
-        told.contains("tool.vercel.subscribers[0] cannot be read: /nowhere/python is not there"),
+        told.contains("tool.vercel.subscribers[0] cannot be read: /nowhere/python was not found"),
         "{told}"
     );
-    assert!(
-        told.contains("what to do: name the interpreter of the app's environment with --python"),
-        "{told}"
-    );
+    assert!(told.contains("what to do: select the app's interpreter with --python"), "{told}");
     let told = failed("", "true").failed(2);
-    assert!(told.contains("true ended without an answer: exit status: 0"), "{told}");
+    assert!(told.contains("true exited without a result: exit status: 0"), "{told}");
 
     let ran =
         failed("def work():\n    raise ValueError('no \\x1b[2J')\n\n\nprint('noise')\nwork()\n", "python3");
@@ -217,8 +214,11 @@ fn errors_of_python_are_told_with_what_to_do() {
 fn a_module_that_is_missing_or_leaves_is_told() {
     let subscriber = "[[tool.vercel.subscribers]]\nentrypoint = \"jobs.worker\"\n";
     for (worker, said) in [
-        (None, "correct entrypoint: there is no jobs in "),
-        (Some("import millpond_has_no_such_module"), "install what provides millpond_has_no_such_module"),
+        (None, "fix the entrypoint: module jobs was not found in "),
+        (
+            Some("import millpond_has_no_such_module"),
+            "install the package that provides millpond_has_no_such_module",
+        ),
         (Some("raise SystemExit(3)"), "    SystemExit: 3"),
     ] {
         let mut files = vec![("pyproject.toml", subscriber)];

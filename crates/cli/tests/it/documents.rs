@@ -84,6 +84,13 @@ fn every_command_has_its_schema_and_every_schema_its_command() {
 }
 
 #[test]
+fn every_command_has_an_example_in_its_help() {
+    for (name, help) in commands() {
+        assert!(help.contains(&format!("\nExamples:\n  millpond {name}")), "{help}");
+    }
+}
+
+#[test]
 fn exit_codes_are_documented() {
     let page = include_str!("../../../../docs/reference/cli.md");
     let table = page.split("## Exit codes").nth(1).expect("the section");

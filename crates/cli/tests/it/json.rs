@@ -90,7 +90,7 @@ fn answers_follow_their_schemas() {
     let why = server.json_one("why", &["mail"]);
     assert_eq!(
         (&why["queue"], &why["reason"], &why["advice"]),
-        (&json!("mail"), &json!("delivering"), &json!("nothing to do while a worker runs"))
+        (&json!("mail"), &json!("delivering"), &json!("no action needed while a worker is running"))
     );
     assert_eq!(server.json("lease", &["mail", "--max", "10"]).len(), 1);
     assert_eq!(server.json("lease", &["mail", "--max", "10"]), [Value::Null; 0]);

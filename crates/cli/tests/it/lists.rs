@@ -77,7 +77,7 @@ fn a_queue_is_updated_field_by_field() {
     let stale = server.run(&["queue", "update", "mail", "--set", "delay=1s", "--etag", etag]).failed(1);
     assert!(stale.contains("etag_mismatch"), "{stale}");
     let valid = server.run(&["queue", "update", "mail", "--set", "delay=1s", "--validate-only"]).done();
-    assert_eq!(valid, "could update queue mail\n");
+    assert_eq!(valid, "would update queue mail\n");
     assert_eq!(server.json_one("queue-show", &["mail"])["spec"]["delay"], "0s");
 }
 
@@ -109,7 +109,7 @@ fn dead_letters_are_listed_replayed_and_purged() {
     let few = server.run(&["dead", "list", "mail", "--max", "2"]);
     assert_eq!(
         (few.stdout.lines().count(), few.stderr.as_str()),
-        (3, "there are more; --max COUNT shows them\n")
+        (3, "more dead letters exist; raise --max COUNT to list them\n")
     );
     let why = server.run(&["why", "mail"]).done();
     assert!(
@@ -122,7 +122,7 @@ fn dead_letters_are_listed_replayed_and_purged() {
     assert_eq!(server.json_one("queue-replay", &["mail", "--until", "1h", "--yes"])["replayed_count"], "0");
     assert_eq!(
         server.run(&["queue", "replay", "mail", "--since", "1h", "--yes"]).done(),
-        "made 2 dead letters ready again\n"
+        "replayed 2 dead letters\n"
     );
     assert_eq!(status(&server, "mail")["ready_count"], "3");
 
@@ -144,7 +144,7 @@ fn dead_letters_are_moved() {
     assert_eq!(status(&server, "again")["ready_count"], "1");
     // What died in its own queue has no other home.
     let skipped = server.run(&["queue", "redrive", "mail", "--yes"]).done();
-    assert_eq!(skipped, "moved 0 messages, skipped 1 without a home (give one with --to QUEUE)\n");
+    assert_eq!(skipped, "moved 0 messages, skipped 1 with no source queue (move them with --to QUEUE)\n");
     assert_eq!(status(&server, "mail")["dead_letter_count"], "1");
 }
 

@@ -133,7 +133,7 @@ fn an_import_that_was_broken_off_is_served_by_nobody_and_goes_on() {
     let whole = fs::read(&file).expect("it is there");
     fs::write(&torn, &whole[..whole.len() - 20]).expect("it is written");
     let refused = local(&["import", "--from", &torn, "--data-dir", &target]).failed(1);
-    assert!(refused.contains("it is torn") && refused.contains("goes on where it stopped"), "{refused}");
+    assert!(refused.contains("it is torn") && refused.contains("resumes where it stopped"), "{refused}");
 
     let server = Server::start(Path::new(&target));
     let refused = server.run(&["queue", "show", "mail"]).failed(1);
@@ -210,18 +210,24 @@ fn what_cannot_be_moved_is_said_with_what_to_do() {
     local(&["export", "--data-dir", &data, "--to", "-", "--json"]).failed(2);
     local(&["export", "--data-dir", &data, "--to", &path("file")]).done();
     let refused = local(&["export", "--data-dir", &data, "--to", &path("file")]).failed(1);
-    assert!(refused.contains("is there already"), "{refused}");
+    assert!(refused.contains("already exists"), "{refused}");
     // Somebody writes it, or was killed over it.
     fs::write(path("other.part"), "of somebody else").expect("it is written");
     let refused = local(&["export", "--data-dir", &data, "--to", &path("other")]).failed(1);
-    assert!(refused.contains("other.part is there already"), "{refused}");
+    assert!(refused.contains("other.part already exists"), "{refused}");
     assert_eq!(fs::read(path("other.part")).expect("it is left alone"), b"of somebody else");
     local(&["backup", "--data-dir", &data, "--to", &path("backup")]).done();
     let refused = local(&["backup", "--data-dir", &data, "--to", &path("backup")]).failed(1);
-    assert!(refused.contains("is there already") && refused.contains("name another directory"), "{refused}");
+    assert!(
+        refused.contains("is there already") && refused.contains("choose another directory"),
+        "{refused}"
+    );
     fs::create_dir(path("killed.part")).expect("it is made");
     let refused = local(&["backup", "--data-dir", &data, "--to", &path("killed")]).failed(1);
-    assert!(refused.contains("killed.part is there already") && refused.contains("remove it"), "{refused}");
+    assert!(
+        refused.contains("killed.part is there already") && refused.contains("remove the directory"),
+        "{refused}"
+    );
     let served = Server::start(Path::new(&data));
     let restore = ["restore", "--from", &path("backup"), "--data-dir", &data, "--yes"];
     let refused = local(&restore).failed(1);

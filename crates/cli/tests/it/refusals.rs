@@ -25,7 +25,7 @@ fn without_a_terminal_what_cannot_be_taken_back_wants_yes() {
         &["message", "delete", "mail", "msg_1"],
     ] {
         let stderr = server.run(arguments).failed(2);
-        assert!(stderr.contains("there is no terminal to ask on"), "{stderr}");
+        assert!(stderr.contains("there is no terminal for a confirmation prompt"), "{stderr}");
         assert!(stderr.contains("what to do: add --yes"), "{stderr}");
     }
     assert_eq!(server.json_one("queue-show", &["mail"])["status"]["ready_count"], "1");
@@ -144,7 +144,7 @@ fn wrong_usage_is_told_before_anything_is_sent() {
         ),
         (&["queue", "create", "mail", "--set", "delay=soon"], "cannot set delay to \"soon\""),
         (&["queue", "create", "mail", "--set", "max_deliveries"], "expected KEY=VALUE"),
-        (&["queue", "update", "mail"], "nothing was named to change"),
+        (&["queue", "update", "mail"], "no changes were specified"),
         (&["queue", "show", "mail", "--environment", "prod"], "orgs/{org}/projects/{project}/envs/{env}"),
         (&["queue", "show", "mail", "--server", "https://example.com"], "expected http://HOST:PORT"),
         (&["send", "mail"], "required"),

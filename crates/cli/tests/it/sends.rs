@@ -229,6 +229,6 @@ fn a_file_is_sent_as_it_is_and_comes_back_the_same() {
     assert!(std::fs::read(&seen).expect("the command ran") == bytes, "what came is what was sent");
 
     let refused = server.run(&["send", "mail", "--file", path]);
-    assert!(refused.stderr.contains("--data-file sends a file as it is"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("use --data-file to send binary data"), "{}", refused.stderr);
     assert_eq!(ready_count(&server), "0");
 }

@@ -217,7 +217,10 @@ fn connections_fit_into_the_descriptors_there_may_be() {
     server.signal(libc::SIGTERM);
     let (status, stderr) = server.ended();
     assert_eq!(status.code(), Some(0));
-    assert!(stderr.contains("fewer connections than set") && stderr.contains("descriptors=256"), "{stderr}");
+    assert!(
+        stderr.contains("configured connection limit lowered") && stderr.contains("descriptors=256"),
+        "{stderr}"
+    );
 }
 
 #[test]

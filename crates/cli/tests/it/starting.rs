@@ -100,7 +100,7 @@ fn a_directory_that_is_named_is_never_passed_over_for_a_database() {
                 both().env("MILLPOND_DATABASE_URL", url),
                 "`unset MILLPOND_DATABASE_URL` to serve the directory",
             ),
-            (both().args(["--database-url", url]), "give one of them"),
+            (both().args(["--database-url", url]), "pass only one"),
         ] {
             let output = run(command);
             let stderr = String::from_utf8(output.stderr).expect("utf-8");

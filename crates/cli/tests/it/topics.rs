@@ -42,7 +42,7 @@ fn topics_are_made_listed_changed_and_deleted() {
     assert!(server.run(&["topic", "delete", "Orders_1", "--yes"]).failed(1).contains("topic_not_found"));
     server.run(&["topic", "delete", "Orders_1", "--allow-missing"]).done();
     let told = server.run(&["topic", "update", "news"]);
-    assert!(told.failed(2).contains("nothing was named to change"));
+    assert!(told.failed(2).contains("no changes were specified"));
 }
 
 #[test]
@@ -60,7 +60,7 @@ fn groups_are_made_listed_paused_and_deleted() {
     assert!(table.contains("billing  1      0        0       no consumer"), "{table}");
     assert_eq!(server.json_one("group-pause", &["billing", "--topic", "news"])["status"]["paused"], true);
     let why = server.run(&with_group("why", &[])).done();
-    assert!(why.contains("`millpond group resume billing --topic news` lets it deliver again"), "{why}");
+    assert!(why.contains("resume delivery with `millpond group resume billing --topic news`"), "{why}");
     let answer = server.json_one("why", &GROUP);
     assert_eq!(
         (&answer["topic"], &answer["group"], &answer["reason"]),
@@ -74,7 +74,7 @@ fn groups_are_made_listed_paused_and_deleted() {
     let deleted = server.json_one("group-delete", &["billing", "--topic", "news", "--yes"]);
     assert_eq!(deleted, json!({"topic": "news", "group": "billing", "deleted": true}));
     let ran = server.run(&["group", "show", "billing", "--topic", "news"]);
-    assert!(ran.failed(1).contains("a lease makes one"));
+    assert!(ran.failed(1).contains("the first lease creates a group"));
 }
 
 #[test]
@@ -105,7 +105,10 @@ fn a_message_of_a_topic_is_leased_and_settled_by_hand() {
         (&json!("1"), true)
     );
     let nothing = server.run(&with_group("lease", &[]));
-    assert!(nothing.stderr.contains("`millpond why --topic news --group billing` says why"), "{nothing:?}");
+    assert!(
+        nothing.stderr.contains("`millpond why --topic news --group billing` explains why"),
+        "{nothing:?}"
+    );
 }
 
 #[test]

@@ -56,7 +56,7 @@ fn triggers_are_made_listed_shown_and_deleted() {
             .collect();
     assert_eq!(told, [&json!("5s"), &json!("3600s"), &json!(3), &json!(7), &json!("60s")]);
     let told = server.run(&[&["trigger", "create"], &create("audit", "audit", &[])[..]].concat()).done();
-    assert_eq!(told, "made trigger audit\n");
+    assert_eq!(told, "created trigger audit\n");
 
     assert_eq!(server.json("trigger-list", &[]).len(), 2);
     let table = server.run(&["trigger", "list"]).done();
@@ -84,7 +84,7 @@ fn triggers_are_made_listed_shown_and_deleted() {
     assert!(gone.failed(1).contains("`millpond trigger list`"));
     server.run(&["trigger", "delete", "mail", "--allow-missing"]).done();
     let drawn = server.run(&["trigger", "create", "--topic", "t", "--group", "g", "--target", TARGET]).done();
-    assert!(drawn.starts_with("made trigger trg_"), "{drawn}");
+    assert!(drawn.starts_with("created trigger trg_"), "{drawn}");
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn the_secret_is_printed_and_replaced() {
     assert_eq!(server.json_one("signing-secret-show", &[])["secret"], first.trim_end());
     assert!(server.run(&["signing-secret", "rotate"]).failed(2).contains("add --yes"));
     let rotated = server.run(&["signing-secret", "rotate", "--grace", "1h", "--yes"]);
-    assert!(rotated.stderr.contains("signs as well until"), "{rotated:?}");
+    assert!(rotated.stderr.contains("signed with the previous secret until"), "{rotated:?}");
     assert_ne!(rotated.stdout, first);
     let answer = server.json_one("signing-secret-rotate", &["--grace", "0s", "--yes"]);
     assert_eq!(answer["previous_until"], Value::Null);

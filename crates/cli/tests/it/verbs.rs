@@ -46,7 +46,7 @@ fn what_is_leased_in_json_is_settled_by_a_pipe() {
     assert_eq!(server.feed(&["nack", "mail", "-", "--delay", "1h"], &two).done(), "nacked 2 messages\n");
     let ran = server.feed(&["ack", "mail", "-"], &leased);
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(1), "acked 1 message\n"));
-    assert!(ran.stderr.contains("could not ack all: no longer held: msg_"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("could not ack every lease: no longer held: msg_"), "{}", ran.stderr);
     let status = &server.json_one("queue-show", &["mail"])["status"];
     assert_eq!((&status["delayed_count"], &status["leased_count"]), (&json!("2"), &json!("0")));
 }
@@ -85,8 +85,11 @@ fn a_queue_is_made_with_its_policies_and_shown_with_them() {
     for part in ["labels", "team=post", "max_deliveries", "45s", "0 ready", "millpond send mail"] {
         assert!(shown.contains(part), "{part}: {shown}");
     }
-    assert_eq!(server.run(&["queue", "create", "more"]).done(), "made queue more\n");
-    assert_eq!(server.run(&["queue", "create", "less", "--validate-only"]).done(), "could make queue less\n");
+    assert_eq!(server.run(&["queue", "create", "more"]).done(), "created queue more\n");
+    assert_eq!(
+        server.run(&["queue", "create", "less", "--validate-only"]).done(),
+        "would create queue less\n"
+    );
     server.run(&["queue", "show", "less"]).failed(1);
 }
 
@@ -100,7 +103,7 @@ fn a_paused_queue_says_how_to_go_on() {
     assert!(why.contains("`millpond queue resume mail`"), "{why}");
     let nothing = server.run(&["lease", "mail"]);
     assert_eq!((nothing.code, nothing.stdout.as_str()), (Some(0), ""));
-    assert_eq!(nothing.stderr, "nothing to lease; `millpond why mail` says why\n");
+    assert_eq!(nothing.stderr, "nothing to lease; `millpond why mail` explains why\n");
     assert_eq!(server.run(&["queue", "resume", "mail"]).done(), "resumed queue mail; 1 message ready\n");
 }
 
@@ -109,7 +112,7 @@ fn why_tells_of_dead_letters_beside_what_waits() {
     let (_directory, server) = server();
     server.run(&["queue", "create", "mail", "--set", "max_deliveries=1"]).done();
     server.feed(&["send", "mail", "-"], "1\n2\n").done();
-    for dead in ["1 is", "2 are"] {
+    for dead in ["1 dead letter", "2 dead letters"] {
         server.run(&["send", "mail", "later", "--delay", "1h"]).done();
         let leased = server.json_one("lease", &["mail"]);
         let lease = &leased["lease"];
@@ -119,7 +122,7 @@ fn why_tells_of_dead_letters_beside_what_waits() {
         let why = server.run(&["why", "mail"]).done();
         let (first, second) = why.split_once('\n').expect("two lines");
         assert!(first.starts_with("mail: ") && !first.contains("dead"), "{why}");
-        assert_eq!(second, format!("mail: {dead} dead: `millpond dead list mail`\n"));
+        assert_eq!(second, format!("mail: {dead}: `millpond dead list mail`\n"));
     }
     let told = server.json_one("why", &["mail"]);
     assert!(!told.to_string().contains("dead"), "{told}");

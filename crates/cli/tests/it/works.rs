@@ -80,7 +80,7 @@ fn a_command_that_fails_has_its_message_come_back() {
         lines.iter().map(|line| (line["outcome"].as_str(), line["exit_code"].as_i64())).collect();
     let (acked, nacked) = ((Some("acked"), Some(0)), (Some("nacked"), Some(1)));
     assert_eq!(outcomes, [acked, acked, nacked, nacked]);
-    assert!(ran.stderr.contains("the command ended with exit status: 1"), "{}", ran.stderr);
+    assert!(ran.stderr.contains("the command failed with exit status: 1"), "{}", ran.stderr);
     assert!(ran.stderr.ends_with("mail: 2 done, 2 failed, 0 lost\n"), "{}", ran.stderr);
     assert_eq!(status(&server)["why"]["reason"], "empty");
 }
@@ -188,7 +188,7 @@ fn the_first_signal_lets_the_command_finish() {
         let mut worker = Worker::start(&server, &work(&exec, &[]));
         assert_eq!(worker.line(), "begun");
         worker.signal(signal);
-        worker.told("finishing what runs");
+        worker.told("waiting for running commands");
         std::fs::write(&gate, "go\n").expect("written");
         assert_eq!((worker.line(), worker.line()), ("go".to_owned(), "finished".to_owned()));
         let ran = worker.ended();
@@ -209,7 +209,7 @@ fn the_second_signal_ends_the_command_and_its_message_comes_back() {
     let mut worker = Worker::start(&server, &work("echo begun; tail -f /dev/null", &["--drain"]));
     assert_eq!(worker.line(), "begun");
     worker.signal(libc::SIGINT);
-    worker.told("finishing what runs");
+    worker.told("waiting for running commands");
     worker.signal(libc::SIGINT);
     assert_eq!(worker.line(), "", "nothing holds its stdout any more");
     let ran = worker.ended();
@@ -226,7 +226,7 @@ fn what_a_command_has_started_is_killed_although_its_shell_ends_at_once() {
     let mut worker = Worker::start(&server, &work(exec, &["--drain"]));
     assert_eq!(worker.line(), "begun");
     worker.signal(libc::SIGINT);
-    worker.told("finishing what runs");
+    worker.told("waiting for running commands");
     worker.signal(libc::SIGINT);
     assert_eq!(worker.line(), "", "nothing holds its stdout any more");
     assert_eq!(worker.ended().code, Some(130));
@@ -243,9 +243,9 @@ fn a_third_signal_waits_for_nothing() {
     // Nothing is settled any more.
     server.signal(libc::SIGSTOP);
     worker.signal(libc::SIGTERM);
-    worker.told("finishing what runs");
+    worker.told("waiting for running commands");
     worker.signal(libc::SIGTERM);
-    worker.told("ending what runs");
+    worker.told("terminating running commands");
     worker.signal(libc::SIGTERM);
     assert_eq!(worker.line(), "", "the command is killed");
     assert_eq!(worker.ended().code, Some(130));
@@ -280,7 +280,7 @@ fn a_hangup_means_nothing_to_a_worker_that_was_started_to_outlive_it() {
     assert_eq!(worker.line(), "begun");
     worker.signal(libc::SIGHUP);
     worker.signal(libc::SIGTERM);
-    worker.told("finishing what runs");
+    worker.told("waiting for running commands");
     std::fs::write(&gate, "go\n").expect("written");
     let ran = worker.ended();
     // Two signals that count would have ended it.
@@ -297,7 +297,7 @@ fn a_machine_that_can_run_nothing_gives_its_messages_back_and_stops() {
     let ran = Ran::of(crate::process::run(&mut command));
     assert_eq!(ran.code, Some(3), "{ran:?}");
     assert!(ran.stderr.contains("millpond: cannot work on mail: sh cannot be run"), "{ran:?}");
-    assert!(ran.stderr.contains("what to do: mend this machine"), "{ran:?}");
+    assert!(ran.stderr.contains("what to do: fix the problem"), "{ran:?}");
     let status = status(&server);
     let counts = ["ready_count", "delayed_count", "dead_letter_count"].map(|name| status[name].as_str());
     assert_eq!(counts, [Some("2"), Some("1"), Some("0")]);
@@ -401,7 +401,7 @@ fn a_paused_queue_is_told_by_a_drain() {
     server.run(&["send", "mail", "1"]).done();
     server.run(&["queue", "pause", "mail"]).done();
     let mut worker = Worker::start(&server, &work("cat", &["--drain"]));
-    worker.told("mail is paused; `millpond queue resume mail` lets it deliver again");
+    worker.told("mail is paused; resume delivery with `millpond queue resume mail`");
     server.run(&["queue", "resume", "mail"]).done();
     let ran = worker.ended();
     assert_eq!(ran.code, Some(0), "{ran:?}");

@@ -1,4 +1,4 @@
-//! Where the app answers: one address for everything, or one for each service.
+//! Parses `--app`: a default base URL and optional URLs per service.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub(super) fn app(text: &str) -> Result<App, String> {
             Ok(App { service, url: url.trim_end_matches('/').to_owned() })
         }
         _ => Err(format!(
-            "{text} is no address of an app, expected http://HOST:PORT or SERVICE=http://HOST:PORT"
+            "{text} is not a valid app URL, expected http://HOST:PORT or SERVICE=http://HOST:PORT"
         )),
     }
 }
@@ -38,7 +38,7 @@ pub(super) fn path(text: &str) -> Result<String, String> {
     if is_path {
         Ok(text.to_owned())
     } else {
-        Err(format!("{text} is no path, expected one like /api/queue"))
+        Err(format!("{text} is not a URL path, expected one like /api/queue"))
     }
 }
 
@@ -61,14 +61,14 @@ impl Apps {
             if let Some(before) = before {
                 let whose = service.as_deref().map_or_else(String::new, |name| format!("{name} has "));
                 let why = format!("{whose}two addresses, {before} and {url}");
-                return Err(Failure::usage("cannot use --app", why).advise("give one of them only"));
+                return Err(Failure::usage("cannot use --app", why).advise("pass only one of them"));
             }
         }
         let foreign = known.named.keys().find(|name| services.iter().all(|service| service.name != **name));
         if let Some(name) = foreign {
             let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
             let advice = match names.is_empty() {
-                true => "give --app URL: vercel.json has no services".to_owned(),
+                true => "pass --app URL: vercel.json has no services".to_owned(),
                 false => format!("the services of vercel.json are {}", names.join(", ")),
             };
             let failure = Failure::usage("cannot use --app", format!("there is no service {name}"));
@@ -84,9 +84,10 @@ impl Apps {
             Some(url) => Ok(format!("{url}{path}")),
             None => {
                 let name = service.unwrap_or("the app");
-                let failure = Failure::usage("cannot tell where to push", format!("{name} has no address"));
+                let failure =
+                    Failure::usage("cannot determine the push target", format!("{name} has no address"));
                 let option = service.map_or_else(String::new, |name| format!("--app {name}=URL or "));
-                Err(failure.advise(format!("give it one with {option}--app URL")))
+                Err(failure.advise(format!("set one with {option}--app URL")))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Which file a key of `functions` means: the one of that name, or the only one that the key matches as a glob.
+//! Resolves a key of `functions` to one file, by exact path or by a unique glob match.
 
 use std::path::Path;
 
@@ -25,7 +25,7 @@ pub(super) fn find(directory: &Path, key: &str) -> Result<String, NoFile> {
     let failed = |why: String| Err(NoFile { why, found: Vec::new() });
     let plain = key.trim_start_matches("./");
     if plain.is_empty() || plain.starts_with('/') || plain.split('/').any(|segment| segment == "..") {
-        return failed("is no path below the project".to_owned());
+        return failed("is not a path inside the project".to_owned());
     }
     let below_source = MOVABLE.iter().any(|folder| plain.starts_with(folder)).then(|| format!("src/{plain}"));
     let named = [Some(plain.to_owned()), below_source].into_iter().flatten();
@@ -33,17 +33,17 @@ pub(super) fn find(directory: &Path, key: &str) -> Result<String, NoFile> {
         return Ok(file);
     }
     if !plain.contains(['*', '?', '[', '{']) {
-        return failed(format!("means no file: there is no {}", directory.join(plain).display()));
+        return failed(format!("matches no file: {} does not exist", directory.join(plain).display()));
     }
     let mut found = matching(directory, plain)?;
     match found.len() {
-        0 => failed(format!("means no file: nothing in {} matches", directory.display())),
+        0 => failed(format!("matches no file in {}", directory.display())),
         1 => Ok(found.remove(0)),
         count => {
             let more = count.saturating_sub(LISTED);
             found.truncate(LISTED);
             found.extend((more > 0).then(|| format!("and {more} more")));
-            Err(NoFile { why: format!("means {count} files, and messages can go to one only"), found })
+            Err(NoFile { why: format!("matches {count} files, expected exactly one"), found })
         }
     }
 }
@@ -130,17 +130,17 @@ mod tests {
         let project = project(&names.iter().map(String::as_str).collect::<Vec<_>>());
         let shown = project.path().display();
         for (key, why) in [
-            ("api/a.ts", format!("means no file: there is no {shown}/api/a.ts")),
-            ("app/[id]/route.ts", format!("means no file: nothing in {shown} matches")),
-            ("**/c.mjs", format!("means no file: nothing in {shown} matches")),
-            ("/etc/passwd", "is no path below the project".to_owned()),
-            ("../x.ts", "is no path below the project".to_owned()),
-            ("./", "is no path below the project".to_owned()),
+            ("api/a.ts", format!("matches no file: {shown}/api/a.ts does not exist")),
+            ("app/[id]/route.ts", format!("matches no file in {shown}")),
+            ("**/c.mjs", format!("matches no file in {shown}")),
+            ("/etc/passwd", "is not a path inside the project".to_owned()),
+            ("../x.ts", "is not a path inside the project".to_owned()),
+            ("./", "is not a path inside the project".to_owned()),
         ] {
             assert_eq!(find(project.path(), key), Err(NoFile { why, found: Vec::new() }), "{key}");
         }
         let NoFile { why, found } = find(project.path(), "api/*.ts").expect_err("too many");
-        assert_eq!(why, "means 12 files, and messages can go to one only");
+        assert_eq!(why, "matches 12 files, expected exactly one");
         assert_eq!(found.first().map(String::as_str), Some("api/10.ts"));
         assert_eq!((found.len(), found.last().map(String::as_str)), (11, Some("and 2 more")));
     }

@@ -1,4 +1,4 @@
-//! Which group a function reads as: Vercel's rule, which its clients know as well.
+//! Derives a function's consumer group name with the same encoding as Vercel's clients.
 
 use std::fmt::Write as _;
 

@@ -1,4 +1,4 @@
-//! What is registered: the triggers of a deployment. Invariant: within a group no two of them match one topic.
+//! The triggers to register for a deployment. Within a group, no two triggers may match the same topic.
 
 use std::time::Duration;
 
@@ -120,10 +120,10 @@ pub(super) fn seconds(duration: Duration) -> String {
 
 fn ambiguous(one: &Planned, other: &Planned) -> Failure {
     let group = &one.trigger.group;
-    let why = format!("two triggers of the group {group} answer for one message");
+    let why = format!("two triggers of group {group} match the same topic");
     let line = |planned: &Planned| format!("{} for {}", planned.source, planned.trigger.topic);
-    let failure = Failure::usage("cannot tell where to push", why).detail([line(one), line(other)]);
-    failure.advise("make their topics differ, or give one of them another group")
+    let failure = Failure::usage("cannot determine the push target", why).detail([line(one), line(other)]);
+    failure.advise("use topics that do not overlap, or move one trigger to another group")
 }
 
 #[cfg(test)]
@@ -181,7 +181,7 @@ pub(super) mod tests {
         other.trigger.target = "http://127.0.0.1:3000/api/y".to_owned();
         for found in [vec![planned("a", "x"), other], vec![planned("a", "x-*"), planned("a", "x-y")]] {
             let told = Plan::of("dpl_1", found).expect_err("ambiguous").text();
-            assert!(told.contains("two triggers of the group a answer for one message"), "{told}");
+            assert!(told.contains("two triggers of group a match the same topic"), "{told}");
             assert!(told.contains("    vercel.json: a for x"), "{told}");
         }
     }

@@ -1,5 +1,5 @@
-//! What a trigger says beside its topic: times and counts. Vercel's schema takes some that the server does not, and they
-//! are refused here already, where their place in the project can be told.
+//! Trigger delays and limits. Vercel's schema allows values that the server rejects, so they are validated
+//! here, where the error can point to the project file.
 
 use std::time::Duration;
 

@@ -40,7 +40,7 @@ impl Project<'_> {
     /// Finds the triggers; none at all is an error.
     pub(super) async fn read(&self) -> Outcome<Found> {
         if !self.directory.is_dir() {
-            let why = format!("{} is no directory", self.directory.display());
+            let why = format!("{} is not a directory", self.directory.display());
             return Err(Failure::usage("cannot read the project", why));
         }
         let source = vercel_json::source(self.directory);
@@ -78,11 +78,11 @@ impl Project<'_> {
             service.as_ref().map_or_else(|| self.directory.to_owned(), |one| self.directory.join(&one.root));
         let file = find(&folder, key).map_err(|no_file| {
             let failure = source.refuse(place, no_file.why).detail(no_file.found);
-            failure.advise("name one file: its path tells under which address the app serves it")
+            failure.advise("specify exactly one file: its path determines the URL to push to")
         })?;
         let path = url_path(&file);
         if is_dynamic(&file) {
-            found.notes.push(format!("{file} serves any value: messages go to {path}"));
+            found.notes.push(format!("{file} is a dynamic route: messages are pushed to {path}"));
         }
         let service = service.as_ref().map(|service| service.name.as_str());
         let target = apps.target(service, &path)?;
@@ -91,7 +91,7 @@ impl Project<'_> {
                 || group_name(&service.map_or_else(|| key.clone(), |service| format!("{service}~{key}")));
             let group = consumer.clone().unwrap_or_else(own);
             if !is_name(&group) {
-                let why = format!("makes a group's name of {} characters, limit 255", group.len());
+                let why = format!("produces a group name of {} characters, limit 255", group.len());
                 return Err(source.refuse(place, why).advise("shorten the path of the function"));
             }
             let trigger = self.trigger(topic, &group, &target, policy.clone());
@@ -144,14 +144,14 @@ impl Project<'_> {
             (false, true) => format!("{here}/pyproject.toml has no [[tool.vercel.subscribers]]"),
             (true, true) => {
                 format!(
-                    "{here} has experimentalTriggers in vercel.json for no queue, and no subscribers in pyproject.toml"
+                    "{here} has no queue experimentalTriggers in vercel.json and no subscribers in pyproject.toml"
                 )
             }
         };
         let is_program = !has_document && self.directory.join("vercel.ts").is_file();
         let advice = match is_program {
-            true => "vercel.ts is not run: write what it makes to vercel.json",
-            false => "name the directory that holds them; docs/guides/deploy-a-vercel-app.md shows both",
+            true => "vercel.ts is not evaluated: write its output to vercel.json",
+            false => "pass the directory that declares the triggers; see docs/guides/deploy-a-vercel-app.md",
         };
         Failure::usage("cannot find triggers", why).advise(advice)
     }

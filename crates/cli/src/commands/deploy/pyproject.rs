@@ -1,4 +1,4 @@
-//! Subscribers of `pyproject.toml`, and which of Vercel's adapters its dependencies call for.
+//! Reads subscribers from `pyproject.toml` and selects Vercel adapters from its dependencies.
 
 use std::path::Path;
 
@@ -77,7 +77,7 @@ pub(super) fn read(source: &Source) -> Outcome<Option<Project>> {
         for (number, value) in source.list("tool.vercel.subscribers", value)?.iter().enumerate() {
             let read = subscriber(source, format!("tool.vercel.subscribers[{number}]"), value)?;
             if subscribers.iter().any(|other| other.entrypoint == read.entrypoint) {
-                let why = format!("is {}, which another subscriber has", read.entrypoint);
+                let why = format!("is {}, which another subscriber already uses", read.entrypoint);
                 return Err(source.refuse(&format!("{}.entrypoint", read.place), why));
             }
             subscribers.push(read);
@@ -91,9 +91,9 @@ fn subscriber(source: &Source, place: String, value: &Value) -> Outcome<Subscrib
     let fields = source.object(&place, value)?;
     source.only(&place, fields, &KEYS).map_err(|failure| {
         match fields.keys().any(|key| OLD_KEYS.contains(&key.as_str())) {
-            true => failure.advise(
-                "say it where the code subscribes: @subscribe(topic=…, max_attempts=…, retry_after=…)",
-            ),
+            true => {
+                failure.advise("set it in the decorator: @subscribe(topic=…, max_attempts=…, retry_after=…)")
+            }
             false => failure,
         }
     })?;
@@ -114,12 +114,12 @@ fn patterns(source: &Source, place: &str, value: &Value) -> Outcome<Vec<String>>
     if list.is_empty() {
         return Err(source
             .refuse(place, "is empty, expected one topic or more")
-            .advise("remove it to take all topics"));
+            .advise("remove it to include all topics"));
     }
     let pattern = |(number, value): (usize, &Value)| match value.as_str().filter(|text| is_pattern(text)) {
         Some(pattern) => Ok(pattern.to_owned()),
         None => {
-            let why = format!("is {value}, expected {NAME}, or * behind the beginning of such a name");
+            let why = format!("is {value}, expected {NAME}, or a prefix followed by *");
             Err(source.refuse(&format!("{place}[{number}]"), why))
         }
     };
@@ -225,17 +225,14 @@ mod tests {
             (one("entrypoint = \"a\"\ntopics = []"), "subscribers[0].topics is empty".to_owned()),
             (
                 one("entrypoint = \"a\"\ntopics = \"b\""),
-                "subscribers[0].topics is a text, expected a list".to_owned(),
+                "subscribers[0].topics is a string, expected a list".to_owned(),
             ),
             (
                 one("entrypoint = \"a\"\ntopics = [\"b*c\"]"),
                 "subscribers[0].topics[0] is \"b*c\", expected 1 to".to_owned(),
             ),
             (one("entrypoint = \"a\"\ngroup = \"b\""), "subscribers[0] has the unknown key group".to_owned()),
-            (
-                one("entrypoint = \"a\"\nmax_deliveries = 3"),
-                "what to do: say it where the code subscribes".to_owned(),
-            ),
+            (one("entrypoint = \"a\"\nmax_deliveries = 3"), "what to do: set it in the decorator".to_owned()),
             (
                 one("entrypoint = \"a\"") + &one("entrypoint = \"a\""),
                 "subscribers[1].entrypoint is a, which another".to_owned(),

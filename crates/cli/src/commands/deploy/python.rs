@@ -1,4 +1,4 @@
-//! Asks the app's own Python what its subscribers subscribe to, in the surroundings that Vercel's build gives them.
+//! Discovers subscriptions by importing each subscriber in the app's Python, with Vercel's build variables.
 
 use std::io;
 use std::path::{Path, PathBuf, absolute};
@@ -93,8 +93,8 @@ impl Python {
             Ok(Answer::Subscriptions(found)) => self::read(source, subscriber, &found),
             Ok(Answer::Failed(failed)) => Err(self.failure(source, subscriber, adapters, failed)),
             Err(_) => {
-                let why = format!("{} ended without an answer: {}", self.program.display(), output.status);
-                let advice = "name the interpreter of the app's environment with --python PATH";
+                let why = format!("{} exited without a result: {}", self.program.display(), output.status);
+                let advice = "select the app's interpreter with --python PATH";
                 Err(source.refuse(&subscriber.place, format!("cannot be read: {why}")).advise(advice))
             }
         }
@@ -119,16 +119,20 @@ impl Python {
             let why = format!("cannot be read: {} {why}", self.program.display());
             source.refuse(&subscriber.place, why).advise(advice)
         };
-        let advice = "name the interpreter of the app's environment with --python PATH, or make one in .venv";
+        let advice = "select the app's interpreter with --python PATH, or create a virtualenv in .venv";
         let child = command.spawn().map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => failed("is not there".to_owned(), advice),
+            io::ErrorKind::NotFound => failed("was not found".to_owned(), advice),
             _ => failed(format!("cannot be run: {error}"), advice),
         })?;
         match tokio::time::timeout(IMPORT_MAX, child.wait_with_output()).await {
             Ok(output) => output.map_err(|error| failed(format!("cannot be read from: {error}"), advice)),
             Err(_) => {
-                let why = format!("imported {} for {} seconds", subscriber.module, IMPORT_MAX.as_secs());
-                Err(failed(why, "import it by hand to see what it waits for"))
+                let why = format!(
+                    "timed out importing {} after {} seconds",
+                    subscriber.module,
+                    IMPORT_MAX.as_secs()
+                );
+                Err(failed(why, "import the module manually to see where it blocks"))
             }
         }
     }
@@ -147,17 +151,17 @@ impl Python {
             subscriber.module == name || subscriber.module.starts_with(&format!("{name}."))
         });
         let advice = if let (true, Some(name)) = (is_own, missing) {
-            format!("correct entrypoint: there is no {name} in {}", self.directory.display())
+            format!("fix the entrypoint: module {name} was not found in {}", self.directory.display())
         } else if let Some(package) = missing.and_then(|name| package_of(&step, name, adapters)) {
             format!("install it where the app runs: {python} -m pip install {package}")
         } else if let Some(name) = missing {
             format!(
-                "install what provides {name} for {python}, or name another interpreter with --python PATH"
+                "install the package that provides {name} for {python}, or select another interpreter with --python PATH"
             )
         } else {
             let here = self.directory.display();
             format!(
-                "correct the error; to see it alone: cd {here} && VERCEL=1 {python} -c 'import {}'",
+                "fix the error; to reproduce it: cd {here} && VERCEL=1 {python} -c 'import {}'",
                 subscriber.module
             )
         };
@@ -191,7 +195,7 @@ fn read(
         let text = |name: &str| fields.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
         let (topic, group) = (text("topic"), text("consumer_group"));
         if !is_pattern(&topic) || !is_name(&group) {
-            let why = format!("subscribes to {topic} as {group}: no names of a topic and a group");
+            let why = format!("subscribes to {topic} as {group}: invalid topic or group name");
             return Err(refuse(why));
         }
         let policy = Policy::read(fields, &NAMES);

@@ -1,4 +1,4 @@
-//! Under which path an app serves a function, by the file of the function.
+//! Maps a function's source file to its URL path.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 

@@ -1,4 +1,4 @@
-//! A plan for people and for programs, beside what the server has for the deployment by now.
+//! Renders a deployment plan as a table or JSON, with its differences from the registered triggers.
 
 use serde_json::{Value, json};
 
@@ -30,7 +30,7 @@ pub(super) fn table(plan: &Plan, current: Option<&[Trigger]>) -> String {
     let queue = plan.planned.first().and_then(|one| one.trigger.dead_letter_queue.as_deref());
     let queue = queue.map_or_else(String::new, |queue| format!(", dead letters go to {queue}"));
     format!(
-        "{}\n{count} for deployment {}; a push holds its message for {lease}{queue}",
+        "{}\n{count} for deployment {}; each push leases its message for {lease}{queue}",
         table.render(),
         plan.deployment
     )
@@ -88,7 +88,7 @@ fn limits(trigger: &Trigger) -> String {
         policy
             .max_deliveries
             .map(|count| if count == 1 { "1 delivery".to_owned() } else { format!("{count} deliveries") }),
-        policy.max_concurrency.map(|count| format!("{count} at once")),
+        policy.max_concurrency.map(|count| format!("{count} in flight")),
         (!policy.initial_delay.is_zero()).then(|| format!("starts after {}", seconds(policy.initial_delay))),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
@@ -117,8 +117,8 @@ mod tests {
             table(&plan(), None),
             "GROUP       TOPIC   TARGET                       RETRY  LIMITS\n\
              app_Sx_Dts  orders  http://127.0.0.1:3000/api/x  60s    none\n\
-             jobs        user-*  http://127.0.0.1:3000/api/x  1.5s   5 deliveries, 10 at once, starts after 30s\n\
-             2 triggers for deployment dpl_1; a push holds its message for 300s"
+             jobs        user-*  http://127.0.0.1:3000/api/x  1.5s   5 deliveries, 10 in flight, starts after 30s\n\
+             2 triggers for deployment dpl_1; each push leases its message for 300s"
         );
     }
 
@@ -145,11 +145,11 @@ mod tests {
             [
                 "GROUP | TOPIC | TARGET | RETRY | LIMITS | CHANGE",
                 "app_Sx_Dts | orders | http://127.0.0.1:3000/api/x | 60s | none | unchanged",
-                "jobs | user-* | http://127.0.0.1:3000/api/x | 1.5s (was 60s) | 5 deliveries, 10 at once, \
+                "jobs | user-* | http://127.0.0.1:3000/api/x | 1.5s (was 60s) | 5 deliveries, 10 in flight, \
                  starts after 30s (was 5 deliveries, starts after 30s) | changed",
                 "zoo | z | http://127.0.0.1:3000/api/x | 60s | none | new",
                 "old | * | http://127.0.0.1:3000/api/x | 60s | none | removed",
-                "3 triggers for deployment dpl_1; a push holds its message for 300s",
+                "3 triggers for deployment dpl_1; each push leases its message for 300s",
             ]
         );
     }

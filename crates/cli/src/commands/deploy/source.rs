@@ -1,4 +1,4 @@
-//! A file of the project that is read, and how what is wrong in it is told.
+//! Reads a project configuration file and reports errors with their location in it.
 
 use std::path::{Path, PathBuf};
 
@@ -68,9 +68,7 @@ impl Source {
         match fields.get(name) {
             None => Err(self.refuse(place, format!("has no {name}"))),
             Some(Value::String(text)) if !text.is_empty() => Ok(text),
-            Some(other) => {
-                Err(self.wrong_kind(&format!("{place}.{name}"), other, "a text of one character or more"))
-            }
+            Some(other) => Err(self.wrong_kind(&format!("{place}.{name}"), other, "a non-empty string")),
         }
     }
 
@@ -80,7 +78,7 @@ impl Source {
             None => Ok(()),
             Some(name) => {
                 let failure = self.refuse(place, format!("has the unknown key {name}"));
-                Err(failure.advise(format!("correct or remove it; known are {}", known.join(", "))))
+                Err(failure.advise(format!("correct or remove it; valid keys are {}", known.join(", "))))
             }
         }
     }
@@ -88,10 +86,10 @@ impl Source {
     fn wrong_kind(&self, place: &str, value: &Value, expected: &str) -> Failure {
         let found = match value {
             Value::Null => "null",
-            Value::Bool(_) => "true or false",
+            Value::Bool(_) => "a boolean",
             Value::Number(_) => "a number",
-            Value::String(text) if text.is_empty() => "an empty text",
-            Value::String(_) => "a text",
+            Value::String(text) if text.is_empty() => "an empty string",
+            Value::String(_) => "a string",
             Value::Array(_) => "a list",
             Value::Object(_) => "an object",
         };

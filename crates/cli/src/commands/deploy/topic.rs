@@ -1,4 +1,4 @@
-//! Topics of triggers: one by its name, or all whose names begin in a way.
+//! Topic patterns of triggers: an exact name, or a prefix followed by `*`.
 
 /// Bytes that a name can have.
 const NAME_BYTES_MAX: usize = 255;

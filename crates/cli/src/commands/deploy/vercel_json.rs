@@ -1,5 +1,4 @@
-//! Triggers of `vercel.json`: of functions, and of functions of services. Invariant: every trigger that is taken has
-//! known keys only, and values in their ranges.
+//! Parses the function and service triggers in `vercel.json`, rejecting unknown keys and invalid values.
 
 use std::path::{Path, PathBuf};
 
@@ -101,7 +100,7 @@ impl Reader<'_> {
         let fields = self.source.object(&place, value)?;
         let root = self.source.text_of(&place, fields, "root")?;
         if root.starts_with('/') || root.split('/').any(|segment| segment == "..") {
-            let why = format!("is {root}, expected a folder below the project");
+            let why = format!("is {root}, expected a directory inside the project");
             return Err(self.source.refuse(&format!("{place}.root"), why));
         }
         let service = Service { name: name.to_owned(), root: PathBuf::from(root) };
@@ -141,15 +140,14 @@ impl Reader<'_> {
                 other => {
                     self.document
                         .notes
-                        .push(format!("{place} is passed over: its type {other} is not for queues"));
+                        .push(format!("{place} is skipped: {other} is not a queue trigger type"));
                 }
             }
         }
         let has_derived = declared.iter().any(|trigger| trigger.consumer.is_none());
         if has_derived && declared.len() > 1 {
             let why = format!("has {} triggers, limit 1 where one is {V2}", declared.len());
-            let advice =
-                "give each topic a function of its own, or let one pattern like user-* match them all";
+            let advice = "use one function per topic, or match all the topics with a pattern such as user-*";
             return Err(self.source.refuse(place, why).advise(advice));
         }
         Ok(declared)
@@ -157,14 +155,14 @@ impl Reader<'_> {
 
     fn trigger(&self, place: &str, fields: &Map<String, Value>, known: &[&str]) -> Outcome<Declared> {
         if !known.contains(&"consumer") && fields.contains_key("consumer") {
-            let why = format!("has a consumer, which only {V1} has");
-            let advice = "remove it: the group's name follows from the function's path";
+            let why = format!("has a consumer, which only {V1} supports");
+            let advice = "remove it: the group name is derived from the function's path";
             return Err(self.source.refuse(place, why).advise(advice));
         }
         self.source.only(place, fields, known)?;
         let topic = self.source.text_of(place, fields, "topic")?;
         if !is_pattern(topic) {
-            let why = format!("is {topic}, expected {NAME}, or * behind the beginning of such a name");
+            let why = format!("is {topic}, expected {NAME}, or a prefix followed by *");
             return Err(self.source.refuse(&format!("{place}.topic"), why));
         }
         let consumer = match known.contains(&"consumer") {

@@ -1,4 +1,4 @@
-//! `millpond queue delete`, `purge`, `replay` and `redrive`: what touches many messages at once and cannot be taken back.
+//! Irreversible bulk operations: `millpond queue delete`, `purge`, `replay` and `redrive`.
 
 use std::time::SystemTime;
 
@@ -14,18 +14,18 @@ use crate::{progress, value};
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
-    /// Only if the queue has this etag
+    /// Delete only if the current etag matches
     #[arg(long, value_name = "ETAG")]
     etag: Option<String>,
 
-    /// A queue that is not there is no error
+    /// Succeed if the queue does not exist
     #[arg(long)]
     allow_missing: bool,
 
-    /// Also if other queues' dead letters go to it
+    /// Delete even if other queues use it as their dead-letter queue
     #[arg(long)]
     force: bool,
 
@@ -79,9 +79,9 @@ impl Delete {
 enum Target {
     /// Ready and delayed messages
     Waiting,
-    /// Messages out of attempts
+    /// Dead-lettered messages
     DeadLetters,
-    /// Both
+    /// Waiting messages and dead letters
     All,
 }
 
@@ -101,10 +101,10 @@ fn waiting(status: &QueueStatus) -> u64 {
 
 #[derive(Debug, Args)]
 pub(crate) struct Purge {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
-    /// What to remove
+    /// Messages to remove
     #[arg(long, value_enum, default_value_t = Target::Waiting)]
     target: Target,
 
@@ -163,11 +163,11 @@ struct Which {
     #[arg(long = "message", value_name = "MESSAGE_ID")]
     messages: Vec<String>,
 
-    /// Only those that died at or after this time (2026-10-07T12:30:00Z), or so long ago at most (2h)
+    /// Only messages dead-lettered at or after this time: a timestamp (2026-10-07T12:30:00Z) or an age (2h)
     #[arg(long, value_name = "TIME", value_parser = value::moment)]
     since: Option<SystemTime>,
 
-    /// Only those that died before this time, or longer ago than this
+    /// Only messages dead-lettered before this time: a timestamp or an age
     #[arg(long, value_name = "TIME", value_parser = value::moment)]
     until: Option<SystemTime>,
 }
@@ -188,13 +188,13 @@ impl Which {
         }
         let all = count_of(queue.status.dead_letter_count, "dead letter");
         let is_all = self.since.is_none() && self.until.is_none();
-        if is_all { all } else { format!("those of {all} that died in this time") }
+        if is_all { all } else { format!("up to {all} (those in the time range)") }
     }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
     #[command(flatten)]
@@ -213,9 +213,8 @@ impl Replay {
         self.confirm.check(&what)?;
         let client = self.common.client()?;
         let failed = |error| Failure::call(&what, &error);
-        let question = |queue: &Queue| {
-            format!("Make {} of queue {} ready again?", self.which.describe(queue), self.queue)
-        };
+        let question =
+            |queue: &Queue| format!("Replay {} of queue {}?", self.which.describe(queue), self.queue);
         ask_about(&client, &self.queue, self.confirm, &what, question).await?;
         let selection = self.which.selection();
         let call = client.replay(&self.queue, &selection);
@@ -223,19 +222,17 @@ impl Replay {
         let count = progress::while_counting(&client, &self.queue, "replaying", left, call).await;
         let count = count.map_err(failed)?;
         let answer = json!({ "replayed_count": count.to_string() });
-        self.common
-            .format
-            .show(&answer, || format!("made {} ready again", count_of(count, "dead letter")))?;
+        self.common.format.show(&answer, || format!("replayed {}", count_of(count, "dead letter")))?;
         Ok(Exit::Done)
     }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Redrive {
-    /// Id or name of the queue that holds the dead letters
+    /// ID or full name of the queue that holds the dead letters
     queue: String,
 
-    /// Where they go; without it, each to the queue that it came from
+    /// Destination queue [default: each message's source queue]
     #[arg(long, value_name = "QUEUE")]
     to: Option<String>,
 
@@ -256,7 +253,7 @@ impl Redrive {
         let client = self.common.client()?;
         let failed = |error| Failure::call(&what, &error);
         let question = |queue: &Queue| {
-            let to = self.to.as_deref().unwrap_or("the queues they came from");
+            let to = self.to.as_deref().unwrap_or("their source queues");
             // A queue that takes others' dead letters holds them as ordinary messages, which no count tells apart.
             let which = match (queue.status.dead_letter_count, self.which.messages.is_empty()) {
                 (0, true) => "dead letters".to_owned(),
@@ -274,7 +271,9 @@ impl Redrive {
             let done = format!("moved {}", count_of(moved.redriven_count, "message"));
             match moved.skipped_count {
                 0 => done,
-                skipped => format!("{done}, skipped {skipped} without a home (give one with --to QUEUE)"),
+                skipped => {
+                    format!("{done}, skipped {skipped} with no source queue (move them with --to QUEUE)")
+                }
             }
         })?;
         Ok(Exit::Done)

@@ -11,11 +11,11 @@ use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// Only some: AIP-160 over name, labels.KEY and paused, as labels.team = "mail" AND paused = true
+    /// AIP-160 filter on name, labels.KEY and paused, such as 'labels.team = "mail" AND paused = true'
     #[arg(long, default_value = "", value_name = "FILTER")]
     filter: String,
 
-    /// `name` or `name desc`
+    /// Sort order: `name` or `name desc`
     #[arg(long, default_value = "", value_name = "ORDER")]
     order_by: String,
 
@@ -54,7 +54,7 @@ impl List {
             if count > 0 {
                 print(&table.render())?;
             } else {
-                tell("no queues; make one with `millpond queue create QUEUE`");
+                tell("no queues; create one with `millpond queue create QUEUE`");
             }
         }
         Ok(Exit::Done)
@@ -76,7 +76,7 @@ fn row(queue: &Queue) -> [String; 6] {
 
 #[derive(Debug, Args)]
 pub(crate) struct Show {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
     #[command(flatten)]
@@ -108,8 +108,8 @@ fn describe(queue: &Queue) -> String {
         ("name", queue.name.clone()),
         ("display name", safe(meta.display_name.as_deref().unwrap_or_default())),
         ("labels", labels.join(", ")),
-        ("made", when(meta.create_time)),
-        ("changed", when(meta.update_time)),
+        ("created", when(meta.create_time)),
+        ("updated", when(meta.update_time)),
         ("etag", meta.etag.clone()),
         ("messages", counts),
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
@@ -124,7 +124,7 @@ fn describe(queue: &Queue) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Pause {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
     #[command(flatten)]
@@ -137,7 +137,7 @@ impl Pause {
         let queue = queue.map_err(|error| Failure::call(&format!("pause queue {}", self.queue), &error))?;
         self.common.format.show(&queue, || {
             let leased = count_of(queue.status.leased_count, "message");
-            format!("paused queue {}; {leased} being worked on can still be finished", queue.id())
+            format!("paused queue {}; {leased} in flight can still be acknowledged", queue.id())
         })?;
         Ok(Exit::Done)
     }
@@ -145,7 +145,7 @@ impl Pause {
 
 #[derive(Debug, Args)]
 pub(crate) struct Resume {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
     #[command(flatten)]

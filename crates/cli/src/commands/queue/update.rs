@@ -1,4 +1,4 @@
-//! `millpond queue update`: reads the queue, changes what was named, and writes it if nobody else has changed it since.
+//! `millpond queue update`: read-modify-write, guarded by the queue's etag.
 
 use clap::Args;
 use millpond_client::{Client, Error, Queue};
@@ -9,7 +9,7 @@ use crate::exit::{Exit, Failure, Outcome};
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {
-    /// Id or name of the queue
+    /// ID or full name of the queue
     queue: String,
 
     #[command(flatten)]

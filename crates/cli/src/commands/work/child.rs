@@ -1,4 +1,4 @@
-//! One command on one message: its stdin, its environment, and how it is ended when its lease is lost.
+//! Runs the command for one message: its stdin, environment variables and termination.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -25,7 +25,7 @@ const DATA_AGAIN: Duration = Duration::from_secs(1);
 const OF_READER: [&str; 4] = ["MILLPOND_QUEUE", "MILLPOND_TOPIC", "MILLPOND_GROUP", "MILLPOND_DELIVERY"];
 
 const LEASE_LOST: &str = "its lease was lost";
-const TOLD_TO_STOP: &str = "this worker was told to stop";
+const TOLD_TO_STOP: &str = "the worker was stopped";
 
 /// Runs the command.
 pub(super) struct Runner {
@@ -60,11 +60,11 @@ impl Ended {
     }
 
     fn not_begun(reason: &str) -> Self {
-        Self::not_run(format!("the command was not begun, as {reason}"))
+        Self::not_run(format!("the command was not started because {reason}"))
     }
 
     fn of(status: ExitStatus) -> Self {
-        let result = if status.success() { Ok(()) } else { Err(format!("the command ended with {status}")) };
+        let result = if status.success() { Ok(()) } else { Err(format!("the command failed with {status}")) };
         Self { code: status.code(), result, is_fault: false }
     }
 }
@@ -112,7 +112,7 @@ impl Runner {
         group.let_go();
         match status {
             Ok(status) => Ended::of(status),
-            Err(error) => Ended::fault(format!("the command cannot be waited for: {error}")),
+            Err(error) => Ended::fault(format!("waiting for the command failed: {error}")),
         }
     }
 
@@ -145,7 +145,7 @@ impl Runner {
                 Ok(fetched) => return Ok(fetched.bytes.to_vec()),
                 Err(error) => error,
             };
-            let reason = format!("its data cannot be read: {error}");
+            let reason = format!("its payload cannot be read: {error}");
             match error.code() {
                 Some(ErrorCode::LeaseStale | ErrorCode::MessageNotFound) => {
                     return Err(Ended::not_run(reason));
@@ -159,7 +159,10 @@ impl Runner {
     }
 }
 
-/// The process group of a command. What is left of it is killed if it is dropped without being let go.
+/// A command's process group, killed on drop unless `let_go` was called.
+///
+/// A process that leaves the group (`setsid`) escapes. So does the whole group if the worker receives
+/// SIGKILL, because no destructor runs.
 struct Group(Option<Pid>);
 
 impl Group {
@@ -206,7 +209,7 @@ async fn ended(mut child: Child, group: Group, reason: &str) -> Ended {
         child.wait().await
     };
     let code = status.ok().and_then(|status| status.code());
-    Ended { code, result: Err(format!("the command was ended, as {reason}")), is_fault: false }
+    Ended { code, result: Err(format!("the command was terminated because {reason}")), is_fault: false }
 }
 
 /// Whether a command could not be run because of what its message holds: attributes that are too long for an environment, or

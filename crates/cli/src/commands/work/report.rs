@@ -1,7 +1,7 @@
-//! What `work` tells while it works: a line of JSON for each message that is settled, or what went wrong and a bar.
+//! Output of `work`: a JSON line per message, errors and a progress bar.
 //!
-//! A thread of its own writes it: whoever reads may be slow or have stopped, and leases are extended all the same. What it has
-//! not written yet is bounded: no command begins before there is room for what will be told of its message.
+//! A dedicated thread writes it, so a slow reader cannot delay lease extensions. The buffer is bounded: a
+//! command starts only after a slot for its result is reserved.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -99,7 +99,7 @@ impl Report {
     /// This machine can't work on messages: nothing more is taken.
     pub(super) fn fault(&self, reason: &str) {
         let what = format!("cannot work on {}", self.reader.called());
-        let advice = "mend this machine, then start the worker again; its messages are given back";
+        let advice = "fix the problem and restart the worker; its messages will be redelivered";
         fail(&self.failure, Failure::new(Exit::Unreachable, what, reason).advise(advice));
         self.stop.cancel();
     }
@@ -109,12 +109,12 @@ impl Report {
             WorkerEvent::Acked { message_id } => self.settled(message_id, "acked", None),
             WorkerEvent::Nacked { message_id, reason } => self.settled(message_id, "nacked", Some(reason)),
             WorkerEvent::Lost { message_id } => {
-                let reason = "its lease was lost: it ran out, or somebody else settled the message";
+                let reason = "its lease was lost: it expired, or another client acked or nacked the message";
                 self.settled(message_id, "lost", Some(reason));
             }
             WorkerEvent::Paused => {
                 let (called, resume) = (self.reader.called(), self.reader.resume());
-                self.say(&format!("{called} is paused; `{resume}` lets it deliver again"));
+                self.say(&format!("{called} is paused; resume delivery with `{resume}`"));
             }
             WorkerEvent::Trouble { error } => self.say(&error.to_string()),
             _ => {}

@@ -1,4 +1,4 @@
-//! What is made of the script's answers. That the script itself is right shows with the real packages only.
+//! Tests for parsing the discovery script's output. Testing the script itself needs the real packages.
 
 use super::super::pyproject;
 use super::*;
@@ -76,8 +76,8 @@ fn a_filter_takes_what_it_matches_and_has_to_match_something() {
 fn what_a_subscription_cannot_be_is_refused_with_the_place() {
     for (found, wanted) in [
         (json!([]), "(jobs.worker:app) subscribes to nothing"),
-        (json!([{"topic": "a b", "consumer_group": "g"}]), "subscribes to a b as g: no names"),
-        (json!([{"topic": "a"}]), "subscribes to a as : no names"),
+        (json!([{"topic": "a b", "consumer_group": "g"}]), "subscribes to a b as g: invalid topic"),
+        (json!([{"topic": "a"}]), "subscribes to a as : invalid topic"),
         (
             json!([{"topic": "a", "consumer_group": "g", "max_attempts": 0}]),
             "(jobs.worker:app) subscribes to a as g, and its max_attempts is 0, expected a whole number from 1",
@@ -96,17 +96,17 @@ fn a_failure_of_python_ends_with_its_traceback_and_what_to_do() {
     let python = Python::of(Some(Path::new("python9")), &[directory.path()], "dpl_1").expect("a name");
     let subscriber = project.subscribers.first().expect("one");
     for (step, missing, advice) in [
-        ("jobs.worker", Some("jobs"), format!("correct entrypoint: there is no jobs in {here}")),
+        ("jobs.worker", Some("jobs"), format!("fix the entrypoint: module jobs was not found in {here}")),
         (
             "jobs.worker",
             Some("jobs.worker"),
-            format!("correct entrypoint: there is no jobs.worker in {here}"),
+            format!("fix the entrypoint: module jobs.worker was not found in {here}"),
         ),
         ("jobs.worker", Some("vercel"), "python9 -m pip install vercel-queue".to_owned()),
         ("jobs.worker", Some("vercel.integrations.django"), "pip install vercel-django-tasks".to_owned()),
         ("vercel.integrations.celery", Some("vercel"), "pip install vercel-celery".to_owned()),
         ("vercel.queue", Some("vercel.queue"), "pip install vercel-queue".to_owned()),
-        ("jobs.worker", Some("numpy"), "install what provides numpy for python9".to_owned()),
+        ("jobs.worker", Some("numpy"), "install the package that provides numpy for python9".to_owned()),
         ("jobs.worker", None, format!("cd {here} && VERCEL=1 python9 -c 'import jobs.worker'")),
     ] {
         let lines = vec!["Traceback (most recent call last):".to_owned(), "ValueError: \u{1b}[2J".to_owned()];

@@ -1,4 +1,4 @@
-//! What is taken of a `vercel.json`, and what is refused with which words.
+//! Tests for `vercel.json` parsing and its error messages.
 
 use std::time::Duration;
 
@@ -74,9 +74,7 @@ fn triggers_of_other_types_are_passed_over_with_a_note() {
     assert!(document.functions.is_empty());
     assert_eq!(
         document.notes,
-        [
-            "functions[\"api/x.ts\"].experimentalTriggers[0] is passed over: its type cron/v1 is not for queues"
-        ]
+        ["functions[\"api/x.ts\"].experimentalTriggers[0] is skipped: cron/v1 is not a queue trigger type"]
     );
 }
 
@@ -91,28 +89,27 @@ fn a_trigger_that_is_wrong_is_refused_by_its_place_key_and_range() {
     for (trigger, wanted) in [
         (
             v2("retries", json!(3)),
-            " has the unknown key retries | correct or remove it; known are initialDelaySeconds, \
+            " has the unknown key retries | correct or remove it; valid keys are initialDelaySeconds, \
              maxConcurrency, maxDeliveries, retryAfterSeconds, topic, type",
         ),
         (
             json!({"type": "queue/v1beta", "topic": "t", "consumer": "c", "group": "g"}),
-            " has the unknown key group | correct or remove it; known are consumer, initialDelaySeconds, \
+            " has the unknown key group | correct or remove it; valid keys are consumer, initialDelaySeconds, \
              maxConcurrency, maxDeliveries, retryAfterSeconds, topic, type",
         ),
         (
             v2("consumer", json!("c")),
-            " has a consumer, which only queue/v1beta has | remove it: the group's name follows from the \
+            " has a consumer, which only queue/v1beta supports | remove it: the group name is derived from the \
              function's path",
         ),
         (json!({"type": "queue/v1beta", "topic": "t"}), " has no consumer"),
         (json!({"type": "queue/v2beta"}), " has no topic"),
         (json!({"topic": "t"}), " has no type"),
-        (v2("type", json!(2)), ".type is a number, expected a text of one character or more"),
-        (v2("topic", json!("")), ".topic is an empty text, expected a text of one character or more"),
+        (v2("type", json!(2)), ".type is a number, expected a non-empty string"),
+        (v2("topic", json!("")), ".topic is an empty string, expected a non-empty string"),
         (
             v2("topic", json!("a*b")),
-            ".topic is a*b, expected 1 to 255 of A-Z, a-z, 0-9, _ and -, or * behind the beginning of such a \
-             name",
+            ".topic is a*b, expected 1 to 255 of A-Z, a-z, 0-9, _ and -, or a prefix followed by *",
         ),
         (
             json!({"type": "queue/v1beta", "topic": "t", "consumer": "a.b"}),
@@ -131,7 +128,7 @@ fn a_trigger_that_is_wrong_is_refused_by_its_place_key_and_range() {
             v2("maxConcurrency", json!(1.5)),
             ".maxConcurrency is 1.5, expected a whole number from 1 to 4294967295",
         ),
-        (json!("queue/v2beta"), " is a text, expected an object"),
+        (json!("queue/v2beta"), " is a string, expected an object"),
     ] {
         assert_eq!(refused(&with(trigger)), format!("{place}{wanted}"));
     }
@@ -162,11 +159,11 @@ fn what_has_another_shape_is_refused() {
         (json!({"services": {"web": {}}}), "services.web has no root"),
         (
             json!({"services": {"web": {"root": "../x"}}}),
-            "services.web.root is ../x, expected a folder below the project",
+            "services.web.root is ../x, expected a directory inside the project",
         ),
         (
             json!({"services": {"web": {"root": "/x"}}}),
-            "services.web.root is /x, expected a folder below the project",
+            "services.web.root is /x, expected a directory inside the project",
         ),
     ] {
         assert_eq!(refused(&document), wanted);

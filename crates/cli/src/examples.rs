@@ -1,0 +1,115 @@
+//! The examples at the end of each command's `--help`.
+
+use clap::Command;
+
+/// Shown by `millpond --help`.
+const QUICK_START: &str = "\
+millpond serve
+millpond queue create mail
+millpond send mail hello
+millpond work mail --exec cat --drain
+";
+
+/// One example per line. Each appears in the help of its command and of that command's family.
+const EXAMPLES: &str = r#"millpond ack mail msg_…@1048577
+millpond backup
+millpond backup --data-dir ./data --to ./backup
+millpond bench --own --seconds 5 --rounds 3 sends latency
+millpond completions bash
+millpond config print --listen 127.0.0.1:9000
+millpond dead list mail --since 2h
+millpond deploy . --app http://127.0.0.1:3000 --deployment dpl_1 --dry-run
+millpond deployment list
+millpond deployment show dpl_1
+millpond deployment remove dpl_1
+millpond export --data-dir ./backup --to shop.jsonl
+millpond extend mail msg_…@1048577 --visibility-timeout 10m
+millpond group create billing --topic orders --start latest
+millpond group list --topic orders
+millpond group show billing --topic orders
+millpond group pause billing --topic orders
+millpond group resume billing --topic orders
+millpond group delete billing --topic orders
+millpond import --from shop.jsonl --database-url postgres://millpond@127.0.0.1/shop
+millpond lease mail --max 10 --wait 20s
+millpond lease --topic orders --group billing
+millpond message show mail msg_…
+millpond message delete mail msg_…
+millpond nack mail msg_…@1048577 --delay 5m
+millpond peek mail --state delayed
+millpond queue create mail --set max_deliveries=5 --set backoff.initial=1s
+millpond queue list --filter 'paused = true'
+millpond queue show mail
+millpond queue update mail --set visibility_timeout=5m
+millpond queue pause mail
+millpond queue resume mail
+millpond queue replay mail --since 2h
+millpond queue redrive mail-dead --to mail
+millpond queue purge mail --target dead-letters
+millpond queue delete mail
+millpond restore --from ./backup --data-dir ./data
+millpond send mail '{"to": "ada@example.com"}' --delay 5m
+millpond send mail --file customers.jsonl --idempotency-key welcome-1
+millpond send --topic orders '{"order": 7}'
+millpond serve --data-dir ./data
+millpond serve --database-url postgres://millpond@127.0.0.1/shop
+millpond signing-secret show
+millpond signing-secret rotate --grace 12h
+millpond topic create orders --set retention=2d
+millpond topic list
+millpond topic show orders
+millpond topic update orders --set retention=1h
+millpond topic delete orders
+millpond trigger create mail --topic orders --group mailer --target http://127.0.0.1:3000/queue
+millpond trigger list
+millpond trigger show mail
+millpond trigger pushes mail
+millpond trigger delete mail
+millpond why mail
+millpond why --topic orders --group billing
+millpond work mail --exec ./send-mail --concurrency 8
+millpond work --topic orders --group billing --exec ./invoice --drain
+"#;
+
+/// Adds examples to the help of the root command and every subcommand.
+pub(crate) fn add_to(root: Command) -> Command {
+    root.after_help(section(QUICK_START.lines())).mut_subcommands(|child| add_below("millpond", child))
+}
+
+fn add_below(parent: &str, command: Command) -> Command {
+    let path = format!("{parent} {}", command.get_name());
+    let lines = EXAMPLES
+        .lines()
+        .filter(|line| line.strip_prefix(&path).is_some_and(|rest| rest.is_empty() || rest.starts_with(' ')));
+    command.after_help(section(lines)).mut_subcommands(|child| add_below(&path, child))
+}
+
+fn section<'a>(lines: impl Iterator<Item = &'a str>) -> String {
+    std::iter::once("Examples:").chain(lines).collect::<Vec<_>>().join("\n  ")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::arguments::Arguments;
+
+    /// Splits a command line at spaces outside single quotes.
+    fn words(line: &str) -> Vec<&str> {
+        let mut quoted = false;
+        let words = line.split(|character| {
+            quoted ^= character == '\'';
+            character == ' ' && !quoted
+        });
+        words.map(|word| word.trim_matches('\'')).collect()
+    }
+
+    #[test]
+    fn every_example_parses() {
+        for line in QUICK_START.lines().chain(EXAMPLES.lines()) {
+            let parsed = Arguments::try_parse_from(words(line));
+            assert!(parsed.is_ok(), "{line}: {parsed:?}");
+        }
+    }
+}
