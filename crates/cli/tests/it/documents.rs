@@ -76,8 +76,13 @@ fn every_command_has_its_schema_and_every_schema_its_command() {
     let files = std::fs::read_dir(schema::directory()).expect("the schemas");
     let schemas: BTreeSet<String> = files
         .filter_map(|file| Some(Path::new(&file.ok()?.file_name()).file_stem()?.to_str()?.to_owned()))
+        .filter(|name| name != schema::DEFINITIONS)
         .collect();
     assert_eq!(names, schemas);
+    // Compiling a schema resolves its references.
+    for name in &names {
+        schema::check(name, "");
+    }
     for (name, help) in commands() {
         assert_eq!(help.contains("--json"), !WITHOUT_JSON.contains(&name.as_str()), "{name}");
     }

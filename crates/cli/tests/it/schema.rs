@@ -4,7 +4,11 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, Mutex};
 
+use jsonschema::{Retrieve, Uri, Validator};
 use serde_json::Value;
+
+/// The file stem of the shared definitions, the only schema without a command.
+pub(crate) const DEFINITIONS: &str = "definitions";
 
 /// Where the schemas are.
 pub(crate) fn directory() -> PathBuf {
@@ -18,7 +22,7 @@ pub(crate) fn check(command: &str, output: &str) -> Vec<Value> {
     let mut schemas = SCHEMAS.lock().expect("nobody panics with it");
     let schema = schemas.entry(command.to_owned()).or_insert_with(|| read(command)).clone();
     drop(schemas);
-    let validator = jsonschema::validator_for(&schema).expect("a schema");
+    let validator = compile(&schema);
     let lines: Vec<Value> =
         output.lines().map(|line| serde_json::from_str(line).expect("a line of JSON")).collect();
     for line in &lines {
@@ -27,6 +31,21 @@ pub(crate) fn check(command: &str, output: &str) -> Vec<Value> {
         assert!(faults.is_empty(), "{command}: {faults:#?}\n{line:#}");
     }
     lines
+}
+
+/// Resolves references to the shared definitions, and no others.
+struct Definitions;
+
+impl Retrieve for Definitions {
+    fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
+        assert_eq!(uri.as_str(), format!("file:///schemas/{DEFINITIONS}.json"));
+        Ok(read(DEFINITIONS))
+    }
+}
+
+fn compile(schema: &Value) -> Validator {
+    let options = jsonschema::options().with_base_uri("file:///schemas/command.json");
+    options.with_retriever(Definitions).build(schema).expect("a schema")
 }
 
 fn read(command: &str) -> Value {
