@@ -105,7 +105,7 @@ fn what_is_passed_over_is_told() {
     assert_eq!(
         ran.stderr,
         "functions[\"pages/api/[id].ts\"].experimentalTriggers[1] is passed over: its type cron is not for \
-         queues\npages/api/[id].ts serves any value: messages go to /api/%5Bid%5D\n"
+         queues\npages/api/[id].ts is a dynamic route: messages are pushed to /api/%5Bid%5D\n"
     );
 }
 

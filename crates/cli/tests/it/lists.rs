@@ -92,7 +92,7 @@ fn messages_are_looked_at_without_being_taken() {
     let table = server.run(&["peek", "mail"]).done();
     assert!(table.lines().count() == 3 && table.contains("{\"n\": 1}"), "{table}");
     let none = server.run(&["peek", "mail", "--state", "leased"]);
-    assert_eq!((none.code, none.stderr.as_str()), (Some(0), "nothing leased in mail\n"));
+    assert_eq!((none.code, none.stderr.as_str()), (Some(0), "no leased messages in mail\n"));
     assert_eq!(status(&server, "mail")["ready_count"], "2");
 }
 
