@@ -16,7 +16,7 @@ const DATA_SHOWN_CHARS: usize = 60;
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Format {
     /// Print JSON, one object per line (schemas in docs/schemas/)
-    #[arg(long)]
+    #[arg(long, help_heading = None)]
     pub(crate) json: bool,
 }
 
