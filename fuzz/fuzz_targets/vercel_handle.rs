@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use millpond_api::vercel::handle::{ReceiptHandle, duplicate_id, original_of};
-use millpond_api::vercel::path::Place;
+use millpond_api::vercel::path::{Names, VercelPath};
 
 fuzz_target!(|text: &str| {
     if let Some(handle) = ReceiptHandle::parse(text) {
@@ -13,7 +13,6 @@ fuzz_target!(|text: &str| {
         let salt = text.rsplit('_').next().and_then(|salt| u64::from_str_radix(salt, 16).ok());
         assert_eq!(duplicate_id(&original, salt.expect("hex digits")), text);
     }
-    if let Some(place) = Place::of(text) {
-        let _ = (place.region(), place.names());
-    }
+    let _ = VercelPath::of(text).map(|path| path.region());
+    let _ = (Names::decode(text, Some(text), text), Names::decode("t", None, text));
 });

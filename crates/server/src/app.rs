@@ -4,13 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Request, State};
-use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, delete, get, post};
-use millpond_api::ErrorCode;
 use millpond_api::limits::BINARY_BODY_BYTES_MAX;
 use millpond_api::name::EnvironmentName;
-use millpond_api::vercel::path::Place;
 use millpond_core::command::Idempotency;
 use millpond_core::{Command, Outcome};
 use millpond_engine::{Answer, Engine};
@@ -19,21 +14,16 @@ use crate::answers::Answers;
 use crate::backups::Backups;
 use crate::bodies::Bodies;
 use crate::connections::Connections;
-use crate::envelope::EnvelopeLayer;
+use crate::envelope;
 use crate::error::ApiError;
-use crate::extract::{self, Environment};
+use crate::extract::Environment;
 use crate::guard::AllowedHosts;
-use crate::handlers::{
-    backups, cache, data, dead_letters, deployments, environments, health, list_queues, messages, metrics,
-    openapi, queues, signing_secret, triggers, update_queue,
-};
 use crate::metrics::Metrics;
-use crate::paths;
 use crate::pushes::Pushes;
 use crate::request::{Observer, Phases};
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
-use crate::vercel::{self, Regions};
+use crate::vercel::Regions;
 
 /// What handlers share.
 pub struct App {
@@ -165,108 +155,8 @@ impl App {
     }
 }
 
-/// The service; it answers without a socket too.
+/// Builds the HTTP service, which can also be called without a socket.
 pub fn app(app: App) -> Router {
-    let app = Arc::new(app);
-    Router::new()
-        .route(paths::HEALTH, get(health::get))
-        .route(paths::OPENAPI, get(openapi::get))
-        .route(paths::METRICS, get(metrics::get))
-        .route(paths::ENVIRONMENTS, post(environments::create))
-        .route(paths::BACKUPS, post(backups::create))
-        .route(paths::BACKUP, get(backups::get))
-        .merge(of_cache())
-        .merge(of_queues())
-        .merge(of_topics())
-        .merge(of_triggers())
-        .fallback(elsewhere)
-        .method_not_allowed_fallback(no_method)
-        .layer(EnvelopeLayer { app: Arc::clone(&app) })
-        .with_state(app)
-}
-
-/// A collection whose members are made by a POST.
-fn collection() -> MethodRouter<Arc<App>> {
-    get(list_queues::list).post(queues::create)
-}
-
-/// A queue, a topic or a group, with its verbs.
-fn member() -> MethodRouter<Arc<App>> {
-    let known = get(queues::get_or_why).delete(queues::delete).patch(update_queue::update);
-    known.post(queues::verb).fallback(queues::no_method)
-}
-
-fn of_cache() -> Router<Arc<App>> {
-    Router::new()
-        .route(paths::CACHE_REVALIDATE, post(cache::revalidate))
-        .route(paths::CACHE_VALUE, get(cache::get).post(cache::set).delete(cache::delete))
-}
-
-fn of_queues() -> Router<Arc<App>> {
-    let message = || get(messages::get).delete(messages::delete);
-    Router::new()
-        .route(paths::QUEUES, collection())
-        .route(paths::QUEUE, member())
-        .route(paths::DATA, get(data::get))
-        .route(paths::DEAD_LETTERS, get(dead_letters::list))
-        .route(paths::MESSAGE, message())
-        .route(paths::SHORT_QUEUES, collection())
-        .route(paths::SHORT_QUEUE, member())
-        .route(paths::SHORT_DATA, get(data::get))
-        .route(paths::SHORT_DEAD_LETTERS, get(dead_letters::list))
-        .route(paths::SHORT_MESSAGE, message())
-}
-
-fn of_topics() -> Router<Arc<App>> {
-    let partition = || delete(queues::delete).fallback(queues::no_method);
-    Router::new()
-        .route(paths::TOPICS, collection())
-        .route(paths::TOPIC, member())
-        .route(paths::TOPIC_DATA, get(data::get))
-        .route(paths::TOPIC_MESSAGE, get(messages::get))
-        .route(paths::GROUPS, collection())
-        .route(paths::GROUP, member())
-        .route(paths::PARTITIONS, get(list_queues::list))
-        .route(paths::PARTITION, partition())
-        .route(paths::SHORT_TOPICS, collection())
-        .route(paths::SHORT_TOPIC, member())
-        .route(paths::SHORT_TOPIC_DATA, get(data::get))
-        .route(paths::SHORT_TOPIC_MESSAGE, get(messages::get))
-        .route(paths::SHORT_GROUPS, collection())
-        .route(paths::SHORT_GROUP, member())
-        .route(paths::SHORT_PARTITIONS, get(list_queues::list))
-        .route(paths::SHORT_PARTITION, partition())
-}
-
-fn of_triggers() -> Router<Arc<App>> {
-    let trigger = || get(triggers::get).delete(triggers::delete);
-    let deployment = || get(deployments::get).delete(deployments::delete);
-    Router::new()
-        .route(paths::DEPLOYMENTS, get(deployments::list).post(deployments::create))
-        .route(paths::DEPLOYMENT, deployment())
-        .route(paths::SIGNING_SECRET, get(signing_secret::get))
-        .route(paths::SIGNING_SECRET_ROTATE, post(signing_secret::rotate))
-        .route(paths::TRIGGERS, get(triggers::list).post(triggers::create))
-        .route(paths::TRIGGER, trigger())
-        .route(paths::TRIGGER_PUSHES, get(triggers::pushes))
-        .route(paths::SHORT_DEPLOYMENTS, get(deployments::list).post(deployments::create))
-        .route(paths::SHORT_DEPLOYMENT, deployment())
-        .route(paths::SHORT_SIGNING_SECRET, get(signing_secret::get))
-        .route(paths::SHORT_SIGNING_SECRET_ROTATE, post(signing_secret::rotate))
-        .route(paths::SHORT_TRIGGERS, get(triggers::list).post(triggers::create))
-        .route(paths::SHORT_TRIGGER, trigger())
-        .route(paths::SHORT_TRIGGER_PUSHES, get(triggers::pushes))
-}
-
-/// Vercel's wire is known by the middle of its paths, whatever stands before.
-async fn elsewhere(State(app): State<Arc<App>>, request: Request) -> Response {
-    let path = request.uri().path();
-    if Place::of(path).is_none() {
-        return extract::no_route(path).into_response();
-    }
-    vercel::serve(&app, request).await.unwrap_or_else(IntoResponse::into_response)
-}
-
-async fn no_method(method: axum::http::Method) -> ApiError {
-    ApiError::new(ErrorCode::MethodNotAllowed, format!("this route does not take {method}"))
+    // `router` does the matching. axum sets `Content-Length` and strips the body of a `HEAD` response.
+    Router::new().fallback(envelope::serve).with_state(Arc::new(app))
 }

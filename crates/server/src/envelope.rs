@@ -1,125 +1,67 @@
-//! Around every handler: who may ask (`guard`), the request id, the body of errors, and what is told of each request
-//! (`request`).
+//! The pipeline of every request: route, check the caller (`guard`), run the handler, write any error, and
+//! record metrics and logs (`request`).
 //!
-//! Errors leave handlers as an [`ApiError`] among the response's extensions; here they get the id of the request and
-//! become `application/problem+json`, or what Vercel's clients read where it is their wire, and what went on inside goes to the log under the same id.
+//! An error travels as an [`ApiError`] in the response's extensions. Here it gets the request id and a body
+//! in the format of the request's protocol. Its internal cause goes only to the log, under the same id.
 
-use std::convert::Infallible;
-use std::future::Future;
-use std::pin::Pin;
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 
 use axum::body::Body;
-use axum::extract::Request;
+use axum::extract::{Request, State};
 use axum::http::HeaderValue;
 use axum::http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use http_body::Body as _;
 use millpond_api::{ErrorCode, problem};
-use tokio::task::futures::TaskLocalFuture;
-use tower::{Layer, Service};
+use tracing::Instrument as _;
 
 use crate::app::App;
-use crate::delivery::Deliveries;
 use crate::error::ApiError;
+use crate::extract::{ResourcePath, Target};
 use crate::guard;
+use crate::operations::Handler;
 use crate::request::{Observed, PHASES, Phases, REQUEST_ID};
-use crate::vercel::{Refusal, Refused};
+use crate::router::{Protocol, ROUTER, Routed};
+use crate::vercel::{Call, Refusal, Refused};
 
-/// Wraps handlers.
-#[derive(Clone)]
-pub(crate) struct EnvelopeLayer {
-    pub(crate) app: Arc<App>,
+/// Serves one request.
+pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Response {
+    let (parts, body) = request.into_parts();
+    let routed = ROUTER.route(&parts.method, parts.uri.path());
+    let protocol = routed.protocol;
+    let mut observed = Observed::begin(&app.observer, &parts, routed.label);
+    let span = observed.span.clone();
+    let mut work = pin!(PHASES.scope(Phases::default(), dispatch(&app, routed, &parts, body)));
+    let result = work.as_mut().instrument(span.clone()).await;
+    let _inside = span.enter();
+    let held = result.and_then(|response| app.answers.hold(response, parts.extensions.get()));
+    finish(&mut observed, protocol, held.into_response(), work.take_value())
 }
 
-impl<S> Layer<S> for EnvelopeLayer {
-    type Service = Envelope<S>;
-
-    fn layer(&self, inner: S) -> Envelope<S> {
-        Envelope { app: Arc::clone(&self.app), inner }
+/// Runs the checks that apply to every operation, then its handler. Only the handler reads the body.
+async fn dispatch(app: &App, routed: Routed<'_>, parts: &Parts, body: Body) -> Result<Response, ApiError> {
+    guard::check(&app.hosts, &parts.uri, &parts.headers)?;
+    let operation = routed.operation?;
+    let target = Target::resolve(app, routed.parameters)?;
+    match operation.handler {
+        Handler::Plain(handler) => handler(app, &target, parts, body).await,
+        Handler::Resource(kind, handler) => handler(app, &ResourcePath::new(kind, target), parts, body).await,
+        Handler::Vercel(push_token, handler) => Ok(match Call::read(app, target, parts, push_token).await {
+            Ok(call) => handler(app, &call, body).await.into_response(),
+            Err(refusal) => refusal.into_response(),
+        }),
     }
 }
 
-/// A wrapped handler.
-#[derive(Clone)]
-pub(crate) struct Envelope<S> {
-    app: Arc<App>,
-    inner: S,
-}
-
-pin_project_lite::pin_project! {
-    /// An answer in the making.
-    pub(crate) struct EnvelopeFuture<F> {
-        app: Arc<App>,
-        deliveries: Option<Deliveries>,
-        observed: Observed,
-        #[pin]
-        work: Work<F>,
-    }
-}
-
-pin_project_lite::pin_project! {
-    #[project = WorkProjection]
-    enum Work<F> {
-        Refused { error: Option<ApiError> },
-        Running { #[pin] inner: TaskLocalFuture<Phases, F> },
-    }
-}
-
-impl<S> Service<Request> for Envelope<S>
-where
-    S: Service<Request, Error = Infallible>,
-    S::Response: IntoResponse,
-{
-    type Response = Response;
-    type Error = Infallible;
-    type Future = EnvelopeFuture<S::Future>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request) -> Self::Future {
-        let observed = Observed::begin(&self.app.observer, &request);
-        let deliveries = request.extensions().get::<Deliveries>().cloned();
-        let work = match guard::check(&self.app.hosts, request.uri(), request.headers()) {
-            Ok(()) => Work::Running { inner: PHASES.scope(Phases::default(), self.inner.call(request)) },
-            Err(error) => Work::Refused { error: Some(error) },
-        };
-        EnvelopeFuture { app: Arc::clone(&self.app), deliveries, observed, work }
-    }
-}
-
-impl<F, R> Future for EnvelopeFuture<F>
-where
-    F: Future<Output = Result<R, Infallible>>,
-    R: IntoResponse,
-{
-    type Output = Result<Response, Infallible>;
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.project();
-        let span = this.observed.span.clone();
-        let _inside = span.enter();
-        match this.work.project() {
-            WorkProjection::Refused { error } => {
-                let response = error.take().map(IntoResponse::into_response).unwrap_or_default();
-                Poll::Ready(Ok(finish(this.observed, response, None)))
-            }
-            WorkProjection::Running { mut inner } => {
-                let Ok(response) = ready!(inner.as_mut().poll(context));
-                let phases = inner.take_value();
-                let held = this.app.answers.hold(response.into_response(), this.deliveries.as_ref());
-                let response = held.unwrap_or_else(IntoResponse::into_response);
-                Poll::Ready(Ok(finish(this.observed, response, phases)))
-            }
-        }
-    }
-}
-
-fn finish(observed: &mut Observed, mut response: Response, phases: Option<Phases>) -> Response {
-    if observed.is_vercel()
+fn finish(
+    observed: &mut Observed,
+    protocol: Protocol,
+    mut response: Response,
+    phases: Option<Phases>,
+) -> Response {
+    if protocol == Protocol::Vercel
         && let Some(error) = response.extensions_mut().remove::<ApiError>()
     {
         response = Refusal::from(error).into_response();

@@ -13,7 +13,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
 use bytes::{Bytes, BytesMut};
 use http_body::Body as _;
-use millpond_api::name::{EnvironmentName, Kind, ResourceName, check_topic_id, parse_id, split_verb};
+use millpond_api::name::{EnvironmentName, Kind, ResourceName, check_topic_id};
 use millpond_api::send::SendForm;
 use millpond_api::{ErrorCode, InputError};
 use percent_encoding::percent_decode_str;
@@ -21,10 +21,7 @@ use percent_encoding::percent_decode_str;
 use crate::app::App;
 use crate::convert::name;
 use crate::error::ApiError;
-use crate::paths;
-
-/// Segments of the longest path behind the version.
-const SEGMENTS_MAX: usize = 11;
+use crate::router::Parameters;
 
 /// An environment, and its name as text, which is how the engine knows it.
 pub(crate) struct Environment {
@@ -38,8 +35,47 @@ impl Environment {
     }
 }
 
-/// What a path names: a collection, a queue, a topic or a part of one, or something of it. Ids stand as they are in the path.
-pub(crate) struct Place<'a> {
+/// The environment and the path parameters of a routed request.
+pub(crate) struct Target<'a> {
+    /// The environment that the path or its Vercel region names, otherwise the default one.
+    pub(crate) environment: Arc<Environment>,
+    pub(crate) parameters: Parameters<'a>,
+}
+
+impl<'a> Target<'a> {
+    /// Determines the environment's name, without checking that the environment exists.
+    pub(crate) fn resolve(app: &App, parameters: Parameters<'a>) -> Result<Self, ApiError> {
+        let environment = match ["org", "project", "env", "region"].map(|name| parameters.get(name)) {
+            [Some(org), Some(project), Some(env), _] => {
+                Arc::new(Environment::new(EnvironmentName::new(org, project, env)?))
+            }
+            [.., Some(region)] if !app.vercel_regions.is_empty() => {
+                app.vercel_regions.get(region).cloned().ok_or_else(|| {
+                    let detail =
+                        format!("region {region} has no environment here, vercel-region gives it one");
+                    ApiError::field("region", region, detail)
+                })?
+            }
+            _ => Arc::clone(&app.default_environment),
+        };
+        Ok(Self { environment, parameters })
+    }
+
+    /// Returns a path parameter as it was sent, or `""` if the route has none of that name.
+    pub(crate) fn raw(&self, name: &str) -> &'a str {
+        self.parameters.get(name).unwrap_or_default()
+    }
+
+    /// Returns the validated id of a trigger or deployment.
+    pub(crate) fn id(&self, name: &str) -> Result<&'a str, ApiError> {
+        let id = self.raw(name);
+        check_topic_id(id).map_err(|fault| fault.at(name, id))?;
+        Ok(id)
+    }
+}
+
+/// The path of a queue, topic, group or partition, or of a collection of them. Ids are validated on use.
+pub(crate) struct ResourcePath<'a> {
     pub(crate) environment: Arc<Environment>,
     /// What it is, or what is in the collection.
     pub(crate) kind: Kind,
@@ -47,28 +83,14 @@ pub(crate) struct Place<'a> {
     topic: &'a str,
     /// Its own id.
     id: &'a str,
-    pub(crate) verb: Option<&'a str>,
     /// The id of a message, where the path has one.
     pub(crate) message: &'a str,
 }
 
-impl<'a> Place<'a> {
-    /// Reads the path of a route in [`paths`] that names queues or topics.
-    pub(crate) fn of(app: &App, path: &'a str) -> Result<Self, ApiError> {
-        let (environment, below) = split(app, path)?;
-        let (kind, topic, own) = match below[..] {
-            ["queues", ref rest @ ..] => (Kind::Queue, "", rest),
-            ["topics", topic, "groups", ref rest @ ..] => (Kind::Group, topic, rest),
-            ["topics", topic, "partitions", ref rest @ ..] => (Kind::Partition, topic, rest),
-            ["topics", ref rest @ ..] => (Kind::Topic, "", rest),
-            _ => return Err(no_route(path)),
-        };
-        let (id, verb) = split_verb(own.first().copied().unwrap_or_default());
-        let topic_verb = split_verb(topic).1;
-        if topic_verb.is_some() || verb.is_some() && own.len() > 1 {
-            return Err(no_route(path));
-        }
-        Ok(Self { environment, kind, topic, id, verb, message: own.get(2).copied().unwrap_or_default() })
+impl<'a> ResourcePath<'a> {
+    pub(crate) fn new(kind: Kind, target: Target<'a>) -> Self {
+        let [topic, id, message] = ["topic", kind.noun(), "message"].map(|name| target.raw(name));
+        Self { environment: target.environment, kind, topic, id, message }
     }
 
     /// The core's name of what the path names, its ids checked.
@@ -104,72 +126,6 @@ impl<'a> Place<'a> {
     /// The whole name of what the core calls so.
     pub(crate) fn name_of(&self, name: &str) -> Result<ResourceName, ApiError> {
         Ok(name::whole(self.environment.name.clone(), name)?)
-    }
-}
-
-/// An environment, and the id of a trigger or a deployment of it where the path has one.
-pub(crate) struct Member<'a> {
-    pub(crate) environment: Arc<Environment>,
-    /// What the id is of.
-    noun: &'static str,
-    id: &'a str,
-}
-
-impl<'a> Member<'a> {
-    /// Reads the path of a route in [`paths`] that names triggers, deployments or the signing secret.
-    pub(crate) fn of(app: &App, path: &'a str) -> Result<Self, ApiError> {
-        let (environment, below) = split(app, path)?;
-        let (noun, id) = match below[..] {
-            ["triggers", id, ..] => ("trigger", id),
-            ["deployments", id] => ("deployment", id),
-            _ => ("", ""),
-        };
-        // They have no verbs.
-        if split_verb(id).1.is_some() {
-            return Err(no_route(path));
-        }
-        Ok(Self { environment, noun, id })
-    }
-
-    /// The id, checked.
-    pub(crate) fn id(&self) -> Result<&'a str, ApiError> {
-        check_topic_id(self.id).map_err(|fault| fault.at(self.noun, self.id))?;
-        Ok(self.id)
-    }
-}
-
-/// The environment that a path is in, and the segments behind that.
-fn split<'a>(app: &App, path: &'a str) -> Result<(Arc<Environment>, Vec<&'a str>), ApiError> {
-    let rest = path.strip_prefix(paths::VERSION_PREFIX).unwrap_or_default();
-    let segments: Vec<&str> = rest.splitn(SEGMENTS_MAX, '/').collect();
-    match segments[..] {
-        ["orgs", org, "projects", project, "envs", env, ref below @ ..] => {
-            Ok((environment(org, project, env)?, below.to_vec()))
-        }
-        _ => Ok((Arc::clone(&app.default_environment), segments)),
-    }
-}
-
-/// A path that no route has.
-pub(crate) fn no_route(path: &str) -> ApiError {
-    ApiError::new(ErrorCode::NotFound, format!("no route {path}"))
-}
-
-fn environment(org: &str, project: &str, env: &str) -> Result<Arc<Environment>, ApiError> {
-    Ok(Arc::new(Environment::new(EnvironmentName::new(org, project, env)?)))
-}
-
-/// The organization and project of the path of [`paths::ENVIRONMENTS`].
-pub(crate) fn project_of(path: &str) -> Result<(&str, &str), ApiError> {
-    let segments: Vec<&str> =
-        path.strip_prefix(paths::VERSION_PREFIX).unwrap_or_default().split('/').collect();
-    match segments[..] {
-        ["orgs", org, "projects", project, "envs"] => {
-            parse_id("org", org)?;
-            parse_id("project", project)?;
-            Ok((org, project))
-        }
-        _ => Err(no_route(path)),
     }
 }
 

@@ -45,15 +45,15 @@ mod linger;
 mod making;
 mod metrics;
 pub mod openapi;
-mod paths;
+mod operations;
 mod pieces;
 mod pushes;
 mod request;
+mod router;
 mod runtime_cache;
 mod serve;
 mod shutdown;
 mod stream;
-mod verb;
 mod vercel;
 
 pub use answers::ANSWERS_BYTES_MAX;

@@ -4,22 +4,17 @@
 //! (`cargo run -p millpond-server --example openapi > docs/openapi.json`). Router tests hold every answer that they get
 //! against it (`tests/it/documented.rs`).
 
-mod backups;
-mod cache;
-mod errors;
-mod operation;
-mod operations;
-mod topics;
-mod triggers;
+mod entry;
+pub(crate) mod errors;
 
 use std::sync::LazyLock;
 
 use millpond_api::schema;
 use serde_json::{Map, Value, json};
 
-use operation::Operation;
+pub(crate) use entry::{Entry, JSON};
 
-use crate::paths;
+use crate::operations::OPERATIONS;
 
 /// The document as it is served and kept: JSON with a line feed at its end.
 pub fn text() -> &'static str {
@@ -31,10 +26,12 @@ pub fn text() -> &'static str {
 pub fn document() -> Value {
     let mut paths = Map::new();
     let mut responses = Map::new();
-    for (path, operation) in placed() {
-        let method = operation.method;
-        let entry = paths.entry(path.clone()).or_insert_with(|| json!({}));
-        entry[method] = operation.render(&path, &mut responses);
+    for operation in OPERATIONS.iter() {
+        for (prefix, id_prefix) in operation.mount.prefixes() {
+            let path = format!("{prefix}/{}", operation.path);
+            let entry = operation.entry.render(&path, id_prefix, &mut responses);
+            paths.entry(path).or_insert_with(|| json!({}))[operation.method.as_str().to_lowercase()] = entry;
+        }
     }
     json!({
         "openapi": "3.1.0",
@@ -60,7 +57,7 @@ pub fn document() -> Value {
         ],
         "paths": paths,
         "components": {
-            "headers": operation::headers(),
+            "headers": entry::headers(),
             "responses": responses,
             "schemas": schema::components(),
         },
@@ -73,31 +70,6 @@ const DESCRIPTION: &str = "Paths directly below `/v1` mean the default environme
     are not named here are refused. Refused calls store nothing. Every answer carries `Millpond-Request-Id`. What is not \
     HTTP at all, or has a head beyond the server's bounds, is answered with a bare 400, 414 or 431.";
 
-/// Every operation with its path: those of what an environment holds twice, in the default environment and in any.
-fn placed() -> Vec<(String, Operation)> {
-    type Table = fn() -> Vec<Operation>;
-    let collections: [(_, _, Table); 10] = [
-        (paths::SHORT_QUEUES, "default.", operations::of_queues),
-        (paths::QUEUES, "", operations::of_queues),
-        (paths::SHORT_TOPICS, "default.", topics::of_topics),
-        (paths::TOPICS, "", topics::of_topics),
-        (paths::SHORT_TRIGGERS, "default.", triggers::of_triggers),
-        (paths::TRIGGERS, "", triggers::of_triggers),
-        (paths::SHORT_DEPLOYMENTS, "default.", triggers::of_deployments),
-        (paths::DEPLOYMENTS, "", triggers::of_deployments),
-        (paths::SHORT_SIGNING_SECRET, "default.", triggers::of_signing_secret),
-        (paths::SIGNING_SECRET, "", triggers::of_signing_secret),
-    ];
-    let of_collections = collections.into_iter().flat_map(|(collection, prefix, table)| {
-        table().into_iter().map(move |operation| {
-            (format!("{collection}{}", operation.path), operation.with_id_prefix(prefix))
-        })
-    });
-    let others = operations::others().into_iter().chain(backups::operations()).chain(cache::operations());
-    let others = others.map(|operation| (operation.path.to_owned(), operation));
-    of_collections.chain(others).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -105,42 +77,27 @@ mod tests {
     use millpond_api::ErrorCode;
 
     use super::*;
-    use crate::handlers::queues::{GROUP_VERBS, TOPIC_VERBS, VERBS};
-
-    fn paths_of(document: &Value) -> Vec<String> {
-        document["paths"].as_object().expect("an object").keys().cloned().collect()
-    }
+    use crate::router::ROUTER;
 
     #[test]
     fn every_route_is_documented() {
         let document = document();
-        let source = include_str!("paths.rs");
-        let is_route = |text: &&str| text.starts_with('/') && !text.starts_with("//") && !text.ends_with('/');
-        let routes: Vec<_> = source.split('"').filter(is_route).collect();
-        assert!(routes.len() >= 8 && routes.contains(&paths::HEALTH), "{routes:?}");
-        for route in routes {
-            assert!(document["paths"].get(route).is_some(), "{route}");
+        for operation in OPERATIONS.iter() {
+            for (prefix, _) in operation.mount.prefixes() {
+                let path = format!("{prefix}/{}", operation.path);
+                let entry = &document["paths"][&path][operation.method.as_str().to_lowercase()];
+                assert!(entry["summary"].as_str().is_some_and(|summary| !summary.is_empty()), "{path}");
+                assert_ne!(entry["responses"]["200"]["content"], json!({}), "{path}");
+            }
         }
     }
 
     #[test]
     fn every_verb_is_documented_and_every_documented_verb_is_one() {
-        let document = document();
-        for (member, verbs) in [
-            (paths::SHORT_QUEUE, &VERBS[..]),
-            (paths::QUEUE, &VERBS),
-            (paths::SHORT_TOPIC, &TOPIC_VERBS),
-            (paths::TOPIC, &TOPIC_VERBS),
-            (paths::SHORT_GROUP, &GROUP_VERBS),
-            (paths::GROUP, &GROUP_VERBS),
-        ] {
-            let prefix = format!("{member}:");
-            let documented = paths_of(&document).into_iter().filter(|path| path.starts_with(&prefix)).count();
-            assert_eq!(documented, verbs.len(), "{member}");
-            for (verb, method) in verbs {
-                let item = &document["paths"][format!("{prefix}{verb}")];
-                let methods: Vec<_> = item.as_object().expect(verb).keys().cloned().collect();
-                assert_eq!(methods, [method.as_str().to_lowercase()], "{verb}");
+        for (path, item) in document()["paths"].as_object().expect("an object") {
+            for name in ["DELETE", "GET", "PATCH", "POST", "PUT"] {
+                let routed = ROUTER.route(&name.parse().expect("a method"), path).operation.is_ok();
+                assert_eq!(routed, item.get(name.to_lowercase()).is_some(), "{name} {path}");
             }
         }
     }

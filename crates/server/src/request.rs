@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use millpond_api::ErrorCode;
 use tokio::time::Instant;
 use tracing::Span;
 
 use crate::metrics::{Ending, HttpMetrics};
-use crate::verb::Verb;
+use crate::router::Label;
 
 /// The header that carries the request id.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("millpond-request-id");
@@ -157,29 +157,23 @@ pub(crate) struct Observed {
     pub(crate) id: HeaderValue,
     pub(crate) span: Span,
     method: &'static str,
-    verb: Verb,
+    label: Label,
     begun: Instant,
     ended: bool,
 }
 
 impl Observed {
-    pub(crate) fn begin(observer: &Arc<Observer>, request: &Request) -> Self {
-        let id = observer.ids.for_request(request.headers());
-        let verb = Verb::of(request.method(), request.uri().path());
-        let method = known_method(request.method());
-        let span = tracing::info_span!("request", request_id = text(&id), method, route = verb.route());
+    pub(crate) fn begin(observer: &Arc<Observer>, parts: &Parts, label: Label) -> Self {
+        let id = observer.ids.for_request(&parts.headers);
+        let method = known_method(&parts.method);
+        let span = tracing::info_span!("request", request_id = text(&id), method, route = label.route);
         observer.http.request_began();
-        Self { observer: Arc::clone(observer), id, span, method, verb, begun: Instant::now(), ended: false }
+        Self { observer: Arc::clone(observer), id, span, method, label, begun: Instant::now(), ended: false }
     }
 
     /// The id as text.
     pub(crate) fn id(&self) -> &str {
         text(&self.id)
-    }
-
-    /// It speaks Vercel's wire.
-    pub(crate) fn is_vercel(&self) -> bool {
-        self.verb.is_vercel()
     }
 
     /// The answer will be an error.
@@ -202,7 +196,7 @@ impl Observed {
     fn count(&mut self, ending: Ending) -> Duration {
         let took = self.begun.elapsed();
         self.ended = true;
-        self.observer.http.request_ended(self.verb, ending, took);
+        self.observer.http.request_ended(self.label, ending, took);
         took
     }
 
@@ -212,7 +206,7 @@ impl Observed {
             tracing::warn!(
                 request_id = self.id(),
                 method = self.method,
-                route = self.verb.route(),
+                route = self.label.route,
                 status,
                 duration_ms = milliseconds(took),
                 body_ms = milliseconds(phases.body.get()),

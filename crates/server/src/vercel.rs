@@ -12,37 +12,38 @@
 //! They are made by their first use ([`Call::makes_log`], [`Call::makes_group`]). Bodies and headers are read and written by `millpond_api::vercel`.
 
 mod answer_body;
-mod batch;
+pub(crate) mod batch;
 mod credential;
-mod lease;
-mod receive;
+pub(crate) mod lease;
+pub(crate) mod receive;
 mod refusal;
-mod send;
+pub(crate) mod send;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use axum::extract::Request;
-use axum::http::{HeaderMap, Method};
-use axum::response::Response;
+use axum::http::HeaderMap;
+use axum::http::request::Parts;
+use millpond_api::InputError;
 use millpond_api::vercel::header;
-use millpond_api::vercel::path::{Endpoint, Names, Place};
+use millpond_api::vercel::path::Names;
 use millpond_core::command::{CreateQueue, Start};
 
 use crate::app::App;
 use crate::delivery::Deliveries;
-use crate::error::ApiError;
-use crate::extract::{self, Environment};
+use crate::extract::{Environment, Target};
 use crate::making::make;
+use crate::router::Parameters;
 
+pub(crate) use credential::PushToken;
 pub(crate) use refusal::{Refusal, Refused};
 
 /// Which environment a region's name in a path stands for.
 pub(crate) type Regions = BTreeMap<String, Arc<Environment>>;
 
 /// What a call is about, but for its body.
-struct Call<'a> {
+pub(crate) struct Call<'a> {
     environment: Arc<Environment>,
     names: Names,
     deployment: Option<&'a str>,
@@ -51,6 +52,24 @@ struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
+    /// Validates the path and the deployment header, and checks the push token if there is one.
+    pub(crate) async fn read(
+        app: &App,
+        target: Target<'_>,
+        parts: &'a Parts,
+        push_token: PushToken,
+    ) -> Result<Self, Refusal> {
+        let call = Call {
+            environment: target.environment,
+            names: names(&target.parameters)?,
+            deployment: header::deployment(|name| parts.headers.get(name).map(|value| value.as_bytes()))?,
+            headers: &parts.headers,
+            deliveries: parts.extensions.get().cloned(),
+        };
+        credential::check(app, &call, push_token).await?;
+        Ok(call)
+    }
+
     /// The first header of this name.
     fn header(&self, name: &str) -> Option<&'a [u8]> {
         self.headers.get(name).map(|value| value.as_bytes())
@@ -85,51 +104,10 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Answers a call. Its path has to be one of this wire.
-pub(crate) async fn serve(app: &App, request: Request) -> Result<Response, Refusal> {
-    let (parts, body) = request.into_parts();
-    let path = parts.uri.path();
-    let place = Place::of(path).ok_or_else(|| extract::no_route(path))?;
-    let endpoint = place.endpoint.ok_or_else(|| extract::no_route(path))?;
-    let acknowledges = parts.method == Method::DELETE && endpoint == Endpoint::Lease;
-    let is_taken = match endpoint {
-        Endpoint::Batch | Endpoint::Receive | Endpoint::ReceiveById | Endpoint::Send => {
-            parts.method == Method::POST
-        }
-        Endpoint::Lease => acknowledges || parts.method == Method::PATCH,
-        Endpoint::Visibility => parts.method == Method::PATCH,
-    };
-    if !is_taken {
-        return Err(ApiError::method_not_allowed(endpoint.allow()).into());
-    }
-    let named = |name: &str| parts.headers.get(name).map(|value| value.as_bytes());
-    let call = Call {
-        environment: environment(app, &place)?,
-        names: place.names()?,
-        deployment: header::deployment(named)?,
-        headers: &parts.headers,
-        deliveries: parts.extensions.get().cloned(),
-    };
-    credential::check(app, &call, endpoint).await?;
-    match endpoint {
-        Endpoint::Batch => batch::send(app, &call, body).await,
-        Endpoint::Lease if acknowledges => lease::acknowledge(app, &call).await,
-        Endpoint::Lease | Endpoint::Visibility => lease::change(app, &call, body).await,
-        Endpoint::Receive => receive::receive(app, &call).await,
-        Endpoint::ReceiveById => receive::receive_by_id(app, &call).await,
-        Endpoint::Send => send::send(app, &call, body).await,
-    }
-}
-
-/// The environment that a path's region stands for. While no region has one, all of them are the default environment.
-fn environment(app: &App, place: &Place<'_>) -> Result<Arc<Environment>, ApiError> {
-    let Some(region) = place.region().filter(|_| !app.vercel_regions.is_empty()) else {
-        return Ok(Arc::clone(&app.default_environment));
-    };
-    app.vercel_regions.get(region).cloned().ok_or_else(|| {
-        let detail = format!("region {region} has no environment here, vercel-region gives it one");
-        ApiError::field("region", region, detail)
-    })
+/// Decodes the names in a path.
+pub(crate) fn names(parameters: &Parameters<'_>) -> Result<Names, InputError> {
+    let id = parameters.get("message").or(parameters.get("handle")).unwrap_or_default();
+    Names::decode(parameters.get("topic").unwrap_or_default(), parameters.get("group"), id)
 }
 
 /// Bits that nobody can foresee, and that are hardly ever the same twice.

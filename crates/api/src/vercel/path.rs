@@ -5,47 +5,15 @@ use crate::event::binary::percent_decode;
 use crate::input_error::{Fault, InputError};
 use crate::limits::VERCEL_NAME_BYTES_MAX;
 
-/// What parts a path's prefix from what it names.
+/// The segments that identify a path of this API.
 const MARK: &str = "/api/v3/topic/";
 
-/// What can be asked for.
+/// A path of the Vercel Queues API, split at `/api/v3/` and not decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Endpoint {
-    /// Send many messages.
-    Batch,
-    /// Acknowledge or change a lease.
-    Lease,
-    /// Take messages.
-    Receive,
-    /// Take the message of this id.
-    ReceiveById,
-    /// Send one message.
-    Send,
-    /// Change a lease; another spelling.
-    Visibility,
-}
-
-impl Endpoint {
-    /// Methods that it takes, as they stand in `Allow`.
-    pub fn allow(self) -> &'static str {
-        match self {
-            Endpoint::Batch | Endpoint::Receive | Endpoint::ReceiveById | Endpoint::Send => "POST",
-            Endpoint::Lease => "DELETE, PATCH",
-            Endpoint::Visibility => "PATCH",
-        }
-    }
-}
-
-/// A path in its parts, none of them decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place<'p> {
-    /// What stands before, without its last slash.
+pub struct VercelPath<'p> {
     prefix: &'p str,
-    /// What is asked for; `None`: there is no such thing.
-    pub endpoint: Option<Endpoint>,
-    topic: &'p str,
-    group: &'p str,
-    id: &'p str,
+    /// The part that selects the operation, starting with `topic/`.
+    pub rest: &'p str,
 }
 
 /// What a path names, decoded.
@@ -59,29 +27,11 @@ pub struct Names {
     pub id: String,
 }
 
-impl<'p> Place<'p> {
-    /// A path of this wire; `None`: of another.
+impl<'p> VercelPath<'p> {
+    /// Splits a path, or returns `None` if it does not belong to this API.
     pub fn of(path: &'p str) -> Option<Self> {
-        let (prefix, rest) = path.split_once(MARK)?;
-        let mut segments = [""; 7];
-        let mut count = 0;
-        for segment in rest.split('/') {
-            if let Some(slot) = segments.get_mut(count) {
-                *slot = segment;
-            }
-            count += 1;
-        }
-        let place = |endpoint, group, id| Place { prefix, endpoint, topic: segments[0], group, id };
-        let [_, first, group, kind, id, last, _] = segments;
-        Some(match (count, first, kind, last) {
-            (1, ..) => place(Some(Endpoint::Send), "", ""),
-            (2, "batch", ..) => place(Some(Endpoint::Batch), "", ""),
-            (3, "consumer", ..) => place(Some(Endpoint::Receive), group, ""),
-            (5, "consumer", "id", _) => place(Some(Endpoint::ReceiveById), group, id),
-            (5, "consumer", "lease", _) => place(Some(Endpoint::Lease), group, id),
-            (6, "consumer", "lease", "visibility") => place(Some(Endpoint::Visibility), group, id),
-            _ => place(None, "", ""),
-        })
+        let (prefix, rest) = path.split_at(path.find(MARK)?);
+        Some(Self { prefix, rest: rest.strip_prefix("/api/v3/")? })
     }
 
     /// The region that the prefix names: its last two segments are `r` and the region.
@@ -89,16 +39,18 @@ impl<'p> Place<'p> {
         let (before, region) = self.prefix.rsplit_once('/')?;
         before.ends_with("/r").then_some(region)
     }
+}
 
-    /// What the path names.
-    pub fn names(&self) -> Result<Names, InputError> {
-        let topic = decoded("topic", self.topic)?;
-        check_name("topic", &topic)?;
-        let group = decoded("consumer", self.group)?;
-        if !matches!(self.endpoint, None | Some(Endpoint::Batch | Endpoint::Send)) {
-            check_name("consumer", &group)?;
-        }
-        Ok(Names { topic, group, id: decoded("id", self.id)? })
+impl Names {
+    /// Decodes and validates the parameters of a path.
+    pub fn decode(topic: &str, group: Option<&str>, id: &str) -> Result<Self, InputError> {
+        let name = |field, segment| {
+            let name = decoded(field, segment)?;
+            check_name(field, &name).map(|()| name)
+        };
+        let topic = name("topic", topic)?;
+        let group = group.map(|group| name("consumer", group)).transpose()?.unwrap_or_default();
+        Ok(Self { topic, group, id: decoded("id", id)? })
     }
 }
 
@@ -124,65 +76,6 @@ mod tests {
 
     use super::*;
 
-    fn endpoint(path: &str) -> Option<Endpoint> {
-        Place::of(path).expect("it is of this wire").endpoint
-    }
-
-    #[test]
-    fn a_path_has_its_endpoint_whatever_stands_before_it() {
-        for prefix in ["", "/r/iad1", "/_svc/_queues", "/v1/queues", "//"] {
-            for (rest, expected) in [
-                ("t", Some(Endpoint::Send)),
-                ("batch", Some(Endpoint::Send)),
-                ("t/batch", Some(Endpoint::Batch)),
-                ("t/consumer/g", Some(Endpoint::Receive)),
-                ("t/consumer/g/id/m", Some(Endpoint::ReceiveById)),
-                ("t/consumer/g/lease/h", Some(Endpoint::Lease)),
-                ("t/consumer/g/lease/h/visibility", Some(Endpoint::Visibility)),
-                ("", Some(Endpoint::Send)),
-                ("t/", None),
-                ("t/batch/", None),
-                ("t/consumer", None),
-                ("t/consumers/g", None),
-                ("t/consumer/g/id", None),
-                ("t/consumer/g/id/m/x", None),
-                ("t/consumer/g/ids/m", None),
-                ("t/consumer/g/lease/h/x", None),
-                ("t/consumer/g/lease/h/visibility/x", None),
-                ("t/consumer/g/lease/h/visibility/x/y", None),
-                ("t/x/g/lease/h", None),
-            ] {
-                assert_eq!(endpoint(&format!("{prefix}/api/v3/topic/{rest}")), expected, "{prefix} {rest}");
-            }
-        }
-        for path in ["/", "/api/v3/topic", "/api/v3/topics/t", "/api/v2/topic/t", "/api%2Fv3/topic/t"] {
-            assert_eq!(Place::of(path), None, "{path}");
-        }
-        assert_eq!(endpoint("/api/v3/topic/api/batch"), Some(Endpoint::Batch));
-    }
-
-    #[test]
-    fn segments_are_decoded_after_they_were_parted() {
-        let names = |path: &str| Place::of(path).expect("it is of this wire").names();
-        let found = names("/api/v3/topic/my%2Dtopic/consumer/g%5f/lease/a%2Fb%21").expect("names");
-        assert_eq!((&*found.topic, &*found.group, &*found.id), ("my-topic", "g_", "a/b!"));
-        let long = "t".repeat(VERCEL_NAME_BYTES_MAX);
-        assert!(names(&format!("/api/v3/topic/{long}")).is_ok());
-        for (path, field) in [
-            ("/api/v3/topic/", "topic"),
-            (&format!("/api/v3/topic/{long}t"), "topic"),
-            ("/api/v3/topic/a.b", "topic"),
-            ("/api/v3/topic/a%2Fb/batch", "topic"),
-            ("/api/v3/topic/t/consumer/", "consumer"),
-            ("/api/v3/topic/t/consumer/g%20", "consumer"),
-            ("/api/v3/topic/%ff", "topic"),
-            ("/api/v3/topic/t/consumer/g/id/%ff", "id"),
-        ] {
-            let error = names(path).expect_err(path);
-            assert_eq!(error.field.as_deref(), Some(field), "{path}");
-        }
-    }
-
     #[test]
     fn a_region_is_the_last_of_the_prefix_behind_an_r() {
         for (path, region) in [
@@ -195,7 +88,7 @@ mod tests {
             ("r/iad1/api/v3/topic/t", None),
             ("/api/v3/topic/t", None),
         ] {
-            assert_eq!(Place::of(path).expect("it is of this wire").region(), region, "{path}");
+            assert_eq!(VercelPath::of(path).expect("it is of this wire").region(), region, "{path}");
         }
     }
 
@@ -203,8 +96,8 @@ mod tests {
         #[test]
         fn any_path_is_told_apart_without_fail(prefix in "[/ra-z%]{0,12}", rest in "[/a-z%0-9]{0,60}") {
             let path = format!("{prefix}/api/v3/topic/{rest}");
-            let place = Place::of(&path).expect("it is of this wire");
-            let _ = (place.region(), place.names());
+            let path = VercelPath::of(&path).expect("it is of this wire");
+            let _ = (path.region(), Names::decode(&rest, Some(&rest), &rest), Names::decode("t", None, &rest));
         }
     }
 }

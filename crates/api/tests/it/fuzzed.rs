@@ -18,7 +18,7 @@ use millpond_api::signing_secret::RotateRequest;
 use millpond_api::trigger::TriggerBody;
 use millpond_api::vercel::handle::{ReceiptHandle, original_of};
 use millpond_api::vercel::header::{ReceiveOptions, SendOptions, client_time, deployment};
-use millpond_api::vercel::path::Place;
+use millpond_api::vercel::path::{Names, VercelPath};
 use millpond_api::vercel::{self, multipart, visibility};
 use millpond_api::{DataKind, Event, EventData, duration, limits, time};
 use proptest::collection::vec;
@@ -96,7 +96,8 @@ fn parse_vercel(bytes: &[u8]) {
     let _ = (SendOptions::read(header), ReceiveOptions::read(header), visibility::parse(bytes));
     let _ = (deployment(header), client_time(header), vercel::event("t", header));
     if let Ok(text) = std::str::from_utf8(bytes) {
-        let _ = (multipart::boundary_of(text), Place::of(text).map(|place| place.names()));
+        let _ = (multipart::boundary_of(text), VercelPath::of(text).map(|path| path.region()));
+        let _ = (Names::decode(text, Some(text), text), Names::decode("t", None, text));
         let _ = (ReceiptHandle::parse(text), original_of(text));
     }
 }

@@ -13,8 +13,7 @@ use millpond_core::outcome::Grant;
 use millpond_core::row::{self, Data, DeadLetter, DeadReason, DeliveryRow, DeliveryState, MessageContent};
 
 use crate::error::ApiError;
-use crate::extract::Place;
-use crate::paths;
+use crate::extract::ResourcePath;
 
 /// The attribute that tells events apart.
 const ID: &str = "id";
@@ -43,7 +42,7 @@ pub(crate) fn content_type_of(content: &MessageContent) -> Result<String, ApiErr
 /// Where data is that is too large to be in an answer; `None`: it is in there.
 pub(crate) fn data_url(home: &ResourceName, message: MessageId, content: &MessageContent) -> Option<String> {
     match content.data {
-        Data::Chunked { .. } => Some(paths::data_url(home, message)),
+        Data::Chunked { .. } => Some(format!("/v1/{home}/messages/{message}/data")),
         Data::Whole(_) => None,
     }
 }
@@ -55,7 +54,7 @@ pub(crate) fn new_message(event: Event, delay: Option<Duration>) -> NewMessage {
 
 /// The answer to a lease call.
 pub(crate) fn render_grants(
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     grants: &[Grant],
     contents: &[Arc<MessageContent>],
     as_batch: bool,
@@ -68,7 +67,7 @@ pub(crate) fn render_grants(
     let events =
         events.map(|(grant, content)| event_of(grant.message, grant.dead_letter.as_deref(), content));
     let events: Vec<Event> = events.collect::<Result<_, _>>()?;
-    let home = place.name_of(&place.queue()?)?;
+    let home = path.name_of(&path.queue()?)?;
     let urls = grants.iter().zip(contents).map(|(grant, content)| data_url(&home, grant.message, content));
     let urls: Vec<Option<String>> = urls.collect();
     let named = grants.iter().zip(&ids).zip(events.iter().zip(&urls));
@@ -78,7 +77,7 @@ pub(crate) fn render_grants(
         data_url: url.as_deref(),
         lease_generation: grant.generation.0,
         // Of a queue the delivery is the message's own.
-        delivery: (place.kind == Kind::Topic).then_some(grant.delivery.0),
+        delivery: (path.kind == Kind::Topic).then_some(grant.delivery.0),
         delivery_count: u64::from(grant.delivery_count),
         lease_expire_time: grant.lease_until.as_millis(),
     });
@@ -90,18 +89,18 @@ pub(crate) fn render_grants(
 pub(crate) fn message_of(
     row: &DeliveryRow,
     content: &MessageContent,
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
 ) -> Result<Message, ApiError> {
     let id = row.message_id();
     let dead_letter = row.dead_letter.as_deref();
     let death = dead_letter.map(|dead| {
         // A group is named by its path; of a queue the id is told.
         let within = if dead.queue.contains('/') { "" } else { "queues/" };
-        let queue = format!("{}/{within}{}", place.environment.name, dead.queue);
+        let queue = format!("{}/{within}{}", path.environment.name, dead.queue);
         MessageDeath { time: dead.at.as_millis(), reason: reason_of(dead.reason), queue }
     });
     let state = state_from_core(row.state);
-    let home = place.name_of(&place.queue()?)?;
+    let home = path.name_of(&path.queue()?)?;
     let due_in = |wanted: MessageState| (state == wanted).then(|| row.due_at.as_millis());
     Ok(Message {
         message_id: id.to_string(),
@@ -128,12 +127,12 @@ pub(crate) fn message_of(
 pub(crate) fn messages_of(
     rows: &[DeliveryRow],
     contents: &[Arc<MessageContent>],
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
 ) -> Result<Vec<Message>, ApiError> {
     if rows.len() != contents.len() {
         return Err(ApiError::internal(format!("{} messages, {} contents", rows.len(), contents.len())));
     }
-    rows.iter().zip(contents).map(|(row, content)| message_of(row, content, place)).collect()
+    rows.iter().zip(contents).map(|(row, content)| message_of(row, content, path)).collect()
 }
 
 /// The event as it is shown: with its data, unless that is elsewhere.

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
 use millpond_api::name::EnvironmentName;
@@ -11,11 +12,15 @@ use super::{json, triggers};
 use crate::app::App;
 use crate::backups::{Backups, NotBegun};
 use crate::error::ApiError;
-use crate::extract::{self, Query};
+use crate::extract::{self, Query, Target};
 
-pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let backups = backups_of(&app)?;
+pub(crate) async fn create(
+    app: &App,
+    _: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let backups = backups_of(app)?;
     let query = Query::of(&parts.uri, &["environments"])?;
     let environments: Result<Vec<String>, _> = match query.text("environments") {
         None => Ok(Vec::new()),
@@ -25,7 +30,7 @@ pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Res
         }
     };
     let environments = environments?;
-    extract::check_no_fields(&triggers::body_of(&app, &parts, body).await?)?;
+    extract::check_no_fields(&triggers::body_of(app, parts, body).await?)?;
     match backups.begin(&app.engine, environments) {
         Ok(begun) => Ok(json(begun.render())),
         Err(NotBegun::Running(name)) => Err(ApiError::new(
@@ -38,14 +43,19 @@ pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Res
     }
 }
 
-pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    Query::of(request.uri(), &[])?;
-    let id = request.uri().path().rsplit('/').next().unwrap_or_default();
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let id = target.raw("backup");
     let missing = || {
         let detail = format!("no backup {id:?} was begun since the server was started");
         ApiError::new(ErrorCode::NotFound, detail)
     };
-    Ok(json(backups_of(&app)?.get(id).ok_or_else(missing)?.render()))
+    Ok(json(backups_of(app)?.get(id).ok_or_else(missing)?.render()))
 }
 
 fn backups_of(app: &App) -> Result<&Arc<Backups>, ApiError> {

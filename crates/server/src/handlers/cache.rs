@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::Response;
 use millpond_api::limits::VERCEL_CACHE_VALUE_BYTES_MAX;
@@ -12,15 +13,19 @@ use millpond_api::{ErrorCode, InputError};
 use super::json;
 use crate::app::App;
 use crate::error::ApiError;
-use crate::extract::{self, Query};
-use crate::paths;
+use crate::extract::{self, Query, Target};
 use crate::runtime_cache::RuntimeCache;
 
 /// What Vercel's clients send: the one for Python nothing, the one for Node text.
 const CONTENT_TYPES: &str = "application/json, text/plain or none";
 
-pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (cache, key) = of_key(&app, request.uri())?;
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let (cache, key) = of_key(app, target, &parts.uri)?;
     let missing = || ApiError::new(ErrorCode::ValueNotFound, "the runtime cache has no value under this key");
     let value = cache.get(&key, app.engine.now()).ok_or_else(missing)?;
     let mut response = json(value);
@@ -28,9 +33,13 @@ pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result
     Ok(response)
 }
 
-pub(crate) async fn set(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let (cache, key) = of_key(&app, &parts.uri)?;
+pub(crate) async fn set(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (cache, key) = of_key(app, target, &parts.uri)?;
     let options = CacheOptions::read(|name| parts.headers.get(name).map(|value| value.as_bytes()))?;
     check_content_type(&parts.headers)?;
     let value = app.bodies.read(body, VERCEL_CACHE_VALUE_BYTES_MAX).await?;
@@ -41,15 +50,25 @@ pub(crate) async fn set(State(app): State<Arc<App>>, request: Request) -> Result
     Ok(json("{}"))
 }
 
-pub(crate) async fn delete(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (cache, key) = of_key(&app, request.uri())?;
+pub(crate) async fn delete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let (cache, key) = of_key(app, target, &parts.uri)?;
     cache.delete(&key);
     Ok(json("{}"))
 }
 
-pub(crate) async fn revalidate(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let cache = Arc::clone(cache_of(&app)?);
-    let query = Query::of(request.uri(), &[TAGS])?;
+pub(crate) async fn revalidate(
+    app: &App,
+    _: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let cache = Arc::clone(cache_of(app)?);
+    let query = Query::of(&parts.uri, &[TAGS])?;
     let tags = cache::tags(TAGS, query.text(TAGS).unwrap_or_default())?;
     if tags.is_empty() {
         return Err(missing(TAGS));
@@ -65,12 +84,10 @@ fn cache_of(app: &App) -> Result<&Arc<RuntimeCache>, ApiError> {
     app.runtime_cache.as_ref().ok_or_else(|| ApiError::new(ErrorCode::NotFound, off))
 }
 
-fn of_key<'a>(app: &'a App, uri: &Uri) -> Result<(&'a RuntimeCache, String), ApiError> {
+fn of_key<'a>(app: &'a App, target: &Target<'_>, uri: &Uri) -> Result<(&'a RuntimeCache, String), ApiError> {
     let cache = cache_of(app)?;
     Query::of(uri, &[])?;
-    let path = uri.path();
-    let segment = path.strip_prefix(paths::CACHE_PREFIX).ok_or_else(|| extract::no_route(path))?;
-    Ok((cache, cache::key(segment)?))
+    Ok((cache, cache::key(target.raw("key"))?))
 }
 
 fn check_content_type(headers: &HeaderMap) -> Result<(), InputError> {

@@ -1,14 +1,13 @@
 //! The data of one message, as it was sent: whole or a range of it, as a stream where it is large.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
 use axum::http::header::{
     ACCEPT_RANGES, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG, IF_RANGE, RANGE,
     X_CONTENT_TYPE_OPTIONS,
 };
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
@@ -27,21 +26,25 @@ use crate::answers::Streamed;
 use crate::app::App;
 use crate::convert::message::content_type_of;
 use crate::error::ApiError;
-use crate::extract::{Place, Query};
+use crate::extract::{Query, ResourcePath};
 use crate::stream::DataStream;
 
 /// Names the reader's lease.
 const LEASE_GENERATION: &str = "millpond-lease-generation";
 
-pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let place = Place::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
-    let generation = lease_generation(request.headers())?;
+pub(crate) async fn get(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let generation = lease_generation(&parts.headers)?;
     // A topic's message is there for every group, whoever else holds it.
-    let generation = generation.filter(|_| place.kind == Kind::Queue);
-    let MessageRef { queue, message } = named(&app, &place).await?;
+    let generation = generation.filter(|_| path.kind == Kind::Queue);
+    let MessageRef { queue, message } = named(app, path).await?;
     let open = Command::OpenData(OpenData { queue, message, generation });
-    let answer = app.submit(&place.environment, open).await;
+    let answer = app.submit(&path.environment, open).await;
     let Answer { outcome, contents, pin, .. } = answer.map_err(|error| match error.code() {
         ErrorCode::InvalidState => {
             let detail = format!("message {message} is leased: who holds it names it by {LEASE_GENERATION}");
@@ -55,7 +58,7 @@ pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result
     };
     let total = content.data.size_bytes();
     let tag = format!("\"{}\"", view.message);
-    let part = wanted_range(request.headers(), &tag, total)?;
+    let part = wanted_range(&parts.headers, &tag, total)?;
     let Range { start, end } = part.clone().unwrap_or(0..total);
     let body = match (&content.data, pin) {
         (Data::Whole(data), _) => {

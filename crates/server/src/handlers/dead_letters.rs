@@ -1,9 +1,6 @@
 //! Dead letters: listed, made ready again where they are, or moved.
 
-use std::sync::Arc;
-
 use axum::body::Body;
-use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::dead_letters::{
@@ -23,15 +20,19 @@ use super::messages::browse_messages;
 use crate::app::App;
 use crate::convert::queue::queue_of;
 use crate::error::ApiError;
-use crate::extract::{Place, Query};
+use crate::extract::{Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark};
 use crate::request::Phases;
 
-pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let query = Query::of(request.uri(), DEAD_LETTERS_PARAMETERS)?;
-    let place = Place::of(&app, request.uri().path())?;
-    let queue = place.queue()?;
-    let list = ListDeadLettersRequest::parse(&queue_name(&place, &queue)?, |name| query.text(name))?;
+pub(crate) async fn list(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, DEAD_LETTERS_PARAMETERS)?;
+    let queue = path.queue()?;
+    let list = ListDeadLettersRequest::parse(&queue_name(path, &queue)?, |name| query.text(name))?;
     let after =
         list.after.as_deref().map(|position| read_position(position).ok_or_else(|| page::refuse(position)));
     let browse = Browse {
@@ -45,48 +46,48 @@ pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Resul
         // The engine names the call.
         waiter: WaiterId(0),
     };
-    let (messages, next) = browse_messages(&app, &place, browse).await?;
+    let (messages, next) = browse_messages(app, path, browse).await?;
     let position = next.and_then(position_of);
     let token = position.map(|position| list.token_after(&position)).unwrap_or_default();
     Ok(json(render_dead_letters(&messages, &token)))
 }
 
-fn queue_name(place: &Place<'_>, queue: &str) -> Result<QueueName, ApiError> {
-    Ok(QueueName::new(place.environment.name.clone(), queue)?)
+fn queue_name(path: &ResourcePath<'_>, queue: &str) -> Result<QueueName, ApiError> {
+    Ok(QueueName::new(path.environment.name.clone(), queue)?)
 }
 
 /// Makes dead letters ready again where they are.
-pub(super) async fn replay(
+pub(crate) async fn replay(
     app: &App,
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let (body, key) = keyed_body(app, parts, body).await?;
     let selected = select(ReplayRequest::parse(&body)?.selection);
-    let environment = &place.environment.text;
-    let queue = place.queue()?;
+    let environment = &path.environment.text;
+    let queue = path.queue()?;
     let work = app.engine.replay(environment, &queue, selected.which, key);
     let done = Phases::engine(work).await??;
     Ok(mark(json(render_replayed(done.tally.done)), done.repeated))
 }
 
 /// Moves dead letters to another queue.
-pub(super) async fn redrive(
+pub(crate) async fn redrive(
     app: &App,
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let (body, key) = keyed_body(app, parts, body).await?;
     let request = RedriveRequest::parse(&body)?;
-    let home = &place.environment.name;
+    let home = &path.environment.name;
     let to = request.destination.map(|queue| queue_of("destination", &queue, home)).transpose()?;
     let selected = select(request.selection);
-    let environment = &place.environment.text;
-    let queue = place.queue()?;
+    let environment = &path.environment.text;
+    let queue = path.queue()?;
     let work = app.engine.redrive(environment, &queue, to.as_deref(), selected.which, key);
     let done = Phases::engine(work).await??;
     let skipped = done.tally.skipped + selected.unknown;

@@ -1,9 +1,9 @@
 //! Deployments: triggers that are put and removed together. A deployment is there as long as it has a trigger.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::deployment::{Deployment, DeploymentBody, check_deployment_id, render_deployments};
 use millpond_api::{ErrorCode, InputError};
@@ -15,11 +15,14 @@ use super::{json, triggers};
 use crate::app::App;
 use crate::convert::trigger;
 use crate::error::ApiError;
-use crate::extract::{Environment, Member, Query};
+use crate::extract::{Environment, Query, Target};
 
-pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let member = Member::of(&app, parts.uri.path())?;
+pub(crate) async fn create(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, &["deployment_id", "validate_only"])?;
     let validate_only = query.flag("validate_only")?;
     let id = query.text("deployment_id").ok_or_else(|| InputError {
@@ -30,46 +33,57 @@ pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Res
         limit: None,
     })?;
     check_deployment_id(id).map_err(|fault| fault.at("deployment_id", id))?;
-    let body = DeploymentBody::parse(&triggers::body_of(&app, &parts, body).await?)?;
-    let environment = &member.environment;
+    let body = DeploymentBody::parse(&triggers::body_of(app, parts, body).await?)?;
+    let environment = &target.environment;
     let new = trigger::of_deployment(id, body.triggers, &environment.name)?;
     let put = PutTriggers { deployment: Some(id.into()), triggers: new, validate_only };
-    let mut views = triggers::put(&app, environment, put).await?;
+    let mut views = triggers::put(app, environment, put).await?;
     // As it would be.
     views.iter_mut().for_each(|view| view.current = true);
-    Ok(json(show(&app, environment, id, views).render()))
+    Ok(json(show(app, environment, id, views).render()))
 }
 
-pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let member = Member::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
     let mut deployments = BTreeMap::<Box<str>, Vec<_>>::new();
-    for view in triggers::all(&app, &member.environment).await? {
+    for view in triggers::all(app, &target.environment).await? {
         if let Some(deployment) = view.trigger.deployment.clone() {
             deployments.entry(deployment).or_default().push(view);
         }
     }
-    let shown = deployments.into_iter().map(|(id, views)| show(&app, &member.environment, &id, views));
+    let shown = deployments.into_iter().map(|(id, views)| show(app, &target.environment, &id, views));
     Ok(json(render_deployments(&shown.collect::<Vec<_>>())))
 }
 
-pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let member = Member::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
-    let id = member.id()?;
-    let mut views = triggers::all(&app, &member.environment).await?;
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let id = target.id("deployment")?;
+    let mut views = triggers::all(app, &target.environment).await?;
     views.retain(|view| view.trigger.deployment.as_deref() == Some(id));
     if views.is_empty() {
         return Err(Rejection::TriggerNotFound { of: TriggersOf::Deployment(id.into()) }.into());
     }
-    Ok(json(show(&app, &member.environment, id, views).render()))
+    Ok(json(show(app, &target.environment, id, views).render()))
 }
 
-pub(crate) async fn delete(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let member = Member::of(&app, parts.uri.path())?;
-    let of = TriggersOf::Deployment(member.id()?.into());
-    triggers::delete_these(&app, &member.environment, of, &parts, body).await
+pub(crate) async fn delete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let of = TriggersOf::Deployment(target.id("deployment")?.into());
+    triggers::delete_these(app, &target.environment, of, parts, body).await
 }
 
 /// A deployment with its triggers in the order in which they were given, which is that of their numbers.

@@ -1,24 +1,29 @@
 //! Environments: making one. Making it again is no error and changes nothing.
 
-use std::sync::Arc;
-
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
 use millpond_api::InputError;
 use millpond_api::limits::CALL_BYTES_MAX;
-use millpond_api::name::EnvironmentName;
+use millpond_api::name::{EnvironmentName, parse_id};
 use serde_json::json;
 
 use crate::app::App;
 use crate::error::ApiError;
-use crate::extract::{self, Query};
+use crate::extract::{self, Query, Target};
 use crate::idempotency::Key;
 
-pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
+pub(crate) async fn create(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, &["env_id"])?;
-    let (org, project) = extract::project_of(parts.uri.path())?;
+    let (org, project) = (target.raw("org"), target.raw("project"));
+    parse_id("org", org)?;
+    parse_id("project", project)?;
     let env = query.text("env_id").ok_or_else(|| InputError {
         code: ErrorCode::MissingField,
         field: Some("env_id".to_owned()),
@@ -29,7 +34,7 @@ pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Res
     let name = EnvironmentName::new(org, project, env)?;
     // Making it again does no harm, so that a key is looked at and not remembered.
     Key::of(&parts.headers)?;
-    extract::check_no_fields(&extract::json_body(&app, &parts.headers, body, CALL_BYTES_MAX).await?)?;
+    extract::check_no_fields(&extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?)?;
     let name = name.to_string();
     app.engine.create_environment(&name).await?;
     Ok(super::json(json!({ "name": name }).to_string()))

@@ -1,16 +1,16 @@
 //! Whether the server answers at all. It says nothing about the store: a store that is away shows in the calls.
 
-use std::sync::Arc;
-
-use axum::extract::State;
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
 
 use super::json;
 use crate::app::App;
 use crate::error::ApiError;
+use crate::extract::Target;
 
-pub(crate) async fn get(State(app): State<Arc<App>>) -> Result<Response, ApiError> {
+pub(crate) async fn get(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result<Response, ApiError> {
     if app.shutdown.is_draining() {
         return Err(ApiError::new(ErrorCode::ShuttingDown, "the server is going down"));
     }

@@ -23,23 +23,23 @@ use crate::convert::message::render_grants;
 use crate::convert::queue;
 use crate::delivery::{Deliveries, ReceiptBody};
 use crate::error::ApiError;
-use crate::extract::{self, Place, Query};
+use crate::extract::{self, Query, ResourcePath};
 use crate::making::make;
 use crate::request::Phases;
 
-pub(super) async fn lease(
+pub(crate) async fn lease(
     app: &App,
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let body = extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?;
-    let request = LeaseRequest::parse(place.kind, &body)?;
+    let request = LeaseRequest::parse(path.kind, &body)?;
     let (queue, reading, makes) = match request.group {
-        None => (place.queue()?, Reading::default(), Vec::new()),
+        None => (path.queue()?, Reading::default(), Vec::new()),
         Some(group) => {
-            let name = place.part(Kind::Group, &group.group)?;
+            let name = path.part(Kind::Group, &group.group)?;
             let partition = group.partition.map(Into::into);
             let reading =
                 Reading { partition, in_flight_max: group.max_in_flight, look: false, ..Reading::default() };
@@ -58,7 +58,7 @@ pub(super) async fn lease(
         reading,
     });
     Phases::may_wait(request.wait);
-    let submitted = app.submit_making(&place.environment, &makes, command);
+    let submitted = app.submit_making(&path.environment, &makes, command);
     let answer = if request.wait.is_zero() {
         Some(submitted.await?)
     } else {
@@ -73,19 +73,19 @@ pub(super) async fn lease(
         answer.keep_bytes(LEASE_ANSWER_BYTES_MAX);
         answer
     });
-    render(place, answer, wants_batch(&parts.headers), parts.extensions.get::<Deliveries>())
+    render(path, answer, wants_batch(&parts.headers), parts.extensions.get::<Deliveries>())
 }
 
 fn render(
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     answer: Option<Answer>,
     as_batch: bool,
     deliveries: Option<&Deliveries>,
 ) -> Result<Response, ApiError> {
     let (text, receipt) = match answer {
-        None => (render_grants(place, &[], &[], as_batch)?, None),
+        None => (render_grants(path, &[], &[], as_batch)?, None),
         Some(Answer { outcome: Outcome::Leased(grants), contents, receipt, .. }) => {
-            (render_grants(place, &grants, &contents, as_batch)?, receipt)
+            (render_grants(path, &grants, &contents, as_batch)?, receipt)
         }
         Some(Answer { outcome, .. }) => return Err(unexpected(&outcome)),
     };

@@ -3,9 +3,8 @@
 //! The core knows names and their order; labels are text to it, so a filter is applied here, over as many of the core's
 //! pages as one call may look at.
 
-use std::sync::Arc;
-
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::Kind;
 use millpond_api::queue::{LIST_PARAMETERS, ListQueuesRequest, Queue, render_queues};
@@ -18,32 +17,36 @@ use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::queue;
 use crate::error::ApiError;
-use crate::extract::{Place, Query};
+use crate::extract::{Query, ResourcePath};
 
 /// Pages of the core that one call looks at. A filter that takes few of many queues gets short pages.
 const PAGES_LOOKED_AT_MAX: usize = 5;
 
-pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let query = Query::of(request.uri(), LIST_PARAMETERS)?;
-    let place = Place::of(&app, request.uri().path())?;
-    let (listed, parent) = match place.kind {
+pub(crate) async fn list(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, LIST_PARAMETERS)?;
+    let (listed, parent) = match path.kind {
         Kind::Queue => (Listed::Queues, None),
         Kind::Topic => (Listed::Topics, None),
-        Kind::Group => (Listed::Groups(place.topic()?), Some(place.topic()?)),
-        Kind::Partition => (Listed::Partitions(place.topic()?), Some(place.topic()?)),
+        Kind::Group => (Listed::Groups(path.topic()?), Some(path.topic()?)),
+        Kind::Partition => (Listed::Partitions(path.topic()?), Some(path.topic()?)),
     };
-    let environment = &place.environment.text;
+    let environment = &path.environment.text;
     let parent = parent.map_or_else(|| environment.clone(), |topic| format!("{environment}/{topic}"));
-    let list = ListQueuesRequest::parse(place.kind, &parent, |name| query.text(name))?;
+    let list = ListQueuesRequest::parse(path.kind, &parent, |name| query.text(name))?;
     let mut page = Page { queues: Vec::new(), after: list.after.clone(), more: true };
     for _ in 0..PAGES_LOOKED_AT_MAX {
-        page.extend(&app, &place, &listed, &list).await?;
+        page.extend(app, path, &listed, &list).await?;
         if !page.more || page.wants(&list) == 0 {
             break;
         }
     }
     let token = page.after.filter(|_| page.more).map(|id| list.token_after(&id)).unwrap_or_default();
-    Ok(json(render_queues(place.kind, &page.queues, &token)))
+    Ok(json(render_queues(path.kind, &page.queues, &token)))
 }
 
 /// A page in the making.
@@ -65,7 +68,7 @@ impl Page {
     async fn extend(
         &mut self,
         app: &App,
-        place: &Place<'_>,
+        path: &ResourcePath<'_>,
         listed: &Listed,
         list: &ListQueuesRequest,
     ) -> Result<(), ApiError> {
@@ -73,13 +76,13 @@ impl Page {
         let after = self.after.as_deref().map(Into::into);
         let command =
             Command::ListQueues { listed: listed.clone(), after, descending: list.descending, limit };
-        let (views, more) = match app.submit(&place.environment, command).await?.outcome {
+        let (views, more) = match app.submit(&path.environment, command).await?.outcome {
             Outcome::Queues { views, more } => (views, more),
             other => return Err(unexpected(&other)),
         };
         let mut rest = views.iter();
         for view in rest.by_ref() {
-            self.take(view, place, list)?;
+            self.take(view, path, list)?;
             if self.wants(list) == 0 {
                 break;
             }
@@ -91,10 +94,10 @@ impl Page {
     fn take(
         &mut self,
         view: &QueueView,
-        place: &Place<'_>,
+        path: &ResourcePath<'_>,
         list: &ListQueuesRequest,
     ) -> Result<(), ApiError> {
-        let queue = queue::from_view(view, place.name_of(&view.queue.name)?);
+        let queue = queue::from_view(view, path.name_of(&view.queue.name)?);
         self.after = Some(queue.name.id().to_owned());
         if list.filter.takes(&queue.name, &queue.meta.labels, view.queue.paused_at.is_some()) {
             self.queues.push(queue);

@@ -1,9 +1,6 @@
 //! Messages as resources: looked up, looked at, deleted. Nothing is leased or counted.
 
-use std::sync::Arc;
-
 use axum::body::Body;
-use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
@@ -17,54 +14,61 @@ use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::message::{message_of, messages_of, state_to_core};
 use crate::error::ApiError;
-use crate::extract::{self, Place, Query};
+use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{mark, no_arguments};
 
-pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let place = Place::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
-    let wanted = named(&app, &place).await?;
-    let answer = app.submit(&place.environment, Command::GetMessage(wanted)).await?;
+pub(crate) async fn get(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let wanted = named(app, path).await?;
+    let answer = app.submit(&path.environment, Command::GetMessage(wanted)).await?;
     match (answer.outcome, answer.contents.first()) {
-        (Outcome::Message(row), Some(content)) => Ok(json(message_of(&row, content, &place)?.render())),
+        (Outcome::Message(row), Some(content)) => Ok(json(message_of(&row, content, path)?.render())),
         (other, _) => Err(unexpected(&other)),
     }
 }
 
-pub(crate) async fn delete(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let place = Place::of(&app, parts.uri.path())?;
+pub(crate) async fn delete(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let key = no_arguments(&app, &parts, body).await?;
-    let command = Command::DeleteMessage(named(&app, &place).await?);
-    match app.submit_once(&place.environment, key, command).await? {
+    let key = no_arguments(app, parts, body).await?;
+    let command = Command::DeleteMessage(named(app, path).await?);
+    match app.submit_once(&path.environment, key, command).await? {
         (Outcome::MessageDeleted, repeated) => Ok(mark(json("{}"), repeated)),
         (other, _) => Err(unexpected(&other)),
     }
 }
 
 /// The message that a path names. What is no message id names none; whether there is such a queue still matters.
-pub(super) async fn named(app: &App, place: &Place<'_>) -> Result<MessageRef, ApiError> {
-    let queue = place.queue()?;
-    if let Ok(message) = place.message.parse() {
+pub(super) async fn named(app: &App, path: &ResourcePath<'_>) -> Result<MessageRef, ApiError> {
+    let queue = path.queue()?;
+    if let Ok(message) = path.message.parse() {
         return Ok(MessageRef { queue, message });
     }
-    app.submit(&place.environment, Command::GetQueue { queue }).await?;
+    app.submit(&path.environment, Command::GetQueue { queue }).await?;
     Err(ApiError::new(ErrorCode::MessageNotFound, "what the path names is no message id"))
 }
 
-pub(super) async fn peek(
+pub(crate) async fn peek(
     app: &App,
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let body = extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?;
-    let request = PeekRequest::parse(place.kind, &body)?;
-    let partition = request.partition.as_deref().map(|id| place.part(Kind::Partition, id));
+    let request = PeekRequest::parse(path.kind, &body)?;
+    let partition = request.partition.as_deref().map(|id| path.part(Kind::Partition, id));
     let browse = Browse {
-        queue: partition.unwrap_or_else(|| place.queue())?,
+        queue: partition.unwrap_or_else(|| path.queue())?,
         state: state_to_core(request.state),
         after: None,
         from: None,
@@ -74,19 +78,19 @@ pub(super) async fn peek(
         // The engine names the call.
         waiter: WaiterId(0),
     };
-    let (messages, _) = browse_messages(app, place, browse).await?;
+    let (messages, _) = browse_messages(app, path, browse).await?;
     Ok(json(render_messages(&messages)))
 }
 
 /// A page of messages, and where the next one begins.
 pub(super) async fn browse_messages(
     app: &App,
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     browse: Browse,
 ) -> Result<(Vec<Message>, Option<Cursor>), ApiError> {
-    let answer = app.submit(&place.environment, Command::Browse(browse)).await?;
+    let answer = app.submit(&path.environment, Command::Browse(browse)).await?;
     match answer.outcome {
-        Outcome::Browsed(page) => Ok((messages_of(&page.deliveries, &answer.contents, place)?, page.next)),
+        Outcome::Browsed(page) => Ok((messages_of(&page.deliveries, &answer.contents, path)?, page.next)),
         other => Err(unexpected(&other)),
     }
 }

@@ -1,10 +1,15 @@
 //! The OpenAPI document.
 
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::response::Response;
 
 use super::json;
+use crate::app::App;
+use crate::error::ApiError;
+use crate::extract::Target;
 use crate::openapi;
 
-pub(crate) async fn get() -> Response {
-    json(openapi::text())
+pub(crate) async fn get(_: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result<Response, ApiError> {
+    Ok(json(openapi::text()))
 }

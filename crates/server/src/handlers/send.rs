@@ -20,47 +20,47 @@ use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::message::content_of;
 use crate::error::ApiError;
-use crate::extract::{self, Place, Query};
+use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{CallDigest, Key, event_headers, mark};
 use crate::incoming::{self, Draft, Options};
 use crate::making::make;
 
-pub(super) async fn send(
+pub(crate) async fn send(
     app: &App,
-    place: &Place<'_>,
+    path: &ResourcePath<'_>,
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let is_topic = place.kind == Kind::Topic;
+    let is_topic = path.kind == Kind::Topic;
     let query = Query::of(&parts.uri, if is_topic { TOPIC_SEND_PARAMETERS } else { SEND_PARAMETERS })?;
     let options = read_options(&query)?;
     let headers = &parts.headers;
     let has_event = has_event_headers(headers.keys().map(|name| name.as_str()));
     let form = SendForm::choose(extract::content_type(headers), has_event)?;
-    let partition = query.text("partition").map(|id| partition_of(place, id)).transpose()?;
+    let partition = query.text("partition").map(|id| partition_of(path, id)).transpose()?;
     let makes: Vec<_> = partition.clone().map(|name| make(name, Start::default())).into_iter().collect();
-    let queue = partition.map_or_else(|| place.queue(), Ok)?;
+    let queue = partition.map_or_else(|| path.queue(), Ok)?;
     let key = Key::of(headers)?;
     if form == SendForm::Binary {
         let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
         let event = binary::parse_attributes(event_headers(headers), content_type)?;
         let digest = Some(CallDigest::of(parts));
-        let environment = &place.environment;
+        let environment = &path.environment;
         let draft = Draft { environment, queue, makes, event, options, key, digest };
         return Ok(answer(&incoming::send(app, draft, body).await?));
     }
     let body = app.bodies.read(body, CALL_BYTES_MAX).await?;
     let messages = with_options(options, SendRequest::parse(form, &body)?)?;
     let send = Send { queue, messages, idempotency: key.with(parts, &body) };
-    match app.submit_making(&place.environment, &makes, Command::Send(send)).await?.outcome {
+    match app.submit_making(&path.environment, &makes, Command::Send(send)).await?.outcome {
         Outcome::Sent(sent) => Ok(answer(&sent)),
         other => Err(unexpected(&other)),
     }
 }
 
-fn partition_of(place: &Place<'_>, id: &str) -> Result<Box<str>, ApiError> {
+fn partition_of(path: &ResourcePath<'_>, id: &str) -> Result<Box<str>, ApiError> {
     Kind::Partition.check_id(id).map_err(|fault| fault.at("partition", id))?;
-    place.part(Kind::Partition, id)
+    path.part(Kind::Partition, id)
 }
 
 fn answer(sent: &Sent) -> Response {

@@ -1,9 +1,9 @@
 //! The secret that an environment's pushes are signed with: it is made when it is first asked for.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::body::Body;
+use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::signing_secret::{RotateRequest, SigningSecret};
 use millpond_core::command::SetSecret;
@@ -13,23 +13,30 @@ use millpond_push::signature::Secret;
 use super::{json, triggers};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::extract::{Environment, Member, Query};
+use crate::extract::{Environment, Query, Target};
 
-pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let member = Member::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
     let set = SetSecret { secret: draw()?, grace: Duration::ZERO, only_if_none: true };
-    submit(&app, &member.environment, set).await
+    submit(app, &target.environment, set).await
 }
 
-pub(crate) async fn rotate(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let member = Member::of(&app, parts.uri.path())?;
+pub(crate) async fn rotate(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let grace = RotateRequest::parse(&triggers::body_of(&app, &parts, body).await?)?.grace;
+    let grace = RotateRequest::parse(&triggers::body_of(app, parts, body).await?)?.grace;
     let set = SetSecret { secret: draw()?, grace, only_if_none: false };
-    let answer = submit(&app, &member.environment, set).await?;
-    triggers::changed(&app, &member.environment).await;
+    let answer = submit(app, &target.environment, set).await?;
+    triggers::changed(app, &target.environment).await;
     Ok(answer)
 }
 

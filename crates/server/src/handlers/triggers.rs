@@ -1,10 +1,7 @@
 //! Triggers: making, showing and removing them, and what became of their pushes. What deployments do with triggers is
 //! done here as well (`put`, `remove`, `all`).
 
-use std::sync::Arc;
-
 use axum::body::Body;
-use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
@@ -21,16 +18,19 @@ use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::trigger;
 use crate::error::ApiError;
-use crate::extract::{self, Environment, Member, Query};
+use crate::extract::{self, Environment, Query, Target};
 use crate::idempotency::Key;
 use crate::pushes::{self, PushStatistics, TargetRefusal};
 
 /// What ids start with that the server makes.
 const MADE_ID_PREFIX: &str = "trg_";
 
-pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let member = Member::of(&app, parts.uri.path())?;
+pub(crate) async fn create(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, &["trigger_id", "validate_only"])?;
     let validate_only = query.flag("validate_only")?;
     let id = match query.text("trigger_id") {
@@ -40,42 +40,57 @@ pub(crate) async fn create(State(app): State<Arc<App>>, request: Request) -> Res
         }
         None => made_id(MADE_ID_PREFIX),
     };
-    let body = TriggerBody::parse(&body_of(&app, &parts, body).await?)?;
-    let environment = &member.environment;
+    let body = TriggerBody::parse(&body_of(app, parts, body).await?)?;
+    let environment = &target.environment;
     let triggers = vec![trigger::to_core(id, body, "", &environment.name)?];
-    let views = put(&app, environment, PutTriggers { deployment: None, triggers, validate_only }).await?;
+    let views = put(app, environment, PutTriggers { deployment: None, triggers, validate_only }).await?;
     let made = views.into_iter().next().ok_or_else(|| unexpected(&Outcome::Triggers(Vec::new())))?;
-    Ok(json(show(&app, environment, made).render()))
+    Ok(json(show(app, environment, made).render()))
 }
 
-pub(crate) async fn list(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let member = Member::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
-    let views = all(&app, &member.environment).await?.into_iter();
-    let triggers: Vec<_> = views.map(|view| show(&app, &member.environment, view)).collect();
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let views = all(app, &target.environment).await?.into_iter();
+    let triggers: Vec<_> = views.map(|view| show(app, &target.environment, view)).collect();
     Ok(json(render_triggers(&triggers)))
 }
 
-pub(crate) async fn get(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let member = Member::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
-    let view = one(&app, &member).await?;
-    Ok(json(show(&app, &member.environment, view).render()))
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let view = one(app, target).await?;
+    Ok(json(show(app, &target.environment, view).render()))
 }
 
-pub(crate) async fn pushes(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let member = Member::of(&app, request.uri().path())?;
-    Query::of(request.uri(), &[])?;
-    let view = one(&app, &member).await?;
-    let statistics = statistics(&app, &member.environment, &view);
+pub(crate) async fn pushes(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let view = one(app, target).await?;
+    let statistics = statistics(app, &target.environment, &view);
     Ok(json(trigger::pushes(statistics).render()))
 }
 
-pub(crate) async fn delete(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let member = Member::of(&app, parts.uri.path())?;
-    let of = TriggersOf::Id(member.id()?.into());
-    delete_these(&app, &member.environment, of, &parts, body).await
+pub(crate) async fn delete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let of = TriggersOf::Id(target.id("trigger")?.into());
+    delete_these(app, &target.environment, of, parts, body).await
 }
 
 /// The removal of a trigger, or of all of a deployment.
@@ -97,7 +112,7 @@ pub(super) async fn delete_these(
     Ok(json("{}"))
 }
 
-/// The body of a call that is not remembered under a key: a repetition does no harm, or is refused. The key is looked at
+/// The body of a call that is not retargeted under a key: a repetition does no harm, or is refused. The key is looked at
 /// even so.
 pub(super) async fn body_of(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
     Key::of(&parts.headers)?;
@@ -133,9 +148,9 @@ pub(super) async fn all(app: &App, environment: &Environment) -> Result<Vec<Trig
     }
 }
 
-async fn one(app: &App, member: &Member<'_>) -> Result<TriggerView, ApiError> {
-    let id = member.id()?;
-    let views = all(app, &member.environment).await?;
+async fn one(app: &App, target: &Target<'_>) -> Result<TriggerView, ApiError> {
+    let id = target.id("trigger")?;
+    let views = all(app, &target.environment).await?;
     let found = views.into_iter().find(|view| *view.trigger.id == *id);
     found.ok_or_else(|| Rejection::TriggerNotFound { of: TriggersOf::Id(id.into()) }.into())
 }

@@ -1,10 +1,9 @@
 //! Changing a queue: what the call names is laid over what there is, and takes its place if nobody was quicker.
 
-use std::sync::Arc;
-
-use axum::extract::{Request, State};
+use axum::body::Body;
 use axum::http::HeaderMap;
 use axum::http::header::IF_MATCH;
+use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::queue::QueueUpdate;
 use millpond_api::{ErrorCode, Fault};
@@ -12,12 +11,12 @@ use millpond_core::command::{Idempotency, UpdateQueue};
 use millpond_core::outcome::QueueView;
 use millpond_core::{Command, Outcome};
 
-use super::queues::{show, wrong_verb};
+use super::queues::show;
 use super::unexpected;
 use crate::app::App;
 use crate::convert::queue;
 use crate::error::ApiError;
-use crate::extract::{Place, Query};
+use crate::extract::{Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark};
 
 /// How often a change is laid over what there is anew, because others were quicker. Each time one of them got through.
@@ -37,19 +36,19 @@ struct Change {
     key: Option<Idempotency>,
 }
 
-pub(crate) async fn update(State(app): State<Arc<App>>, request: Request) -> Result<Response, ApiError> {
-    let (parts, body) = request.into_parts();
-    let place = Place::of(&app, parts.uri.path())?;
-    if place.verb.is_some() {
-        return Err(wrong_verb(&place, &parts.method));
-    }
+pub(crate) async fn update(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, &["allow_missing", "etag", "update_mask", "validate_only"])?;
-    let queue = place.queue()?;
+    let queue = path.queue()?;
     let (allow_missing, validate_only) = (query.flag("allow_missing")?, query.flag("validate_only")?);
     let if_match = IfMatch::of(&parts.headers)?;
-    let (body, key) = keyed_body(&app, &parts, body).await?;
-    let update = QueueUpdate::parse(place.kind, &body, query.text("update_mask"))?;
-    let own = place.name_of(&queue)?;
+    let (body, key) = keyed_body(app, parts, body).await?;
+    let update = QueueUpdate::parse(path.kind, &body, query.text("update_mask"))?;
+    let own = path.name_of(&queue)?;
     if let Some(name) = update.body.name.as_ref().filter(|name| **name != own) {
         return Err(ApiError::field("name", name.to_string(), format!("name is {name}, expected {own}")));
     }
@@ -62,17 +61,17 @@ pub(crate) async fn update(State(app): State<Arc<App>>, request: Request) -> Res
         key,
         update,
     };
-    let (outcome, repeated) = change.carry_out(&app, &place).await?;
-    Ok(mark(show(outcome, &place)?, repeated))
+    let (outcome, repeated) = change.carry_out(app, path).await?;
+    Ok(mark(show(outcome, path)?, repeated))
 }
 
 impl Change {
     /// Lays it over what there is until it goes through. With an etag of the client's it is tried once.
-    async fn carry_out(&self, app: &App, place: &Place<'_>) -> Result<(Outcome, bool), ApiError> {
+    async fn carry_out(&self, app: &App, path: &ResourcePath<'_>) -> Result<(Outcome, bool), ApiError> {
         let mut tries = 1;
         loop {
-            let command = self.command(self.current(app, place).await?.as_ref(), place)?;
-            let answer = app.submit_once(&place.environment, self.key.clone(), command).await;
+            let command = self.command(self.current(app, path).await?.as_ref(), path)?;
+            let answer = app.submit_once(&path.environment, self.key.clone(), command).await;
             match answer.map_err(|error| error.under(queue::path_of)) {
                 Err(error) if self.is_race(&error) && tries < TRIES_MAX => tries += 1,
                 answer => return answer,
@@ -81,9 +80,9 @@ impl Change {
     }
 
     /// The queue as it is, if it is there.
-    async fn current(&self, app: &App, place: &Place<'_>) -> Result<Option<QueueView>, ApiError> {
+    async fn current(&self, app: &App, path: &ResourcePath<'_>) -> Result<Option<QueueView>, ApiError> {
         let command = Command::GetQueue { queue: self.queue.clone() };
-        match app.submit(&place.environment, command).await.map(|answer| answer.outcome) {
+        match app.submit(&path.environment, command).await.map(|answer| answer.outcome) {
             Ok(Outcome::Queue(view)) => Ok(Some(*view)),
             Ok(other) => Err(unexpected(&other)),
             Err(error) if error.is_missing() => Ok(None),
@@ -91,16 +90,16 @@ impl Change {
         }
     }
 
-    fn command(&self, current: Option<&QueueView>, place: &Place<'_>) -> Result<Command, ApiError> {
-        let home = &place.environment.name;
+    fn command(&self, current: Option<&QueueView>, path: &ResourcePath<'_>) -> Result<Command, ApiError> {
+        let home = &path.environment.name;
         if current.is_none() && self.allow_missing && self.etag.is_none() {
             let create =
-                queue::to_create(place.kind, self.queue.clone(), &self.update, home, self.validate_only);
+                queue::to_create(path.kind, self.queue.clone(), &self.update, home, self.validate_only);
             return Ok(Command::CreateQueue(create?));
         }
         // A queue that was not there when it was looked for must not be changed as if it had been seen.
         let seen = current.map_or_else(|| NO_ETAG.into(), |view| view.etag().into());
-        let (spec, annotations) = queue::merge(place.kind, current, &self.update, home)?;
+        let (spec, annotations) = queue::merge(path.kind, current, &self.update, home)?;
         Ok(Command::UpdateQueue(UpdateQueue {
             name: self.queue.clone(),
             spec,

@@ -9,7 +9,7 @@ use millpond_engine::histogram::{DURATION_BOUNDS, Histogram};
 
 use super::names;
 use super::text::Text;
-use crate::verb::Verb;
+use crate::router::{Label, ROUTER};
 
 /// How a request ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,7 +54,7 @@ pub(crate) struct HttpMetrics {
 
 impl Default for HttpMetrics {
     fn default() -> Self {
-        let pairs = Verb::ALL.len() * ENDINGS.len();
+        let pairs = ROUTER.labels.len() * ENDINGS.len();
         Self {
             durations: (0..pairs).map(|_| Histogram::new(DURATION_BOUNDS)).collect(),
             in_flight: AtomicI64::new(0),
@@ -75,9 +75,9 @@ impl HttpMetrics {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn request_ended(&self, verb: Verb, ending: Ending, duration: Duration) {
+    pub(crate) fn request_ended(&self, label: Label, ending: Ending, duration: Duration) {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
-        if let Some(histogram) = self.durations.get(verb as usize * ENDINGS.len() + ending.number()) {
+        if let Some(histogram) = self.durations.get(label.index * ENDINGS.len() + ending.number()) {
             histogram.record_duration(duration);
         }
     }
@@ -120,7 +120,7 @@ impl HttpMetrics {
     pub(super) fn write(&self, text: &mut Text) {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         let readings: Vec<_> = self.durations.iter().map(Histogram::read).collect();
-        let pairs = Verb::ALL.iter().flat_map(|verb| ENDINGS.map(|ending| (verb.label(), ending)));
+        let pairs = ROUTER.labels.iter().flat_map(|label| ENDINGS.map(|ending| (label.verb, ending)));
         text.begin(&names::HTTP_REQUESTS);
         for (reading, (verb, status)) in readings.iter().zip(pairs.clone()) {
             let labels = [("verb", verb), ("status", status)];

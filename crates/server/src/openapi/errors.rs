@@ -20,10 +20,10 @@ pub(super) const ENGINE: &[ErrorCode] = &[
 pub(super) const PATH: &[ErrorCode] = &[InvalidField, NotFound];
 
 /// What a query may get.
-pub(super) const QUERY: &[ErrorCode] = &[InvalidField, UnknownField];
+pub(crate) const QUERY: &[ErrorCode] = &[InvalidField, UnknownField];
 
 /// What a body may get.
-pub(super) const BODY: &[ErrorCode] = &[
+pub(crate) const BODY: &[ErrorCode] = &[
     InvalidField,
     MalformedJson,
     PayloadTooLarge,

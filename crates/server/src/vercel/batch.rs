@@ -41,7 +41,7 @@ enum Order<'a> {
     Together(Send),
 }
 
-pub(super) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
+pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
     let content_type = call.header("content-type").unwrap_or_default();
     let boundary = match std::str::from_utf8(content_type) {
         Ok(text) => multipart::boundary_of(text)?,

@@ -4,13 +4,19 @@
 
 use axum::http::header::AUTHORIZATION;
 use millpond_api::ErrorCode;
-use millpond_api::vercel::path::Endpoint;
 use millpond_push::token;
 
 use super::{Call, Refusal};
 use crate::app::App;
 
-pub(super) async fn check(app: &App, call: &Call<'_>, endpoint: Endpoint) -> Result<(), Refusal> {
+/// Whether an operation accepts the token that accompanies a push.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PushToken {
+    Allowed,
+    Refused,
+}
+
+pub(super) async fn check(app: &App, call: &Call<'_>, push_token: PushToken) -> Result<(), Refusal> {
     let Some(pushes) = &app.pushes else { return Ok(()) };
     let value = call.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
     let Some(token) = value.and_then(bearer).filter(|token| token::is_ours(token)) else { return Ok(()) };
@@ -18,7 +24,7 @@ pub(super) async fn check(app: &App, call: &Call<'_>, endpoint: Endpoint) -> Res
     let claims = pushes.verify(environment, token).await.map_err(|error| {
         Refusal::new(ErrorCode::CredentialInvalid, 401, format!("the token of the call is not good: {error}"))
     })?;
-    if endpoint != Endpoint::Receive && claims.environment == **environment {
+    if push_token == PushToken::Allowed && claims.environment == **environment {
         return Ok(());
     }
     let text = "the token of a push is for taking messages by their ids, settling them and sending, in its environment";

@@ -21,7 +21,7 @@ use super::{Call, Refusal};
 use crate::app::App;
 use crate::handlers::unexpected;
 
-pub(super) async fn acknowledge(app: &App, call: &Call<'_>) -> Result<Response, Refusal> {
+pub(crate) async fn acknowledge(app: &App, call: &Call<'_>, _: Body) -> Result<Response, Refusal> {
     settle(app, call, &handle_of(call)?, SettleAction::Ack).await?;
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
@@ -29,7 +29,7 @@ pub(super) async fn acknowledge(app: &App, call: &Call<'_>) -> Result<Response, 
 }
 
 /// Renewal, retry after a while and release in one.
-pub(super) async fn change(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
+pub(crate) async fn change(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
     let handle = handle_of(call)?;
     let body = app.bodies.read(body, VERCEL_VISIBILITY_BODY_BYTES_MAX).await?;
     let timeout = visibility::parse(&body)?;

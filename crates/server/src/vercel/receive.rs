@@ -25,7 +25,7 @@ use crate::error::ApiError;
 use crate::handlers::unexpected;
 use crate::stream::DataStream;
 
-pub(super) async fn receive(app: &App, call: &Call<'_>) -> Result<Response, Refusal> {
+pub(crate) async fn receive(app: &App, call: &Call<'_>, _: Body) -> Result<Response, Refusal> {
     let options = ReceiveOptions::read(|name| call.header(name))?;
     let group = call.group();
     let command = Command::Lease(Lease {
@@ -60,7 +60,7 @@ fn reading(call: &Call<'_>, options: &ReceiveOptions) -> Reading {
     }
 }
 
-pub(super) async fn receive_by_id(app: &App, call: &Call<'_>) -> Result<Response, Refusal> {
+pub(crate) async fn receive_by_id(app: &App, call: &Call<'_>, _: Body) -> Result<Response, Refusal> {
     let options = ReceiveOptions::read_by_id(|name| call.header(name))?;
     if let Some(original) = original_of(&call.names.id) {
         return Err(duplicate(app, call, original).await?);

@@ -18,7 +18,7 @@ use crate::incoming::{self, Draft, Options};
 
 const MESSAGE_ID: HeaderName = HeaderName::from_static("vqs-message-id");
 
-pub(super) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
+pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
     let options = SendOptions::read(|name| call.header(name))?;
     let draft = Draft {
         environment: &call.environment,

@@ -21,6 +21,7 @@ mod logs;
 mod messages;
 mod metrics;
 mod queues;
+mod released_routes;
 mod routes;
 mod sends;
 mod settles;
