@@ -3,7 +3,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use millpond_api::limits;
-use millpond_api::vercel::header::{ReceiveOptions, SendOptions, client_time, deployment};
+use millpond_api::vercel::header::{ReceiveOptions, SendHeaders, client_time, deployment};
 use millpond_api::vercel::visibility;
 
 const NAMES: [&str; 9] = [
@@ -24,9 +24,10 @@ fuzz_target!(|input: &[u8]| {
         let at = NAMES.iter().position(|own| *own == name);
         at.map_or(lines.first(), |at| lines.get(at)).copied()
     };
-    if let Ok(options) = SendOptions::read(header) {
-        assert!((limits::VERCEL_RETENTION_MIN..=limits::VERCEL_RETENTION_MAX).contains(&options.time_to_live));
-        assert!(options.delay.is_none_or(|delay| delay <= options.time_to_live));
+    if let Ok(SendHeaders { options, .. }) = SendHeaders::read(header) {
+        let time_to_live = options.time_to_live.expect("always set");
+        assert!((limits::VERCEL_RETENTION_MIN..=limits::VERCEL_RETENTION_MAX).contains(&time_to_live));
+        assert!(options.delay.is_none_or(|delay| delay <= time_to_live));
     }
     if let Ok(options) = ReceiveOptions::read(header) {
         assert!((1..=limits::VERCEL_RECEIVE_MESSAGES_MAX).contains(&options.max_messages));

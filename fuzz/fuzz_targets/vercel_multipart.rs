@@ -5,7 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use millpond_api::limits;
 use millpond_api::vercel::answer::Delivered;
-use millpond_api::vercel::header::SendOptions;
+use millpond_api::vercel::header::SendHeaders;
 use millpond_api::vercel::{event, multipart};
 
 fuzz_target!(|input: &[u8]| {
@@ -29,7 +29,7 @@ fuzz_target!(|input: &[u8]| {
         let place = part.payload.as_ptr() as usize - body.as_ptr() as usize;
         assert!(place >= at && place + part.payload.len() <= body.len());
         at = place + part.payload.len();
-        let _ = (SendOptions::read(|name| part.header(name)), event("t", |name| part.header(name)));
+        let _ = (SendHeaders::read(|name| part.header(name)), event("t", |name| part.header(name)));
         multipart::push_part_head(&mut written, boundary, &message);
         written.extend_from_slice(part.payload);
         written.extend_from_slice(multipart::PART_END);

@@ -10,7 +10,7 @@ use crate::duration;
 use crate::event::{Event, batch, binary, structured, sylphx};
 use crate::input_error::{Fault, InputError};
 use crate::limits::{DELAY_MAX, EVENTS_PER_CALL_MAX, TTL_MAX, TTL_MIN};
-use crate::reader::Node;
+use crate::reader::{Node, Object};
 use crate::writer;
 
 /// Delays that a send may have.
@@ -24,6 +24,37 @@ pub const SEND_PARAMETERS: &[&str] = &["delay", "priority", "ttl"];
 pub const TOPIC_SEND_PARAMETERS: &[&str] = &["delay", "partition", "ttl"];
 /// Fields of a send in our own form.
 pub(crate) const SEND_NAMES: &[&str] = &["events", "delay"];
+
+/// The options that a send applies to each of its messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SendOptions {
+    /// The delivery delay. `None` uses the queue's delay; zero overrides it.
+    pub delay: Option<Duration>,
+    /// Higher priorities are delivered first. Default 0.
+    pub priority: i32,
+    /// The time to live. With `None`, only the queue's retention applies.
+    pub time_to_live: Option<Duration>,
+}
+
+impl SendOptions {
+    /// Reads the options from query parameters.
+    pub fn from_query<'q>(parameter: impl Fn(&str) -> Option<&'q str>) -> Result<Self, InputError> {
+        Ok(Self {
+            delay: parameter("delay").map(|text| parse_delay("delay", text)).transpose()?,
+            priority: parameter("priority").map_or(Ok(0), |text| parse_priority("priority", text))?,
+            time_to_live: parameter("ttl").map(|text| parse_time_to_live("ttl", text)).transpose()?,
+        })
+    }
+
+    /// Reads the options from the fields of a JSON object.
+    pub(crate) fn from_fields(object: &mut Object<'_, '_>) -> Result<Self, InputError> {
+        Ok(Self {
+            delay: object.optional("delay", |node| node.duration(DELAY))?,
+            priority: object.optional("priority", |node| node.signed())?.unwrap_or(0),
+            time_to_live: object.optional("ttl", |node| node.duration(TTL))?,
+        })
+    }
+}
 
 /// The form of a body of `:send`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 //! while it arrives.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
 use http_body::Body as _;
+use millpond_api::send::SendOptions;
 use millpond_api::{Event, EventData};
 use millpond_core::command::{AppendUpload, BeginUpload, CreateQueue, FinishUpload, NewMessage, Send};
 use millpond_core::id::UploadId;
@@ -16,33 +16,13 @@ use millpond_core::{Command, Outcome};
 use millpond_engine::Answer;
 
 use crate::app::App;
-use crate::convert::message::content_of;
+use crate::convert::message::{content_of, new_message};
 use crate::error::ApiError;
 use crate::extract::{self, Environment};
 use crate::handlers::unexpected;
 use crate::idempotency::{CallDigest, Key};
 use crate::pieces::Pieces;
 use crate::request::Phases;
-
-/// Options of a message.
-#[derive(Clone, Copy)]
-pub(crate) struct Options {
-    pub(crate) delay: Option<Duration>,
-    pub(crate) priority: i32,
-    pub(crate) time_to_live: Option<Duration>,
-}
-
-impl Options {
-    /// A message with these options.
-    pub(crate) fn message(self, content: MessageContent) -> NewMessage {
-        NewMessage {
-            content: Arc::new(content),
-            delay: self.delay,
-            priority: self.priority,
-            time_to_live: self.time_to_live,
-        }
-    }
-}
 
 /// All of a message but its data.
 pub(crate) struct Draft<'a> {
@@ -53,7 +33,7 @@ pub(crate) struct Draft<'a> {
     pub(crate) makes: Vec<CreateQueue>,
     /// Without data.
     pub(crate) event: Event,
-    pub(crate) options: Options,
+    pub(crate) options: SendOptions,
     pub(crate) key: Key,
     /// What the key stands for, but for the body; `None`: for any call.
     pub(crate) digest: Option<CallDigest>,
@@ -74,7 +54,7 @@ impl Draft<'_> {
     async fn send_whole(mut self, app: &App, data: Vec<u8>) -> Result<Sent, ApiError> {
         self.event.data = EventData::from_body(self.event.text("datacontenttype"), data);
         let event = std::mem::replace(&mut self.event, Event { attributes: Vec::new(), data: None });
-        let messages = vec![self.options.message(content_of(event))];
+        let messages = vec![new_message(content_of(event), self.options)];
         let idempotency = self.take_key();
         self.sent(app, Command::Send(Send { queue: self.queue.clone(), messages, idempotency })).await
     }
@@ -97,7 +77,7 @@ pub(crate) async fn send(app: &App, mut draft: Draft<'_>, body: Body) -> Result<
         return draft.send_whole(app, Vec::from(body)).await;
     }
     let pieces = Pieces::new(body, app.data_bytes_max, draft.digest.take());
-    let message = draft.options.message(large_content(&draft.event, told.unwrap_or(0)));
+    let message = new_message(large_content(&draft.event, told.unwrap_or(0)), draft.options);
     let upload = Upload { app, message, draft, pieces };
     match told {
         Some(_) => upload.run(Vec::new()).await,

@@ -12,7 +12,7 @@ use crate::lease::{VISIBILITY_TIMEOUT, read_id};
 use crate::limits::{EVENTS_PER_CALL_MAX, LEASES_PER_CALL_MAX};
 use crate::name::{Kind, QueueReference, TopicReference};
 use crate::reader::{Node, Object};
-use crate::send::{DELAY, TTL, push_sent};
+use crate::send::{DELAY, SendOptions, push_sent};
 use crate::writer;
 
 /// Fields of the call.
@@ -58,12 +58,8 @@ pub struct SettleSend {
     pub to: SendTo,
     /// The events, in the order in which their ids are answered.
     pub events: Vec<Event>,
-    /// How long they stay hidden. None is the queue's own delay.
-    pub delay: Option<Duration>,
-    /// Higher is handed out first.
-    pub priority: i32,
-    /// How long they live at most. None is the queue's retention alone.
-    pub time_to_live: Option<Duration>,
+    /// The options for every event.
+    pub options: SendOptions,
 }
 
 /// Where a send of a settle call goes.
@@ -147,9 +143,7 @@ fn read_sends(kind: Kind, node: &Node<'_, '_>) -> Result<Vec<SettleSend>, InputE
         sends.push(SettleSend {
             to: read_to(kind, &mut entry)?,
             events,
-            delay: entry.optional("delay", |node| node.duration(DELAY))?,
-            priority: entry.optional("priority", |node| node.signed())?.unwrap_or(0),
-            time_to_live: entry.optional("ttl", |node| node.duration(TTL))?,
+            options: SendOptions::from_fields(&mut entry)?,
         });
     }
     Ok(sends)

@@ -10,6 +10,7 @@ use crate::limits::{
     VERCEL_DELAY_MAX, VERCEL_KEY_CHARS_MAX, VERCEL_RECEIVE_MESSAGES_MAX, VERCEL_RETENTION_DEFAULT,
     VERCEL_RETENTION_MAX, VERCEL_RETENTION_MIN, VERCEL_VISIBILITY_DEFAULT, VERCEL_VISIBILITY_MAX,
 };
+use crate::send::SendOptions;
 use crate::time;
 
 const CURSOR_FALLBACK: &str = "Vqs-Cursor-Fallback";
@@ -21,18 +22,16 @@ const MAX_MESSAGES: &str = "Vqs-Max-Messages";
 const RETENTION: &str = "Vqs-Retention-Seconds";
 const VISIBILITY: &str = "Vqs-Visibility-Timeout-Seconds";
 
-/// What a send says of its message.
+/// The headers of a send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SendOptions<'h> {
-    /// How long it stays hidden; `None`: as the topic says.
-    pub delay: Option<Duration>,
-    /// A second send under this key is a duplicate. Any bytes.
+pub struct SendHeaders<'h> {
+    /// The idempotency key, which may be any bytes.
     pub key: Option<&'h [u8]>,
-    /// How long it lives.
-    pub time_to_live: Duration,
+    /// The delay and the time to live, which is always set. Vercel has no priorities.
+    pub options: SendOptions,
 }
 
-impl<'h> SendOptions<'h> {
+impl<'h> SendHeaders<'h> {
     /// Reads the headers of a send, or of a part of a batch.
     pub fn read(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Self, InputError> {
         let retention = VERCEL_RETENTION_MIN.as_secs()..=VERCEL_RETENTION_MAX.as_secs();
@@ -49,7 +48,8 @@ impl<'h> SendOptions<'h> {
             return Err(Fault::beyond(VERCEL_KEY_CHARS_MAX, expected).at(IDEMPOTENCY_KEY, &shown));
         }
         let delay = delay.map(Duration::from_secs);
-        Ok(Self { delay, key, time_to_live: Duration::from_secs(retention) })
+        let time_to_live = Some(Duration::from_secs(retention));
+        Ok(Self { key, options: SendOptions { delay, time_to_live, ..SendOptions::default() } })
     }
 }
 
@@ -234,7 +234,9 @@ mod tests {
     #[test]
     fn a_send_has_defaults_and_bounds() {
         let read = |headers: &[(&str, &str)]| {
-            SendOptions::read(with(headers)).map(|options| (options.delay, options.time_to_live.as_secs()))
+            SendHeaders::read(with(headers)).map(|SendHeaders { options, .. }| {
+                (options.delay, options.time_to_live.expect("always set").as_secs())
+            })
         };
         assert_eq!(read(&[]), Ok((None, 86_400)));
         let seconds = Duration::from_secs;
@@ -269,7 +271,7 @@ mod tests {
     #[test]
     fn a_key_has_256_characters_however_many_bytes() {
         let key = |bytes: &[u8]| {
-            SendOptions::read(|name| (name == "vqs-idempotency-key").then_some(bytes))
+            SendHeaders::read(|name| (name == "vqs-idempotency-key").then_some(bytes))
                 .map(|found| found.key.is_some())
         };
         assert_eq!(key(b""), Ok(false));
@@ -365,7 +367,7 @@ mod tests {
         #[test]
         fn any_bytes_are_read_or_refused(value: Vec<u8>) {
             let header = |_: &str| Some(&value[..]);
-            let _ = (SendOptions::read(header), ReceiveOptions::read(header), deployment(header), client_time(header));
+            let _ = (SendHeaders::read(header), ReceiveOptions::read(header), deployment(header), client_time(header));
         }
     }
 }

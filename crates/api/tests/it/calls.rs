@@ -206,10 +206,10 @@ fn a_settle_call_holds_acks_nacks_extends_and_sends() {
     assert!(request.require_all);
     let [first, second] = &request.sends[..] else { panic!("two sends") };
     assert_eq!(first.to, SendTo::Queue(QueueReference::Id("next".to_owned())));
-    assert_eq!((first.delay, first.priority), (Some(Duration::from_secs(1)), -7));
-    assert_eq!((first.time_to_live, first.events.len()), (Some(Duration::from_secs(60)), 1));
-    assert_eq!((&second.to, second.delay, second.priority), (&SendTo::Own, None, 0));
-    assert_eq!((second.time_to_live, second.events.len()), (None, 2));
+    assert_eq!((first.options.delay, first.options.priority), (Some(Duration::from_secs(1)), -7));
+    assert_eq!((first.options.time_to_live, first.events.len()), (Some(Duration::from_secs(60)), 1));
+    assert_eq!((&second.to, second.options.delay, second.options.priority), (&SendTo::Own, None, 0));
+    assert_eq!((second.options.time_to_live, second.events.len()), (None, 2));
 }
 
 #[test]

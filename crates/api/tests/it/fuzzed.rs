@@ -17,7 +17,7 @@ use millpond_api::settle::{AckRequest, ExtendRequest, NackRequest, SettleRequest
 use millpond_api::signing_secret::RotateRequest;
 use millpond_api::trigger::TriggerBody;
 use millpond_api::vercel::handle::{ReceiptHandle, original_of};
-use millpond_api::vercel::header::{ReceiveOptions, SendOptions, client_time, deployment};
+use millpond_api::vercel::header::{ReceiveOptions, SendHeaders, client_time, deployment};
 use millpond_api::vercel::path::{Names, VercelPath};
 use millpond_api::vercel::{self, multipart, visibility};
 use millpond_api::{DataKind, Event, EventData, duration, limits, time};
@@ -93,7 +93,7 @@ fn parse_vercel(bytes: &[u8]) {
         assert!((1..=limits::VERCEL_BATCH_MESSAGES_MAX).contains(&parts.len()));
     }
     let header = |_: &str| Some(bytes);
-    let _ = (SendOptions::read(header), ReceiveOptions::read(header), visibility::parse(bytes));
+    let _ = (SendHeaders::read(header), ReceiveOptions::read(header), visibility::parse(bytes));
     let _ = (deployment(header), client_time(header), vercel::event("t", header));
     if let Ok(text) = std::str::from_utf8(bytes) {
         let _ = (multipart::boundary_of(text), VercelPath::of(text).map(|path| path.region()));

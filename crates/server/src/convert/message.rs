@@ -1,11 +1,11 @@
 //! Events to message contents; grants to leased messages, and rows to messages as resources.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use millpond_api::lease::{LeasedMessage, render_leased, render_leased_batch};
 use millpond_api::message::{Message, MessageDeath, MessageState};
 use millpond_api::name::{Kind, ResourceName};
+use millpond_api::send::SendOptions;
 use millpond_api::{AttributeValue, DataKind, Event, time, vercel};
 use millpond_core::command::NewMessage;
 use millpond_core::id::MessageId;
@@ -47,9 +47,10 @@ pub(crate) fn data_url(home: &ResourceName, message: MessageId, content: &Messag
     }
 }
 
-/// A message of this event, with no options but its delay.
-pub(crate) fn new_message(event: Event, delay: Option<Duration>) -> NewMessage {
-    NewMessage { content: Arc::new(content_of(event)), delay, priority: 0, time_to_live: None }
+/// Builds the core's message from its content and the options of the send.
+pub(crate) fn new_message(content: MessageContent, options: SendOptions) -> NewMessage {
+    let SendOptions { delay, priority, time_to_live } = options;
+    NewMessage { content: Arc::new(content), delay, priority, time_to_live }
 }
 
 /// The answer to a lease call.

@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use millpond_api::name::{EnvironmentName, Kind};
 use millpond_api::settle::{LeaseId, SendTo, SettleRequest, SettleSend};
 use millpond_core::command::{
-    CreateQueue, Holder, LeaseRef, NewMessage, Require, Send, Settle, SettleAction, Settlement, Start,
+    CreateQueue, Holder, LeaseRef, Require, Send, Settle, SettleAction, Settlement, Start,
 };
 use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
 use millpond_core::outcome::Stale;
 
-use crate::convert::message::new_message;
+use crate::convert::message::{content_of, new_message};
 use crate::convert::name::called;
 use crate::convert::queue::{queue_of, topic_of};
 use crate::error::ApiError;
@@ -68,11 +68,7 @@ fn to_send(at: usize, send: SettleSend, own: &str, environment: &EnvironmentName
             }
         }
     };
-    let message = |event| NewMessage {
-        priority: send.priority,
-        time_to_live: send.time_to_live,
-        ..new_message(event, send.delay)
-    };
+    let message = |event| new_message(content_of(event), send.options);
     Ok(Send { queue, messages: send.events.into_iter().map(message).collect(), idempotency: None })
 }
 

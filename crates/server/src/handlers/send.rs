@@ -9,8 +9,8 @@ use millpond_api::event::binary;
 use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::name::Kind;
 use millpond_api::send::{
-    SEND_PARAMETERS, SendForm, SendRequest, TOPIC_SEND_PARAMETERS, has_event_headers, parse_delay,
-    parse_priority, parse_time_to_live, render_sent,
+    SEND_PARAMETERS, SendForm, SendOptions, SendRequest, TOPIC_SEND_PARAMETERS, has_event_headers,
+    render_sent,
 };
 use millpond_core::command::{NewMessage, Send, Start};
 use millpond_core::outcome::Sent;
@@ -18,11 +18,11 @@ use millpond_core::{Command, Outcome};
 
 use super::{json, unexpected};
 use crate::app::App;
-use crate::convert::message::content_of;
+use crate::convert::message::{content_of, new_message};
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{CallDigest, Key, event_headers, mark};
-use crate::incoming::{self, Draft, Options};
+use crate::incoming::{self, Draft};
 use crate::making::make;
 
 pub(crate) async fn send(
@@ -33,7 +33,7 @@ pub(crate) async fn send(
 ) -> Result<Response, ApiError> {
     let is_topic = path.kind == Kind::Topic;
     let query = Query::of(&parts.uri, if is_topic { TOPIC_SEND_PARAMETERS } else { SEND_PARAMETERS })?;
-    let options = read_options(&query)?;
+    let options = SendOptions::from_query(|name| query.text(name))?;
     let headers = &parts.headers;
     let has_event = has_event_headers(headers.keys().map(|name| name.as_str()));
     let form = SendForm::choose(extract::content_type(headers), has_event)?;
@@ -68,16 +68,8 @@ fn answer(sent: &Sent) -> Response {
     mark(json(render_sent(&ids)), sent.repeated)
 }
 
-/// Options that stand in the query.
-fn read_options(query: &Query<'_>) -> Result<Options, ApiError> {
-    let delay = query.text("delay").map(|text| parse_delay("delay", text)).transpose()?;
-    let priority = query.text("priority").map(|text| parse_priority("priority", text)).transpose()?;
-    let time_to_live = query.text("ttl").map(|text| parse_time_to_live("ttl", text)).transpose()?;
-    Ok(Options { delay, priority: priority.unwrap_or(0), time_to_live })
-}
-
 /// The messages, each with the options of the call.
-fn with_options(options: Options, request: SendRequest) -> Result<Vec<NewMessage>, ApiError> {
+fn with_options(options: SendOptions, request: SendRequest) -> Result<Vec<NewMessage>, ApiError> {
     if options.delay.is_some() && request.delay.is_some() {
         let value = duration::render(options.delay.unwrap_or_default());
         return Err(ApiError::field(
@@ -86,6 +78,6 @@ fn with_options(options: Options, request: SendRequest) -> Result<Vec<NewMessage
             "delay stands in the query and in the body, expected one",
         ));
     }
-    let options = Options { delay: options.delay.or(request.delay), ..options };
-    Ok(request.events.into_iter().map(|event| options.message(content_of(event))).collect())
+    let options = SendOptions { delay: options.delay.or(request.delay), ..options };
+    Ok(request.events.into_iter().map(|event| new_message(content_of(event), options)).collect())
 }

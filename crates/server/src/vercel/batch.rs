@@ -11,7 +11,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use millpond_api::limits::VERCEL_BATCH_BYTES_MAX;
 use millpond_api::vercel::answer::{BatchResult, JSON, render_results};
-use millpond_api::vercel::header::SendOptions;
+use millpond_api::vercel::header::SendHeaders;
 use millpond_api::vercel::multipart::{self, Part};
 use millpond_api::vercel::{TRACE_HEADERS, event};
 use millpond_api::{EventData, Fault};
@@ -20,10 +20,10 @@ use millpond_core::limits::CHUNK_BYTES;
 use millpond_core::outcome::Sent;
 use millpond_core::{Command, Outcome};
 
-use super::send::{answered_id, options_of};
+use super::send::answered_id;
 use super::{Call, Refusal};
 use crate::app::App;
-use crate::convert::message::content_of;
+use crate::convert::message::{content_of, new_message};
 use crate::handlers::unexpected;
 use crate::idempotency::Key;
 use crate::incoming::{self, Draft};
@@ -80,20 +80,19 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
 
 /// What a part asks for.
 fn order_of<'a>(call: &'a Call<'_>, body: &Bytes, part: &Part<'_>) -> Result<Order<'a>, Refusal> {
-    let options = SendOptions::read(|name| part.header(name))?;
+    let SendHeaders { key, options } = SendHeaders::read(|name| part.header(name))?;
     let of_call = |name: &str| TRACE_HEADERS.contains(&name).then(|| call.header(name)).flatten();
     let mut event = event(&call.names.topic, |name| part.header(name).or_else(|| of_call(name)))?;
-    let key = Key::of_vercel(options.key);
-    let own = options_of(&options);
+    let key = Key::of_vercel(key);
     if part.payload.len() > CHUNK_BYTES {
         let (environment, queue, makes) = (&*call.environment, call.log(), call.makes_log());
-        let draft = Draft { environment, queue, makes, event, options: own, key, digest: None };
+        let draft = Draft { environment, queue, makes, event, options, key, digest: None };
         return Ok(Order::Alone(Box::new(draft), body.slice_ref(part.payload)));
     }
     event.data = EventData::from_body(event.text("datacontenttype"), part.payload.to_vec());
     Ok(Order::Together(Send {
         queue: call.log(),
-        messages: vec![own.message(content_of(event))],
+        messages: vec![new_message(content_of(event), options)],
         idempotency: key.with_digest(None),
     }))
 }

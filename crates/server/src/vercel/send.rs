@@ -7,26 +7,26 @@ use axum::response::Response;
 use millpond_api::vercel::answer::{JSON, render_sent};
 use millpond_api::vercel::event;
 use millpond_api::vercel::handle::duplicate_id;
-use millpond_api::vercel::header::SendOptions;
+use millpond_api::vercel::header::SendHeaders;
 use millpond_core::outcome::Sent;
 
 use super::{Call, Refusal, random};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::idempotency::Key;
-use crate::incoming::{self, Draft, Options};
+use crate::incoming::{self, Draft};
 
 const MESSAGE_ID: HeaderName = HeaderName::from_static("vqs-message-id");
 
 pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
-    let options = SendOptions::read(|name| call.header(name))?;
+    let SendHeaders { key, options } = SendHeaders::read(|name| call.header(name))?;
     let draft = Draft {
         environment: &call.environment,
         queue: call.log(),
         makes: call.makes_log(),
         event: event(&call.names.topic, |name| call.header(name))?,
-        options: options_of(&options),
-        key: Key::of_vercel(options.key),
+        options,
+        key: Key::of_vercel(key),
         digest: None,
     };
     let sent = incoming::send(app, draft, body).await?;
@@ -39,11 +39,6 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
         headers.insert(MESSAGE_ID, id);
     }
     Ok(response)
-}
-
-/// Options of a message as the core takes them.
-pub(super) fn options_of(options: &SendOptions<'_>) -> Options {
-    Options { delay: options.delay, priority: 0, time_to_live: Some(options.time_to_live) }
 }
 
 /// The id that the sender of one message gets: the message's own, or a new one that names it if the key was known.
