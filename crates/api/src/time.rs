@@ -1,14 +1,14 @@
-//! RFC 3339 times from and to Unix milliseconds.
+//! Conversion between RFC 3339 timestamps and Unix milliseconds.
 //!
-//! Written out instead of taken from a crate: the two directions are forty lines of well-known calendar
-//! arithmetic, and every crate for it costs more to compile than all of this one.
-//!
-//! Leap seconds (`:60`) are read as the second that follows, which is how Unix time counts them. Finer than
-//! milliseconds is cut off.
+//! A leap second (`:60`) is read as the following second, as in Unix time. Precision beyond milliseconds is
+//! truncated. The code uses `jiff`'s civil types because its `Timestamp` ends before the year 9999 does.
+
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time, datetime};
 
 use crate::input_error::Fault;
 
-const DAY: i64 = 86_400_000;
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// The first moment that can be written: `0000-01-01T00:00:00Z`.
 pub const MILLIS_MIN: i64 = -62_167_219_200_000;
@@ -17,7 +17,7 @@ pub const MILLIS_MAX: i64 = 253_402_300_799_999;
 
 /// Reads an RFC 3339 time as milliseconds since 1970, before which they are negative.
 pub fn parse(text: &str) -> Result<i64, Fault> {
-    let millis = parse_fields(text.as_bytes()).filter(|millis| (MILLIS_MIN..=MILLIS_MAX).contains(millis));
+    let millis = parse_fields(text).filter(|millis| (MILLIS_MIN..=MILLIS_MAX).contains(millis));
     millis.ok_or_else(|| Fault::new("an rfc 3339 time like 2026-10-07T12:30:00Z"))
 }
 
@@ -25,106 +25,50 @@ pub fn parse(text: &str) -> Result<i64, Fault> {
 ///
 /// Beyond the years 0000 to 9999, which RFC 3339 can't write, the nearest moment is written.
 pub fn render(millis: i64) -> String {
-    let millis = millis.clamp(MILLIS_MIN, MILLIS_MAX);
-    let (year, month, day) = date_of(millis.div_euclid(DAY));
-    let of_day = millis.rem_euclid(DAY);
-    let (hour, minute, second) = (of_day / 3_600_000, of_day / 60_000 % 60, of_day / 1_000 % 60);
-    let date = format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}");
-    match of_day % 1_000 {
-        0 => format!("{date}Z"),
-        decimals => format!("{date}.{decimals:03}Z"),
-    }
+    let time = utc(millis);
+    if time.millisecond() == 0 { format!("{time}Z") } else { format!("{time:.3}Z") }
 }
 
-/// The same with three decimals always, as some parsers want them.
+/// Like [`render`], but always with three decimals, which some parsers require.
 pub fn render_millis(millis: i64) -> String {
-    let mut text = render(millis);
-    if millis.clamp(MILLIS_MIN, MILLIS_MAX).rem_euclid(1_000) == 0 {
-        text.truncate(text.len() - 1);
-        text.push_str(".000Z");
-    }
-    text
+    format!("{:.3}Z", utc(millis))
 }
 
-fn parse_fields(text: &[u8]) -> Option<i64> {
-    let (date_time, rest) = text.split_at_checked(19)?;
-    let marks = [(4, b'-'), (7, b'-'), (13, b':'), (16, b':')];
-    if marks.iter().any(|(at, mark)| date_time[*at] != *mark) || !matches!(date_time[10], b'T' | b't') {
+fn utc(millis: i64) -> DateTime {
+    EPOCH.saturating_add(SignedDuration::from_millis(millis.clamp(MILLIS_MIN, MILLIS_MAX)))
+}
+
+/// Checks the layout itself, because `jiff` also accepts ISO 8601 forms that RFC 3339 excludes and refuses
+/// more than nine decimals.
+fn parse_fields(text: &str) -> Option<i64> {
+    let (seconds, rest) = text.split_at_checked(19)?;
+    let (fraction, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-'])?);
+    let is_decimal = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
+    let is_fraction = fraction.is_empty() || fraction.strip_prefix('.').is_some_and(is_decimal);
+    if !is_fraction || !has_layout(seconds, "0000-00-00T00:00:00") {
         return None;
     }
-    let number = |from: usize, to: usize| digits(&date_time[from..to]);
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-    if !(1..=12).contains(&month) || !(1..=days_in(year, month)).contains(&day) {
-        return None;
-    }
-    if hour > 23 || minute > 59 || second > 60 {
-        return None;
-    }
-    let (decimals, zone) = split_decimals(rest)?;
-    let seconds = day_of(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second;
-    Some((seconds - offset_seconds(zone)?) * 1_000 + decimals)
+    let local: DateTime = text[..seconds.len() + fraction.len().min(".000".len())].parse().ok()?;
+    // `jiff` clamps a leap second to `:59`.
+    let leap = SignedDuration::from_secs(seconds.ends_with("60").into());
+    (local.duration_since(EPOCH) + leap - offset(zone)?).as_millis().try_into().ok()
 }
 
-fn digits(text: &[u8]) -> Option<i64> {
-    text.iter()
-        .try_fold(0, |number, byte| byte.is_ascii_digit().then(|| number * 10 + i64::from(byte - b'0')))
-}
-
-/// The milliseconds of an optional fraction, and what follows it.
-fn split_decimals(rest: &[u8]) -> Option<(i64, &[u8])> {
-    let Some(fraction) = rest.strip_prefix(b".") else { return Some((0, rest)) };
-    let length = fraction.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (decimals, zone) = fraction.split_at(length);
-    if decimals.is_empty() {
-        return None;
-    }
-    let mut first_three = [b'0'; 3];
-    for (place, digit) in first_three.iter_mut().zip(decimals) {
-        *place = *digit;
-    }
-    Some((digits(&first_three)?, zone))
-}
-
-fn offset_seconds(zone: &[u8]) -> Option<i64> {
-    let (sign, hours, minutes) = match zone {
-        b"Z" | b"z" => return Some(0),
-        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => (*sign, digits(&[*h1, *h2])?, digits(&[*m1, *m2])?),
-        _ => return None,
-    };
-    let seconds = hours * 3_600 + minutes * 60;
-    (hours <= 23 && minutes <= 59).then_some(if sign == b'-' { -seconds } else { seconds })
-}
-
-fn days_in(year: i64, month: i64) -> i64 {
-    match month {
-        2 if year % 4 == 0 && (year % 100 != 0 || year % 400 == 0) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
+fn offset(zone: &str) -> Option<SignedDuration> {
+    match zone.split_at_checked(1)? {
+        ("Z" | "z", "") => Some(SignedDuration::ZERO),
+        (sign @ ("+" | "-"), time) if has_layout(time, "00:00") => {
+            let offset = time.parse::<Time>().ok()?.duration_since(Time::midnight());
+            Some(if sign == "-" { -offset } else { offset })
+        }
+        _ => None,
     }
 }
 
-/// Days from 1970-01-01. Years are counted from March, so that the leap day is a year's last.
-fn day_of(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
-}
-
-/// The inverse of [`day_of`].
-fn date_of(day: i64) -> (i64, i64, i64) {
-    let day = day + 719_468;
-    let (era, day_of_era) = (day.div_euclid(146_097), day.rem_euclid(146_097));
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let month = (shifted_month + 2) % 12 + 1;
-    let year = era * 400 + year_of_era + i64::from(month <= 2);
-    (year, month, day_of_year - (153 * shifted_month + 2) / 5 + 1)
+/// Compares text with a layout in which `0` stands for any digit, ignoring case.
+fn has_layout(text: &str, layout: &str) -> bool {
+    let mask = |byte: u8| if byte.is_ascii_digit() { b'0' } else { byte.to_ascii_uppercase() };
+    text.bytes().map(mask).eq(layout.bytes())
 }
 
 #[cfg(test)]
@@ -140,6 +84,8 @@ mod tests {
             ("2026-10-07T12:30:00.5+02:00", 1_791_369_000_500),
             ("2026-10-07t10:30:00.500999z", 1_791_369_000_500),
             ("1969-12-31T23:59:59.999Z", -1),
+            ("1969-12-31T23:59:59.999999999999Z", -1),
+            ("1970-01-01T00:00:00-23:59", 86_340_000),
             ("2016-12-31T23:59:60Z", 1_483_228_800_000),
             ("0000-01-01T00:00:00Z", MILLIS_MIN),
             ("9999-12-31T23:59:59.999Z", MILLIS_MAX),
@@ -167,6 +113,9 @@ mod tests {
             "2026-10-07T12:30:00+24:00",
             "2026-10-07T12:30:00+0200",
             "2026-10-07T12:30:00ZZ",
+            "2026-10-07T12:30:00,5Z",
+            "2026-10-07T12:30:00Z[UTC]",
+            "2026-10-07T12:30:00+02",
             "+026-10-07T12:30:00Z",
             "0000-01-01T00:00:00+00:01",
             "٢٠٢٦-10-07T12:30:00Z",
