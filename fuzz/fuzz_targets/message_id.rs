@@ -1,4 +1,4 @@
-//! Message ids: no text makes the parser fail in any other way than by refusing, and what it takes is shown as it came.
+//! Message ids: the parser never panics, and accepted ids round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! A change of a queue: its body, and its mask behind the last newline.
+//! Queue updates: the body, then the update mask after the last newline.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! What a path over Vercel's wire names: receipt handles and ids of duplicates are written as they were read.
+//! Vercel paths, receipt handles and ids of duplicates: accepted values round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

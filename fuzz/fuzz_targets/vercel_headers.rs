@@ -1,4 +1,4 @@
-//! Headers and bodies over Vercel's wire: what is read is within its bounds. Each line is the value of one header.
+//! Vercel headers and bodies, one header value per line: accepted values are within their limits.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,5 +1,5 @@
-//! A batch over Vercel's wire: the first line is the content type, the rest the body. What is read is within its limits, and
-//! lies in the body where it was.
+//! Vercel batches: the first line is the content type and the rest is the body. Accepted parts are within
+//! their limits and are slices of the body.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

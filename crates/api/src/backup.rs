@@ -1,4 +1,4 @@
-//! Backups that the server makes of its environments.
+//! Response types for backups.
 
 use serde::Serialize;
 

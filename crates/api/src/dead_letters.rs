@@ -1,6 +1,6 @@
-//! Dead letters: listed, made ready again where they are (`:replay`), or moved (`:redrive`).
+//! Requests and responses for listing, replaying and redriving dead letters.
 //!
-//! Times are those of death, the start inclusive, the end exclusive.
+//! Time ranges select by dead-letter time. The start is inclusive and the end exclusive.
 
 use crate::input_error::{Fault, InputError};
 use crate::limits::{DEAD_LETTERS_PAGE_MAX, MESSAGE_ID_BYTES_MAX, MESSAGE_IDS_PER_CALL_MAX};
@@ -142,7 +142,7 @@ fn read_selection(object: &mut Object<'_, '_>) -> Result<Selection, InputError> 
     let died = died.unwrap_or(TimeSpan { start, end: None });
     let messages = object.optional("message_ids", |node| {
         if died != TimeSpan::default() {
-            return Err(node.refuse(Fault::new("to be absent where start_time or end_time is given")));
+            return Err(node.refuse(Fault::new("to be omitted when start_time or end_time is set")));
         }
         let ids = node.list(1..=MESSAGE_IDS_PER_CALL_MAX)?;
         ids.map(|node| node.string_of(1..=MESSAGE_ID_BYTES_MAX)).collect()

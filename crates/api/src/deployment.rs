@@ -1,4 +1,4 @@
-//! Deployments: triggers that are put and removed together.
+//! Deployments: sets of triggers that are deployed and removed together.
 
 use serde::Serialize;
 

@@ -1,12 +1,11 @@
-//! A CloudEvent, its attributes and its data, whatever form it came in.
+//! CloudEvents, independent of the format in which they arrived.
 //!
-//! Four forms: [`structured`] JSON, [`batch`], [`binary`] (attributes in headers) and our own, [`sylphx`].
-//! Attributes are kept under their CloudEvents names, the seven core ones first and in a fixed order, then
-//! extensions as sent; `specversion` is always 1.0 and not kept.
+//! There are four formats: [`structured`] JSON, [`batch`], [`binary`] (attributes in headers) and the native
+//! one, [`sylphx`]. Attributes are stored under their CloudEvents names: the seven core attributes in a fixed
+//! order, then extensions in the order sent. `specversion` is always 1.0 and is not stored.
 //!
-//! Invariant: data bytes are kept exactly as sent and are what every form gives back (`tests/it/forms.rs`).
-//! JSON data keeps its text (spaces around the value excepted in the JSON forms, where they are not part of
-//! it), text its characters, and no data is not the same as `null`.
+//! Invariant: every format returns the payload exactly as it was sent (`tests/it/forms.rs`). The JSON formats
+//! drop only the whitespace around the value. A missing payload is distinct from `null`.
 
 mod attributes;
 pub mod batch;

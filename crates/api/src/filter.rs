@@ -1,4 +1,4 @@
-//! The `filter` of a list of queues: a small part of AIP-160.
+//! The `filter` parameter of list requests: a subset of AIP-160.
 //!
 //! ```text
 //! filter  = term { AND term }
@@ -8,9 +8,9 @@
 //! value   = word | '"' characters, \" and \\ '"'
 //! ```
 //!
-//! A value that ends with `*` means all that begin so, in quotes too. A name is compared with the queue's id, or with its
-//! whole name where the value holds a slash. A label that is not there is unlike every value. There is no `OR`, no `NOT`, no
-//! parentheses: whoever needs them lists and chooses.
+//! A trailing `*` matches a prefix, even in quotes. `name` is compared with the id, or with the full name if
+//! the value contains a slash. A missing label differs from every value. `OR`, `NOT` and parentheses are not
+//! supported.
 
 use std::collections::BTreeMap;
 
@@ -154,7 +154,7 @@ impl<'f> Scanner<'f> {
                     return Ok(Term::HasLabel(key.to_owned()));
                 }
                 self.rest = before;
-                return Err(self.refuse("* behind the colon"));
+                return Err(self.refuse("* after the colon"));
             }
             let like = self.comparison()?;
             return Ok(Term::Label { key: key.to_owned(), pattern: Pattern::of(self.value()?), like });
@@ -195,7 +195,7 @@ impl<'f> Scanner<'f> {
         if !self.rest.starts_with('"') {
             let word = self.word();
             return if word.is_empty() {
-                Err(self.refuse("a value, in quotes if need be"))
+                Err(self.refuse("a value, quoted if necessary"))
             } else {
                 Ok(word.to_owned())
             };
@@ -215,7 +215,7 @@ impl<'f> Scanner<'f> {
                 other => value.push(other),
             }
         }
-        Err(self.refuse("a value whose quotes are closed"))
+        Err(self.refuse("a closing quote"))
     }
 }
 
@@ -287,14 +287,14 @@ mod tests {
             ("name", "= or != at character 5"),
             ("name > a", "= or != at character 6"),
             ("name : *", "= or != at character 6"),
-            ("name =", "a value, in quotes if need be at character 7"),
-            ("name = (a)", "a value, in quotes if need be at character 8"),
-            ("name = \"a", "a value whose quotes are closed at character 8"),
+            ("name =", "a value, quoted if necessary at character 7"),
+            ("name = (a)", "a value, quoted if necessary at character 8"),
+            ("name = \"a", "a closing quote at character 8"),
             (r#"name = "\n""#, "only \\\" and \\\\ escaped in the value at character 8"),
             ("paused = yes", "true or false at character 10"),
             ("paused", "= or != at character 7"),
             ("labels. = a", "labels. and a key of 1 to 63 characters at character 1"),
-            ("labels.a:b", "* behind the colon at character 10"),
+            ("labels.a:b", "* after the colon at character 10"),
             ("name = a paused = true", "AND at character 10"),
             ("name = a and paused = true", "AND at character 10"),
             ("name = a OR name = b", "AND at character 10"),

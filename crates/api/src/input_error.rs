@@ -1,8 +1,8 @@
-//! Why an input was refused.
+//! Validation errors.
 //!
-//! Two steps: whatever checks a bare value returns a [`Fault`] (what was expected); whoever knows where the
-//! value stood turns it into an [`InputError`] (which field, what it was). So every refusal reads alike:
-//! `spec.max_deliveries is 0, expected an integer from 1 to 100`.
+//! A validator returns a [`Fault`], which states the expectation. Its caller adds the field and the value to
+//! make an [`InputError`]. All messages therefore have one form: `spec.max_deliveries is 0, expected an
+//! integer from 1 to 100`.
 
 use crate::ErrorCode;
 use crate::limits::SHOWN_VALUE_CHARS_MAX;
@@ -86,7 +86,7 @@ impl InputError {
         let field = shorten(&field);
         InputError {
             code: ErrorCode::UnknownField,
-            detail: format!("{field} is not a field, known are {}", known.join(", ")),
+            detail: format!("{field} is not a field; known fields: {}", known.join(", ")),
             field: Some(field),
             value: None,
             limit: None,

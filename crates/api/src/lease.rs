@@ -1,4 +1,4 @@
-//! `:lease`: the call, and the answer in our form or as a batch of CloudEvents.
+//! The `:lease` request, and its response in the native or CloudEvents batch format.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;

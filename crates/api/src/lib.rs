@@ -1,31 +1,26 @@
-//! What goes over the wire: request bodies read, answers written, error codes, limits.
+//! Millpond's wire formats: request parsing, response rendering, error codes and limits.
 //!
-//! This crate is pure: bytes in, values out, and back. It knows no HTTP framework, no runtime and no queue
-//! rules, and it shares no type with the core: the server converts by hand, so that a change of wire format
-//! never changes what is stored, nor the other way round.
+//! This crate does no I/O and has no HTTP framework, runtime or queue logic. It shares no types with the
+//! core. The server converts between them, so the wire and storage formats can change independently.
 //!
-//! Invariant: user input is never asserted. Whatever a client sends, a parser here returns a value or an
-//! [`InputError`] that names the field, what it was and what was expected (`tests/it/fuzzed.rs`).
+//! Invariant: no input causes a panic. Every parser returns a value or an [`InputError`] that names the
+//! field, its value and the expectation (`tests/it/fuzzed.rs`).
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
+//! | [`backup`] | backups |
 //! | [`dead_letters`] | listing, replaying and redriving dead letters |
-//! | [`deployment`], [`trigger`] | who pushes what where to |
-//! | [`duration`], [`time`] | ProtoJSON durations and RFC 3339 times |
-//! | [`backup`] | backups that the server makes |
-//! | [`error_code`], [`problem`] | the closed set of error codes, and the error body |
-//! | [`event`] | CloudEvents in four forms, bytes preserved |
-//! | [`filter`], [`page`] | which entries of a list, and which part of them |
-//! | [`input_error`] | why an input was refused |
-//! | [`lease`], [`purge`], [`send`], [`settle`] | bodies and answers of the verbs |
-//! | [`limits`] | every bound, by name |
-//! | [`message`] | the message resource, and peeking |
-//! | [`name`] | resource names and ids |
-//! | [`push`] | what became of pushes |
-//! | [`queue`] | the queue resource: made, changed, listed |
-//! | [`schema`] | all of it as JSON Schema |
-//! | [`signing_secret`] | what pushes are signed with |
-//! | [`vercel`] | the wire of Vercel Queues |
+//! | [`deployment`], [`trigger`] | push configuration |
+//! | [`duration`], [`time`] | ProtoJSON durations and RFC 3339 timestamps |
+//! | [`error_code`], [`problem`], [`input_error`] | error codes, error bodies and validation errors |
+//! | [`event`] | CloudEvents in four formats |
+//! | [`filter`], [`page`] | filtering and pagination |
+//! | [`lease`], [`purge`], [`send`], [`settle`] | requests and responses of the custom verbs |
+//! | [`limits`] | input limits |
+//! | [`message`], [`queue`], [`name`] | resources and their names |
+//! | [`push`], [`signing_secret`] | push statistics and the signing secret |
+//! | [`schema`] | JSON Schemas for the OpenAPI document |
+//! | [`vercel`] | the Vercel Queues API |
 #![warn(missing_docs)]
 
 pub mod backup;

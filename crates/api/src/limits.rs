@@ -1,7 +1,7 @@
-//! Every bound on input, by name.
+//! Input limits.
 //!
-//! A bound that is broken refuses the whole call and stores nothing; only sizes of pages are clamped, because a client
-//! that asks for more gets all of it on further pages. Relations between bounds are asserted at compile time below.
+//! Exceeding a limit fails the whole request and stores nothing. Only page sizes are clamped, because later
+//! pages return the rest. Relations between limits are asserted at compile time.
 
 use std::time::Duration;
 

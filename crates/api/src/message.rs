@@ -1,4 +1,4 @@
-//! Messages as resources: one looked up, or many in a peek or on a page of dead letters. Nothing is leased or counted.
+//! The message resource, as returned by get, peek and the dead-letter list.
 
 use crate::event::{Event, sylphx};
 use crate::input_error::InputError;

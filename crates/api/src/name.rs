@@ -1,9 +1,8 @@
-//! The one parser for resource names and ids.
+//! Parsing of resource names and ids.
 //!
-//! An id is 1 to 63 lower-case letters, digits and hyphens, with a letter or digit at both ends. Nothing
-//! else gets through: no percent-encoding, no upper case, no `..`, no letters beyond ASCII. So a name has one
-//! spelling only, and none can climb out of its place where it becomes part of a path. The ids of topics and of what belongs to
-//! them are wider (`resource.rs`), with letters of both cases and `_`.
+//! An id is 1 to 63 lower-case ASCII letters, digits and hyphens, starting and ending with a letter or digit.
+//! Percent-encoding and `..` are refused, so a name has one spelling and cannot cause path traversal. Ids of
+//! topics, groups and partitions also allow upper case and `_` (`resource.rs`).
 
 mod resource;
 

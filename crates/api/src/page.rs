@@ -1,9 +1,10 @@
-//! Pages of lists: how large one is, and the token that leads to the next.
+//! Page sizes and page tokens.
 //!
-//! A token holds where its page ended, and a sum over that and over all that makes the list what it is. So it is refused by
-//! any other list, and when it was changed. It is no secret: who forges one gets a page that he might have asked for.
+//! A token holds the position of the last result and a checksum over that position and the list's parameters,
+//! so an altered token or one from another list is refused. It is not a secret: a forged token only selects a
+//! page that the client could have requested anyway.
 //!
-//! Invariant: a token has one spelling, and [`read_token`] takes it with exactly the scope it was written with.
+//! Invariant: a token has one encoding, and [`read_token`] accepts it only with its original scope.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -20,7 +21,7 @@ const SUM_BYTES: usize = 8;
 pub fn read_size(text: Option<&str>, most: u32) -> Result<u32, InputError> {
     let Some(text) = text else { return Ok(PAGE_SIZE_DEFAULT.min(most)) };
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(Fault::new("a whole number, zero for the default").at("page_size", text));
+        return Err(Fault::new("a non-negative integer, or zero for the default").at("page_size", text));
     }
     match text.parse() {
         Ok(0) => Ok(PAGE_SIZE_DEFAULT.min(most)),
@@ -49,7 +50,7 @@ pub fn read_token(scope: &[&str], token: &str) -> Result<String, InputError> {
 
 /// The refusal of a token whose position is none of this list, whatever its sum says.
 pub fn refuse(token: &str) -> InputError {
-    let expected = "a token that this list gave for the same filter, order and times";
+    let expected = "a token returned by this list with the same filter, order and time range";
     let mut error = Fault::new(expected).at("page_token", token);
     error.code = ErrorCode::PageTokenInvalid;
     error

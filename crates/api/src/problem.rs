@@ -1,7 +1,10 @@
-//! The error body: RFC 9457, with members of our own.
+//! Error bodies: RFC 9457 problem details with extension members.
 //!
-//! `type`, `title`, `status` and `retryable` follow from the code; `detail`, `field`, `value` and `limit` are
-//! about this occurrence. Details of the server's insides never get here: they go to the log.
+//! The code determines `type`, `title`, `status` and `retryable`. `detail`, `field`, `value` and `limit`
+//! describe the occurrence. Internal causes go only to the log.
+//!
+//! The `type` URL spells the code with hyphens (`/errors/queue-limit`), while its page in `docs/errors` uses
+//! underscores (`queue_limit.md`). A site that serves the pages must map between the two.
 
 use serde::Serialize;
 
@@ -146,7 +149,7 @@ mod tests {
         let problem = Problem::new(ErrorCode::OutcomeUnknown, "connection to the store was lost", "req_2");
         let expected = concat!(
             r#"{"type":"https://millpond.dev/errors/outcome-unknown","#,
-            r#""title":"call may or may not have been stored","status":503,"#,
+            r#""title":"request may or may not have been committed","status":503,"#,
             r#""detail":"connection to the store was lost","instance":"req_2","code":"outcome_unknown","#,
             r#""retryable":true,"effect":"unknown","retry_after_ms":250}"#
         );

@@ -1,4 +1,4 @@
-//! `:purge`: which messages leave.
+//! The `:purge` request and response.
 
 use crate::input_error::InputError;
 use crate::reader::Node;

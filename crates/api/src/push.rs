@@ -1,4 +1,4 @@
-//! What became of pushes. Never read from a client.
+//! Push statistics and history. Output only.
 
 use serde::Serialize;
 

@@ -1,9 +1,8 @@
-//! The queue resource: what clients set, and what they see. Topics, groups and partitions are resources of the same shape, with
-//! fewer settings and counts; where they differ, their [`Kind`](crate::name::Kind) says how.
+//! The queue resource. Topics, groups and partitions have the same shape with fewer settings and counts,
+//! selected by [`Kind`](crate::name::Kind).
 //!
-//! Reading yields a [`QueueBody`]: only what the client gave. Defaults are the server's business, so that an
-//! update can tell what was left out. Fields that only the server sets (`uid`, `status`, times, generation)
-//! may stand in a body, as they do when a client sends back what it read; they are passed over.
+//! Parsing yields a [`QueueBody`] without defaults, so an update can detect omitted fields. Output-only
+//! fields (`uid`, `status`, timestamps, generation) are ignored, so a client can send back what it read.
 
 mod list;
 mod read;

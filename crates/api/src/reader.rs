@@ -1,13 +1,13 @@
-//! The one way to read JSON that a client sent: a typed reader that knows where it is.
+//! A typed JSON reader that tracks field paths. All client JSON goes through it.
 //!
-//! A [`Node`] is a piece of JSON text and its path. Reading it as something either yields the value or an
-//! [`InputError`] with path, text and expectation. Text is borrowed and kept raw, so `data` can be taken out
-//! byte for byte. Paths are linked on the stack and only rendered when something is refused.
+//! A [`Node`] is a slice of JSON text with its path. Reading it yields a value or an [`InputError`]. Text is
+//! borrowed and kept raw, so `data` can be extracted byte for byte. Paths are linked on the stack and
+//! rendered only for errors.
 //!
-//! Derived deserializers were rejected: their messages differ by type and version, they have no path, and
-//! they decode `data`.
+//! Derived deserializers do not fit: their messages vary by type and version, they report no path, and they
+//! decode `data`.
 //!
-//! Invariant: the text of every node below a root was checked for syntax when the root was made.
+//! Invariant: the syntax of the whole document is validated when the root node is created.
 
 mod raw;
 
@@ -202,7 +202,7 @@ impl<'p, 'a> Node<'p, 'a> {
 
     /// A whole JSON number of 32 bits, with a sign.
     pub(crate) fn signed(&self) -> Result<i32, InputError> {
-        self.expect(self.text().parse().ok(), "a whole number of 32 bits")
+        self.expect(self.text().parse().ok(), "a 32-bit integer")
     }
 
     /// A 64-bit count: a JSON number, or the same digits as a string, which is how we write them.

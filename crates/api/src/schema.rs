@@ -1,9 +1,9 @@
-//! What goes over the wire, as JSON Schema: the components of the OpenAPI document.
+//! JSON Schemas for the components of the OpenAPI document.
 //!
-//! Written with the constants, words and lists of names that the parsers use, and held against the parsers field by field
-//! (`tests/it/schemas.rs`). A schema that ends in `Input` is of what is sent, where a null is the same as an absent field; the
-//! others are of what is answered. Lengths of strings are counted in characters here and in bytes by the parsers, and
-//! ranges of durations stand in words: what a schema cannot say may still be refused, what it forbids always is.
+//! They share constants and field lists with the parsers and are tested against them (`tests/it/schemas.rs`).
+//! Names that end in `Input` describe requests, where null is equivalent to an omitted field; the rest
+//! describe responses. Parsers may be stricter than schemas, never more lenient: they count string lengths in
+//! bytes, not characters, and enforce duration ranges that a schema only describes.
 
 mod backups;
 mod calls;

@@ -1,7 +1,7 @@
-//! `:send`: which form a body is in, the call it makes, and the answer.
+//! The `:send` request, its formats and options, and its response.
 //!
-//! Only our own form has room for options; with the standard ones the server passes `delay` by a query
-//! parameter, which [`parse_delay`] reads by the same rule.
+//! The CloudEvents formats have no room for options, so [`SendOptions`] are query parameters. The native
+//! format also accepts `delay` in the body.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl SendForm {
             "application/json" => check_charset(given).map(|()| SendForm::Native),
             _ => Err(InputError::unsupported_media_type(
                 given,
-                "application/json, a content type of cloudevents, or ce- headers",
+                "application/json, a cloudevents content type, or ce- headers",
             )),
         }
     }
@@ -149,7 +149,7 @@ pub fn parse_time_to_live(field: &str, text: &str) -> Result<Duration, InputErro
 
 /// The same for a priority.
 pub fn parse_priority(field: &str, text: &str) -> Result<i32, InputError> {
-    text.parse().map_err(|_| Fault::new("a whole number of 32 bits").at(field, text))
+    text.parse().map_err(|_| Fault::new("a 32-bit integer").at(field, text))
 }
 
 /// The answer: message ids in the order of the events.

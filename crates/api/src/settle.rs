@@ -1,8 +1,7 @@
-//! `:ack`, `:nack` and `:extend`: the calls, and the answer that lists stale leases; and `:settle`, all of them in one.
+//! Requests and responses of `:ack`, `:nack`, `:extend` and `:settle`.
 //!
-//! A lease that is no longer held is not an error here: it is listed, and the others are settled.
-//!
-//! A call on a topic is about one of its groups, whose leases are named by their delivery as well.
+//! A stale lease is not an error: the response lists it and the other leases are settled. A request on a
+//! topic applies to one group, whose lease ids also include the delivery.
 
 mod together;
 

@@ -1,7 +1,7 @@
-//! Triggers: what pushes messages of topics to a target, for a group.
+//! Triggers, which push a consumer group's messages to a target URL.
 //!
-//! A trigger is made and removed, never changed, so a body holds only what a client sets: what the server adds is refused
-//! in it. What is not given has the server's default.
+//! Triggers are immutable, so a request never needs to echo output-only fields, and they are refused. The
+//! server supplies defaults for omitted fields.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub fn check_topic_pattern(text: &str) -> Result<(), Fault> {
         return Ok(());
     }
     let expected = format!(
-        "the id of a topic, 1 to {TOPIC_ID_BYTES_MAX} letters, digits, '_' and '-', or the start of one and a '*' behind it"
+        "a topic id (1 to {TOPIC_ID_BYTES_MAX} letters, digits, '_' and '-') or a prefix followed by '*'"
     );
     Err(if start.len() > TOPIC_ID_BYTES_MAX {
         Fault::beyond(TOPIC_ID_BYTES_MAX, expected)

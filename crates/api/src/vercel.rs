@@ -1,18 +1,16 @@
-//! The wire of Vercel Queues (`/api/v3/topic/…`): paths, headers, multipart bodies, receipt handles, answers. And that of
-//! Vercel's runtime cache, where results of tasks are kept.
+//! Wire formats of Vercel Queues (`/api/v3/topic/…`) and Vercel's runtime cache.
 //!
-//! What is the same here as there, and what is not, is in `docs/compatibility/vercel.md`. Nothing here knows HTTP beyond
-//! names and bytes, nor topics beyond their names.
+//! `docs/compatibility/vercel.md` lists the differences from Vercel's service.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`answer`] | bodies of answers, errors among them |
-//! | [`cache`] | the runtime cache: keys, tags, times to live |
-//! | [`handle`] | receipt handles, and the ids of duplicates |
-//! | [`header`] | what stands in headers, and its bounds |
-//! | [`multipart`] | batches that come in, messages that go out |
-//! | [`path`] | endpoints, and what their paths name |
-//! | [`visibility`] | the body that extends a lease or gives it back |
+//! | [`answer`] | response and error bodies |
+//! | [`cache`] | runtime cache keys, tags and TTLs |
+//! | [`handle`] | receipt handles and ids of duplicates |
+//! | [`header`] | request headers and their limits |
+//! | [`multipart`] | batch requests and multipart responses |
+//! | [`path`] | path prefixes, regions and names |
+//! | [`visibility`] | the request that extends or releases a lease |
 
 pub mod answer;
 pub mod cache;

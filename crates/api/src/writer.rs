@@ -1,7 +1,7 @@
-//! JSON written piece by piece, so that raw JSON can be put in as it is.
+//! An incremental JSON writer that can embed raw JSON.
 //!
-//! serde's serializers can't splice borrowed text without a copy per value, and a lease answer is mostly
-//! such text.
+//! serde's serializers cannot splice borrowed text without copying each value, and a lease response consists
+//! mostly of such text.
 
 use std::fmt::Write as _;
 

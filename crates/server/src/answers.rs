@@ -1,7 +1,7 @@
-//! Answers on their way out: how much memory they may take together.
+//! The memory budget for response bodies.
 //!
-//! An answer that is written as one piece is held until the kernel has all of it, however slowly its client reads. Small
-//! ones are not counted: the bound on connections bounds them. What is streamed holds little at a time.
+//! A buffered response counts until it is completely written to the socket, however slowly the client reads.
+//! Small responses are exempt because the connection limit bounds them, and streams hold little at a time.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl Answers {
     fn share_of(&self, bytes: u64) -> Result<OwnedSemaphorePermit, ApiError> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
         Arc::clone(&self.units).try_acquire_many_owned(units).map_err(|_| {
-            ApiError::overloaded("too many bytes of answers are being written".to_owned(), self.bytes_max)
+            ApiError::overloaded("too many response bytes are buffered".to_owned(), self.bytes_max)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! The router, and what its handlers share.
+//! The HTTP service and the state that its handlers share.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
 use crate::vercel::Regions;
 
-/// What handlers share.
+/// The state that all handlers share.
 pub struct App {
     pub(crate) answers: Answers,
     /// `None`: it makes none.
@@ -48,7 +48,7 @@ pub struct App {
 }
 
 impl App {
-    /// Over this engine, for requests to these hosts; `/v1/queues` stands for the default environment.
+    /// Creates the state for an engine. Paths such as `/v1/queues` address `default_environment`.
     pub fn new(
         engine: Engine,
         hosts: AllowedHosts,
@@ -74,46 +74,45 @@ impl App {
         }
     }
 
-    /// The same for messages in binary mode with at most so many bytes of data, up to [`BINARY_BODY_BYTES_MAX`], which it is
-    /// unless told.
+    /// Sets the payload limit in binary mode. The default and maximum is [`BINARY_BODY_BYTES_MAX`].
     #[must_use]
     pub fn with_data_bytes(mut self, most: usize) -> Self {
         self.data_bytes_max = most.min(BINARY_BODY_BYTES_MAX);
         self
     }
 
-    /// The same with so many queues shown singly in metrics: at most
-    /// [`METRICS_QUEUES_MAX`](crate::METRICS_QUEUES_MAX), [`METRICS_QUEUES`](crate::METRICS_QUEUES) unless told.
+    /// Sets how many queues get their own metric series. Default [`METRICS_QUEUES`](crate::METRICS_QUEUES),
+    /// at most [`METRICS_QUEUES_MAX`](crate::METRICS_QUEUES_MAX).
     #[must_use]
     pub fn with_metrics_queues(mut self, most: usize) -> Self {
         self.metrics.queues_max = most;
         self
     }
 
-    /// The same with a runtime cache of so many bytes, [`RUNTIME_CACHE_BYTES_MIN`](crate::RUNTIME_CACHE_BYTES_MIN) to
-    /// [`RUNTIME_CACHE_BYTES_MAX`](crate::RUNTIME_CACHE_BYTES_MAX). Unless told there is none.
+    /// Enables the runtime cache, with a capacity from
+    /// [`RUNTIME_CACHE_BYTES_MIN`](crate::RUNTIME_CACHE_BYTES_MIN) to
+    /// [`RUNTIME_CACHE_BYTES_MAX`](crate::RUNTIME_CACHE_BYTES_MAX).
     #[must_use]
     pub fn with_runtime_cache(mut self, bytes: usize) -> Self {
         self.runtime_cache = Some(Arc::new(RuntimeCache::new(bytes)));
         self
     }
 
-    /// The same with backups, which are made in this directory. Unless told it makes none.
+    /// Enables backups, which are written to `directory`.
     #[must_use]
     pub fn with_backups(mut self, directory: PathBuf) -> Self {
         self.backups = Some(Arc::new(Backups::new(directory)));
         self
     }
 
-    /// The same with this part to push messages by triggers; without one triggers are kept and nothing is pushed.
+    /// Enables push delivery. Without it, triggers are stored but inactive.
     #[must_use]
     pub fn with_pushes(mut self, pushes: Arc<dyn Pushes>) -> Self {
         self.pushes = Some(pushes);
         self
     }
 
-    /// The same with an environment for each of these regions, as paths of Vercel's wire name them; without any all regions
-    /// are the default environment.
+    /// Maps the regions in Vercel paths to environments. By default, all use the default environment.
     #[must_use]
     pub fn with_vercel_regions(
         mut self,
@@ -125,7 +124,7 @@ impl App {
         self
     }
 
-    /// Connections to this, at most so many at once.
+    /// Returns a connection limiter that admits at most `most` connections at once.
     pub fn connections(&self, most: usize) -> Connections {
         Connections::new(most, Arc::clone(&self.observer))
     }

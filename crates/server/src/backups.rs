@@ -1,5 +1,7 @@
-//! Backups that are made on demand, one at a time, in a directory that the server's configuration names: who calls says which
-//! environments, never where to.
+//! On-demand backups, one at a time. The client selects the environments; only the server's configuration
+//! selects the directory.
+//!
+//! No operation downloads, lists or deletes backups, so they accumulate until an operator removes them.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -105,7 +107,7 @@ fn end(backup: &mut Backup, made: Result<Vec<BackedUp>, EngineError>) {
             backup.environments = made.into_iter().map(environment).collect();
         }
         Err(error) => {
-            tracing::error!(backup = %backup.name, %error, "backup not made");
+            tracing::error!(backup = %backup.name, %error, "backup failed");
             backup.state = BackupState::Failed;
             backup.error = Some(error.to_string());
         }

@@ -1,8 +1,8 @@
-//! Bodies on their way in: how much memory they may take together, and how long each may take.
+//! The memory budget and timeout for request bodies.
 //!
-//! A body's share of the budget is what it may come to: its length where that is told, else its limit. It is held while
-//! the body is read, and not after: what is done with a whole body has bounds of its own. Whoever sends a body slowly
-//! keeps a share for [`BODY_READ_MAX`] at most.
+//! A body reserves its declared length, or else its limit. It holds that share only while it is being read,
+//! for at most [`BODY_READ_MAX`]. Later stages have their own limits. The budget is global, not per client,
+//! so one slow client can hold all of it for that long.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Bodies {
         reading: impl Future<Output = Result<Bytes, ApiError>>,
     ) -> Result<Bytes, ApiError> {
         let read = Phases::body(tokio::time::timeout(self.read_max, reading)).await.unwrap_or_else(|_| {
-            let detail = format!("the body was not there after {:?}", self.read_max);
+            let detail = format!("timed out reading the request body after {:?}", self.read_max);
             Err(ApiError::retryable(ErrorCode::RequestTimeout, detail))
         })?;
         self.came(read.len());
@@ -87,7 +87,7 @@ impl Bodies {
     pub(crate) fn share(&self, bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
         self.units.try_acquire_many(units).map_err(|_| {
-            ApiError::overloaded("too many bytes of bodies are being read".to_owned(), self.bytes_max)
+            ApiError::overloaded("too many request body bytes are buffered".to_owned(), self.bytes_max)
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Settings: what was given ([`RawSettings`]), and what it means ([`Settings`]).
+//! Server configuration: unvalidated input ([`RawSettings`]) and its validated form ([`Settings`]).
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -204,8 +204,9 @@ pub enum SettingsError {
     Listen(String),
     /// An address that others can reach.
     #[error(
-        "listen is {0}, which others can reach; this server knows no keys, so it only listens on 127.0.0.1 or [::1] \
-         (to offer it to others, put a proxy that authenticates in front and name it with allow-host)"
+        "listen is {0}, which is not a loopback address; the server has no authentication, so it \
+         only listens on 127.0.0.1 or [::1] (to expose it, put an authenticating proxy in front \
+         and add its host with allow-host)"
     )]
     NotLoopback(SocketAddr),
     /// A number outside its range.

@@ -1,9 +1,9 @@
-//! One connection: a socket that tells [`Deliveries`] what was written, and hyper on top of it.
+//! One HTTP connection: hyper over a socket that reports its writes to [`Deliveries`].
 //!
-//! A client that hangs up while its long poll waits is noticed at once: hyper goes on reading a connection whose request
-//! is complete, and takes the end of input there for the end of the connection (`half_close` stays off). The handler is
-//! dropped with it and so is the engine's future. Only a client that has pipelined a further request before it hangs up
-//! is not noticed until its answer is written, since hyper does not read past a request that it has in hand.
+//! A disconnect during a long poll is detected immediately. With `half_close` off, hyper keeps reading after
+//! a request and treats end of input as a disconnect, which drops the handler and the engine's future. As a
+//! result, a client that shuts down its sending side early gets no response. If the client has pipelined
+//! another request, hyper stops reading, and the disconnect is detected only when the response is written.
 
 use std::future::Future as _;
 use std::io;
@@ -63,7 +63,7 @@ impl<S> Tracked<S> {
         }
         let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(WRITE_STALL_MAX)));
         ready!(stalled.as_mut().poll(context));
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client takes too little")))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client reads too slowly")))
     }
 
     fn rest(&mut self) {

@@ -1,5 +1,5 @@
-//! How many connections are served at once. One too many is told so, in a request's answer where it sends one soon; only
-//! when many are being told already, further ones are closed without a word.
+//! The connection limit. An excess connection gets an error response if it sends a request promptly. When
+//! many are already being refused, further ones are closed immediately.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -69,7 +69,7 @@ impl Connections {
     /// One that has no place. `None`: it cannot even be told.
     pub(crate) fn refuse(&self) -> Option<Refusal> {
         self.observer.http.connection_refused();
-        tracing::debug!(limit = self.most, "connection refused: too many");
+        tracing::debug!(limit = self.most, "connection refused: limit reached");
         let place = Arc::clone(&self.refusals).try_acquire_owned().ok()?;
         Some(Refusal { most: self.most, observer: Arc::clone(&self.observer), _place: place })
     }

@@ -1,4 +1,4 @@
-//! Wire structs to core types, and back. Words change here, rules do not.
+//! Conversion between wire types and core types. It contains no queue logic.
 
 pub(crate) mod message;
 pub(crate) mod name;

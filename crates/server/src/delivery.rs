@@ -1,16 +1,14 @@
-//! When an answer with grants counts as delivered (design-holes B13).
+//! Confirms that a lease response was written. Otherwise a client that disconnects would leave messages
+//! hidden until their leases expire, at the cost of an attempt each.
 //!
-//! 1. The handler puts the grants' [`Receipt`] into the answer's body, a [`ReceiptBody`]. If that is dropped unread, the
-//!    connection having failed or the handler having been given up, so is the receipt, and the grants are taken back.
-//! 2. When hyper takes the bytes out of the body, to put them into its write buffer, the receipt goes over to the
-//!    connection's [`Deliveries`], with the number of bytes that the connection must have written by the time that all
-//!    of the body is: those written so far and those of the body. (What precedes the body in the buffer only makes it
-//!    more.)
-//! 3. hyper flushes the connection once its write buffer is empty. A flush that succeeds after that many bytes confirms
-//!    the receipt: the kernel has all of the answer.
-//! 4. A connection that ends before drops its receipts.
+//! 1. The handler puts the [`Receipt`] in a [`ReceiptBody`]. If the body is dropped unread, so is the
+//!    receipt, which revokes the leases.
+//! 2. When hyper moves the body into its write buffer, the receipt passes to the connection's
+//!    [`Deliveries`] with a minimum byte count: the bytes written so far plus the body's length.
+//! 3. hyper flushes once its buffer is empty. A successful flush at or past that count confirms the receipt.
+//! 4. A connection that ends earlier drops its receipts.
 //!
-//! Invariant: a receipt is confirmed only after every byte of its answer was written.
+//! Invariant: a receipt is confirmed only after every byte of its response was written.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

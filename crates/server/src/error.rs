@@ -1,7 +1,7 @@
-//! The one error of the HTTP surface, and how each refusal becomes one.
+//! The error type of the HTTP API.
 //!
-//! Clients get the code, a sentence and the request id; what went on inside is a [`ApiError::cause`], which only the log
-//! gets. The conversion to a response leaves the body to `envelope`, which knows the request id.
+//! The client gets the code, a detail and the request id. The internal [`ApiError::cause`] goes only to the
+//! log. `envelope` writes the body, because it knows the request id.
 
 mod rejection;
 
@@ -49,7 +49,7 @@ impl ApiError {
 
     /// A route that exists for another method.
     pub(crate) fn method_not_allowed(allow: &'static str) -> Self {
-        let mut error = Self::new(ErrorCode::MethodNotAllowed, format!("this route takes {allow}"));
+        let mut error = Self::new(ErrorCode::MethodNotAllowed, format!("allowed methods: {allow}"));
         error.allow = Some(allow);
         error
     }
@@ -66,7 +66,7 @@ impl ApiError {
 
     /// Something that cannot be: a bug, or damaged data. The client learns no more than that.
     pub(crate) fn internal(cause: impl Into<String>) -> Self {
-        let mut error = Self::new(ErrorCode::Internal, "the server failed, its log says more");
+        let mut error = Self::new(ErrorCode::Internal, "internal error; see the server log");
         error.cause = Some(cause.into());
         error
     }
@@ -203,27 +203,27 @@ impl From<EngineError> for ApiError {
     fn from(error: EngineError) -> Self {
         match error {
             EngineError::Corrupt(cause) => {
-                let detail = "what is stored of this environment cannot be used, the log says more";
+                let detail = "this environment's stored data is corrupt; see the server log";
                 Self::new(ErrorCode::StorageCorrupt, detail).because(cause)
             }
             EngineError::EnvironmentNotFound(name) => {
                 Self::new(ErrorCode::EnvironmentNotFound, format!("environment {name} does not exist"))
             }
-            EngineError::Full => Self::new(ErrorCode::StorageFull, "the store has no room")
-                .retry_after_ms(RETRY_UNAVAILABLE_MS),
-            EngineError::Overloaded { what, limit } => {
-                Self::overloaded(format!("too many {what} wait"), limit)
+            EngineError::Full => {
+                Self::new(ErrorCode::StorageFull, "storage is full").retry_after_ms(RETRY_UNAVAILABLE_MS)
             }
-            EngineError::ShuttingDown => Self::new(ErrorCode::ShuttingDown, "the server is going down")
+            EngineError::Overloaded { what, limit } => {
+                Self::overloaded(format!("too many {what} are waiting"), limit)
+            }
+            EngineError::ShuttingDown => Self::new(ErrorCode::ShuttingDown, "the server is shutting down")
                 .retry_after_ms(RETRY_UNAVAILABLE_MS),
             EngineError::Unavailable(cause) => {
-                Self::new(ErrorCode::StorageUnavailable, "the store cannot be reached, nothing was done")
+                Self::new(ErrorCode::StorageUnavailable, "storage is unavailable; nothing was changed")
                     .retry_after_ms(RETRY_UNAVAILABLE_MS)
                     .because(cause)
             }
             EngineError::Unknown(cause) => {
-                let detail =
-                    "the store did not say whether this was stored; ask again with the same idempotency key";
+                let detail = "the outcome of the commit is unknown; retry with the same idempotency key";
                 Self::new(ErrorCode::OutcomeUnknown, detail)
                     .retry_after_ms(RETRY_OVERLOADED_MS)
                     .because(cause)

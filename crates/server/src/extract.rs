@@ -1,7 +1,8 @@
-//! What handlers take out of a request: the place it names, its query parameters, its body.
+//! Extracts path parameters, query parameters and bodies from requests.
 //!
-//! Paths are read raw: ids have one spelling, so nothing is decoded (design-holes C14). Parameters and fields that do
-//! not exist are refused, and so are bodies beyond their limit, before they are read where their length is told.
+//! Native ids are not percent-decoded, so each resource has one spelling and an encoded `/` or `..` cannot
+//! address another. Unknown parameters and fields are refused. An oversized body is refused before it is read
+//! if it declares its length.
 
 use std::borrow::Cow;
 use std::future::poll_fn;
@@ -51,8 +52,7 @@ impl<'a> Target<'a> {
             }
             [.., Some(region)] if !app.vercel_regions.is_empty() => {
                 app.vercel_regions.get(region).cloned().ok_or_else(|| {
-                    let detail =
-                        format!("region {region} has no environment here, vercel-region gives it one");
+                    let detail = format!("region {region} has no environment; map it with --vercel-region");
                     ApiError::field("region", region, detail)
                 })?
             }
@@ -77,7 +77,7 @@ impl<'a> Target<'a> {
 /// The path of a queue, topic, group or partition, or of a collection of them. Ids are validated on use.
 pub(crate) struct ResourcePath<'a> {
     pub(crate) environment: Arc<Environment>,
-    /// What it is, or what is in the collection.
+    /// The kind of the resource, or of the collection's members.
     pub(crate) kind: Kind,
     /// The topic that a group or a partition belongs to.
     topic: &'a str,
@@ -93,12 +93,12 @@ impl<'a> ResourcePath<'a> {
         Self { environment: target.environment, kind, topic, id, message }
     }
 
-    /// The core's name of what the path names, its ids checked.
+    /// Validates the ids and returns the core's name for the resource.
     pub(crate) fn queue(&self) -> Result<Box<str>, ApiError> {
         self.member(self.kind.noun(), self.id)
     }
 
-    /// The same of something in the collection, whose id stands in `field`.
+    /// Returns the core's name for a member of the collection, reporting an invalid id under `field`.
     pub(crate) fn member(&self, field: &str, id: &str) -> Result<Box<str>, ApiError> {
         self.kind.check_id(id).map_err(|fault| fault.at(field, id))?;
         Ok(match self.kind {
@@ -111,19 +111,19 @@ impl<'a> ResourcePath<'a> {
         })
     }
 
-    /// The core's name of a group or partition of the topic that the path names. Its id was checked.
+    /// Returns the core's name for a group or partition of this topic. The caller has validated `id`.
     pub(crate) fn part(&self, kind: Kind, id: &str) -> Result<Box<str>, ApiError> {
         check_topic_id(self.id).map_err(|fault| fault.at("topic", self.id))?;
         Ok(name::part(self.id, kind, id))
     }
 
-    /// The topic whose groups or partitions the path names, as the core knows it.
+    /// Returns the core's name for the parent topic.
     pub(crate) fn topic(&self) -> Result<Box<str>, ApiError> {
         check_topic_id(self.topic).map_err(|fault| fault.at("topic", self.topic))?;
         Ok(name::topic(self.topic))
     }
 
-    /// The whole name of what the core calls so.
+    /// Converts one of the core's names to a full resource name.
     pub(crate) fn name_of(&self, name: &str) -> Result<ResourceName, ApiError> {
         Ok(name::whole(self.environment.name.clone(), name)?)
     }
@@ -187,7 +187,7 @@ fn not_utf8(text: &str) -> ApiError {
 
 fn unknown_parameter(name: &str, known: &[&str]) -> ApiError {
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-    let detail = format!("{name} is not a query parameter of this call, known are {known}");
+    let detail = format!("{name} is not a query parameter of this operation; known parameters: {known}");
     InputError {
         code: ErrorCode::UnknownField,
         field: Some(name.to_owned()),
@@ -254,7 +254,7 @@ pub(crate) async fn read_body(
     let mut joined = BytesMut::new();
     while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
         let frame = frame.map_err(|error| {
-            ApiError::new(ErrorCode::MalformedJson, format!("body could not be read to its end: {error}"))
+            ApiError::new(ErrorCode::MalformedJson, format!("failed to read the request body: {error}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         let bytes = whole.len() + joined.len() + data.len();
@@ -286,7 +286,7 @@ pub(crate) fn check_no_fields(body: &[u8]) -> Result<(), ApiError> {
     match object.keys().next() {
         None => Ok(()),
         Some(name) => {
-            let detail = format!("{name} is not a field, this call has none");
+            let detail = format!("{name} is not a field; this operation takes none");
             let field = Some(name.clone());
             Err(InputError { code: ErrorCode::UnknownField, field, value: None, detail, limit: None }.into())
         }

@@ -1,12 +1,12 @@
-//! Who may ask at all (design-holes B17). There are no keys, so whatever reaches the port is obeyed; what a web page in
-//! the operator's browser can send must not be.
+//! Protection against DNS rebinding and cross-site requests. The server has no authentication, so it must
+//! refuse anything that a web page in the operator's browser can send.
 //!
-//! - `Host` must be a name of ours, else a page could have its own name resolve to this address and read the answers.
-//!   Ports are not compared for loopback names: one forwarded from another port is still us.
-//! - `Origin`, where a browser sends it, must be the very host that was asked.
-//! - `Sec-Fetch-Site` must not say `cross-site`.
+//! - `Host` must be allowed, or a page could resolve its own name to this address and read responses.
+//!   Loopback names may have any port, so that port forwarding works.
+//! - `Origin`, if present, must match the host.
+//! - `Sec-Fetch-Site` must not be `cross-site`.
 //!
-//! That verbs take no other content type than JSON, `send` excepted, is seen to in `extract`.
+//! In addition, `extract` requires a JSON content type for every verb except `send`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -70,7 +70,7 @@ pub(crate) fn check(hosts: &AllowedHosts, uri: &Uri, headers: &HeaderMap) -> Res
     let header = named.next().and_then(|value| value.to_str().ok());
     let host = authority.or(header).unwrap_or_default();
     if named.next().is_some() || !hosts.allows(host) {
-        let detail = format!("host {host:?} is not one that this server answers for; allow-host adds it");
+        let detail = format!("host {host:?} is not allowed; add it with --allow-host");
         return Err(ApiError::new(ErrorCode::HostNotAllowed, detail));
     }
     let cross_origin = |detail: String| Err(ApiError::new(ErrorCode::CrossOrigin, detail));
@@ -78,7 +78,7 @@ pub(crate) fn check(hosts: &AllowedHosts, uri: &Uri, headers: &HeaderMap) -> Res
         let text = origin.to_str().unwrap_or_default();
         let own = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://"));
         if !own.is_some_and(|own| own.eq_ignore_ascii_case(host)) {
-            return cross_origin(format!("origin {text:?} is not {host:?}"));
+            return cross_origin(format!("origin {text:?} does not match host {host:?}"));
         }
     }
     if headers.get_all("sec-fetch-site").iter().any(|site| site.as_bytes() == b"cross-site") {

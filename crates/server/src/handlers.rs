@@ -1,4 +1,4 @@
-//! One file a resource or verb: extract, convert, call the engine, convert.
+//! Handlers of the native API, one module per resource or verb. `operations` maps routes to them.
 
 pub(crate) mod backups;
 pub(crate) mod cache;

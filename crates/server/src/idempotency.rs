@@ -1,6 +1,7 @@
-//! `Idempotency-Key`: makes a call repeatable. The same key with the same call gets the first answer again.
+//! The `Idempotency-Key` header: repeating a request with the same key returns the original response.
 //!
-//! The core remembers a key with a digest of the call, in the commit of its work; another digest under it is refused there.
+//! The core stores the key and a digest of the request in the same commit as the request's effects. It
+//! refuses the key with any other digest.
 
 use axum::body::Body;
 use axum::http::request::Parts;

@@ -1,5 +1,7 @@
-//! A message whose data comes as the body of its call: what fits into one chunk is sent like anything else, more is stored
-//! while it arrives.
+//! Sends a message whose payload is the request body. A payload of one chunk is an ordinary send; a larger
+//! one is stored as it arrives.
+//!
+//! An upload in flight is lost if its environment is reopened after a storage failure. The client can retry.
 
 use std::sync::Arc;
 

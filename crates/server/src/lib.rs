@@ -1,29 +1,23 @@
-//! Millpond over HTTP: the native API, and Vercel Queues' wire.
+//! Millpond's HTTP server: the native API and the Vercel Queues API.
 //!
-//! Each surface is thin: extract, convert, call the engine, convert. No queue rule is decided here.
+//! Handlers parse a request, call the engine and render the result. Queue logic belongs to the core. Start
+//! with `operations`, which lists every route, and `envelope`, through which every request passes.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`app`] | the router and what its handlers share |
-//! | `handlers` | one file a resource or verb |
-//! | `convert` | wire structs to core types, and back |
-//! | `extract` | paths, query parameters and bodies of requests |
-//! | `bodies` | how much bodies take together while they are read, and how long |
-//! | `answers` | how much answers take together while they are written |
-//! | `incoming`, `pieces`, `stream` | messages whose data is a body; large bodies on their way in and out, chunk by chunk |
-//! | `vercel` | Vercel Queues' wire |
-//! | `idempotency` | what makes a call repeatable |
-//! | `pushes` | what the server needs of the part that pushes |
-//! | `openapi` | the OpenAPI document |
-//! | `guard`, `envelope` | who may ask at all; error bodies |
-//! | `request`, `verb` | request ids, what is told of a request and under which name |
-//! | `metrics` | what an operator watches |
-//! | `runtime_cache` | values that programs for Vercel keep in memory |
-//! | `serve`, `connections`, `connection`, `delivery` | sockets, and when an answer counts as delivered |
-//! | `linger` | bodies that were refused while they come |
-//! | `config`, `shutdown` | settings; how the server stops |
+//! | `operations`, `router`, [`openapi`] | the table of operations, and what derives from it |
+//! | `envelope`, `guard`, `request` | the request pipeline, host and origin checks, request ids and logs |
+//! | `app` | state shared by handlers |
+//! | `handlers`, `vercel` | handlers of the native and Vercel APIs |
+//! | `extract`, `convert`, `idempotency` | request parsing, conversion to core types, idempotency keys |
+//! | `bodies`, [`answers`] | memory budgets for request and response bodies |
+//! | `incoming`, `pieces`, `stream` | chunked uploads and downloads |
+//! | `serve`, `connections`, `connection`, `linger` | the listener and its connections |
+//! | `delivery` | confirming that a lease response was written |
+//! | `backups`, `metrics`, `pushes`, `runtime_cache` | supporting services |
+//! | [`config`], `shutdown` | settings and graceful shutdown |
 //!
-//! Invariant: a grant whose answer was not handed to the kernel whole is taken back (`delivery`).
+//! Invariant: a lease is revoked if its response was not completely written to the socket (`delivery`).
 
 pub mod answers;
 mod app;

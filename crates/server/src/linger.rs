@@ -1,7 +1,9 @@
-//! Bodies that nobody wants to the end: the call was refused while its sender goes on sending.
+//! Drains the body of a request that was refused while the client was still sending.
 //!
-//! A connection that is closed with bytes unread is reset, and many clients take that for their answer and never look for
-//! the refusal. So what is left is read and thrown away, for a while, and the connection lives on.
+//! Closing a socket with unread bytes resets it, and many clients then report the reset instead of the error
+//! response. The rest of the body is therefore discarded for up to [`LINGER_MAX`]. A client that takes longer
+//! sees a broken pipe, which `Expect: 100-continue` avoids. An early 413 has no `Connection: close`, so a
+//! client may try to reuse a connection that has been closed.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

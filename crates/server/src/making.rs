@@ -1,4 +1,7 @@
-//! What is made by being used: groups and partitions, and on Vercel's wire topics.
+//! Creates groups and partitions on first use, and topics too in the Vercel API.
+//!
+//! Creation is a separate command. A send that is then refused, for example because the environment is full,
+//! may leave its new topic behind.
 
 use millpond_core::command::{CreateQueue, Idempotency, Once, Start};
 use millpond_core::spec::QueueSpec;

@@ -1,15 +1,15 @@
-//! `/metrics`: what an operator alerts on, in the text format of Prometheus.
+//! `/metrics`, in the Prometheus text format.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | `names` | every metric with its help |
-//! | `text` | the format |
-//! | `http` | what the server counts |
-//! | `queues` | what is in the queues, looked at when somebody asks |
-//! | `process` | what the system says of the process |
+//! | `names` | metric names and help |
+//! | `text` | the exposition format |
+//! | `http` | request and connection counters |
+//! | `queues` | queue statistics, collected on each scrape |
+//! | `process` | process statistics |
 //!
-//! Invariant: nobody who sends or leases waits for whoever asks for this: counting takes no locks, and environments are
-//! looked at a bounded number of queues at a time.
+//! Invariant: a scrape never blocks sends or leases. Counters are lock-free, and each environment is read a
+//! bounded number of queues at a time.
 
 mod http;
 mod names;

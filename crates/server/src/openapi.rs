@@ -1,8 +1,11 @@
-//! The OpenAPI document: every route and verb, what it takes, and every answer that it can give, errors by their codes.
+//! The OpenAPI document, generated from the table of operations and the parsers' schemas.
 //!
-//! Built from the code's own limits, words, codes and routes, served at `/openapi.json` and kept as `docs/openapi.json`
-//! (`cargo run -p millpond-server --example openapi > docs/openapi.json`). Router tests hold every answer that they get
-//! against it (`tests/it/documented.rs`).
+//! It is served at `/openapi.json` and committed as `docs/openapi.json`. The tests validate every response
+//! against it (`tests/it/documented.rs`). To regenerate the file:
+//!
+//! ```sh
+//! cargo run -p millpond-server --example openapi > docs/openapi.json
+//! ```
 
 mod entry;
 pub(crate) mod errors;
@@ -44,16 +47,16 @@ pub fn document() -> Value {
         },
         "servers": [{ "url": "/" }],
         "tags": [
-            { "name": "queues", "description": "What a queue is and does." },
-            { "name": "topics", "description": "What a topic and a partition are and do." },
-            { "name": "groups", "description": "Readers of topics." },
-            { "name": "messages", "description": "Sending, leasing, settling, looking." },
-            { "name": "dead letters", "description": "Messages out of attempts." },
-            { "name": "triggers", "description": "What pushes messages of topics, and what it signs with." },
-            { "name": "deployments", "description": "Triggers that are put and removed together." },
-            { "name": "environments", "description": "Units of isolation." },
-            { "name": "cache", "description": "Values that programs for Vercel keep in memory; off unless the server is told." },
-            { "name": "server", "description": "About the server itself." },
+            { "name": "queues", "description": "Create, configure and inspect queues." },
+            { "name": "topics", "description": "Manage topics and their partitions." },
+            { "name": "groups", "description": "Manage the consumer groups of a topic." },
+            { "name": "messages", "description": "Send, lease, settle and inspect messages." },
+            { "name": "dead letters", "description": "List, replay and redrive dead letters." },
+            { "name": "triggers", "description": "Push delivery and its signing secret." },
+            { "name": "deployments", "description": "Triggers that are deployed and removed together." },
+            { "name": "environments", "description": "Isolated sets of queues and topics." },
+            { "name": "cache", "description": "Vercel's in-memory runtime cache. Off by default." },
+            { "name": "server", "description": "Health, metrics and backups." },
         ],
         "paths": paths,
         "components": {
@@ -64,11 +67,14 @@ pub fn document() -> Value {
     })
 }
 
-const DESCRIPTION: &str = "Paths directly below `/v1` mean the default environment; below \
-    `/v1/orgs/{org}/projects/{project}/envs/{env}` any one. Durations are seconds such as `1.5s`, times RFC 3339, \
-    64-bit numbers strings. In what is sent, a null is the same as an absent field, and fields and query parameters that \
-    are not named here are refused. Refused calls store nothing. Every answer carries `Millpond-Request-Id`. What is not \
-    HTTP at all, or has a head beyond the server's bounds, is answered with a bare 400, 414 or 431.";
+const DESCRIPTION: &str = "Paths directly below `/v1` address the default environment; paths below \
+    `/v1/orgs/{org}/projects/{project}/envs/{env}` address any environment. \
+    Durations are in seconds, such as `1.5s`, timestamps are RFC 3339, and 64-bit \
+    integers are strings. In requests, null is equivalent to an omitted field, and \
+    unknown fields and query parameters are refused. A refused request stores \
+    nothing. Every response has a `Millpond-Request-Id` header, except that \
+    malformed HTTP and oversized request lines or headers get a bare 400, 414 or \
+    431.";
 
 #[cfg(test)]
 mod tests {

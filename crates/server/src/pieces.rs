@@ -1,7 +1,7 @@
-//! A body on its way in, chunk by chunk: so that whoever sends 100 MB holds less than one.
+//! Reads a large request body in chunks, so that memory use does not depend on its size.
 //!
-//! Of each body one chunk is being filled and one being stored. Each has to be whole within [`PIECE_READ_MAX`]: a client
-//! that is slower than that holds an upload that others wait for.
+//! One chunk is filled while the previous one is stored. Each must arrive within [`PIECE_READ_MAX`], because
+//! a slow client occupies an upload slot that others may be waiting for.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -44,8 +44,9 @@ impl Pieces {
     pub(crate) async fn next(&mut self) -> Result<Option<Arc<[u8]>>, ApiError> {
         let filled = Phases::body(tokio::time::timeout(PIECE_READ_MAX, self.fill())).await;
         filled.unwrap_or_else(|_| {
-            let detail =
-                format!("{CHUNK_BYTES} bytes more of the body were not there after {PIECE_READ_MAX:?}");
+            let detail = format!(
+                "timed out after {PIECE_READ_MAX:?} waiting for the next {CHUNK_BYTES} bytes of the body"
+            );
             Err(ApiError::retryable(ErrorCode::RequestTimeout, detail))
         })?;
         let piece: Arc<[u8]> = self.piece[..].into();
@@ -72,7 +73,7 @@ impl Pieces {
     async fn read_frame(&mut self) -> Result<Option<Bytes>, ApiError> {
         while let Some(frame) = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await {
             let frame = frame.map_err(|error| {
-                let detail = format!("body could not be read to its end: {error}");
+                let detail = format!("failed to read the request body: {error}");
                 ApiError::new(ErrorCode::MalformedJson, detail)
             })?;
             let Ok(data) = frame.into_data() else { continue };

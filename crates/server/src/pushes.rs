@@ -1,6 +1,4 @@
-//! What this server needs of the part that pushes, whichever that is.
-//!
-//! A server without one keeps triggers and pushes nothing.
+//! The server's interface to push delivery. Without an implementation, triggers are stored but inactive.
 
 use std::pin::Pin;
 use std::time::Duration;

@@ -1,8 +1,7 @@
-//! A request as it is told of: its id, what it asks for, how long its phases took; in counts, in the log, and in the
-//! answer's header.
+//! Request ids, phase timings, and per-request metrics and logs.
 //!
-//! Counting is always on. The span and the line of a request cost nothing unless the log is told to show them; a request
-//! that took long without a reason of its client's is warned of.
+//! Metrics are always recorded. The span and log line are skipped unless the log filter enables them. A slow
+//! request logs a warning unless the client caused the delay.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};

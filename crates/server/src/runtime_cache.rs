@@ -1,10 +1,10 @@
-//! The runtime cache: values in memory under keys, where programs for Vercel keep results of tasks. Nothing of it is stored.
+//! The in-memory runtime cache, in which Vercel applications keep task results. It is not persisted.
 //!
-//! Keys, values and tags count with what it costs to keep them; when there is no room, what was not asked for goes first, the
-//! oldest before others (`quick_cache`). Ends of lives stand in the values, by the engine's clock: one that is over is found when it is asked
-//! for, and until then holds its room.
+//! Keys, values, tags and overhead count towards the capacity. `quick_cache` evicts unread entries first,
+//! oldest first. Expiry uses the engine's clock and is lazy: an expired value takes space until it is read or
+//! evicted.
 //!
-//! Invariant: what is held never counts more than `bytes_max`, and any value that may come fits.
+//! Invariant: usage never exceeds `bytes_max`, and a value of the maximum size always fits.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

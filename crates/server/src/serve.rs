@@ -1,4 +1,4 @@
-//! The listener: accepts connections until it is told to stop, then sees them off.
+//! The listener: accepts connections until shutdown, then drains them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ pub async fn serve(
     drop((listener, alive));
     shutdown.drain();
     if tokio::time::timeout(DRAIN_MAX, all_gone.recv()).await.is_err() {
-        tracing::warn!("requests still ran {DRAIN_MAX:?} after the stop signal; they are cut off");
+        tracing::warn!("aborting requests still running {DRAIN_MAX:?} after the stop signal");
         shutdown.cut();
         all_gone.recv().await;
     }

@@ -1,5 +1,5 @@
-//! How the server stops, in three phases: it serves; it drains (no new connections, waiting long polls are answered
-//! empty, what runs is finished); it cuts what is left.
+//! Graceful shutdown. While draining, the server accepts no connections, ends long polls with an empty
+//! response and finishes requests in flight. It then closes any remaining connections.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;

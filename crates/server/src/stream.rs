@@ -1,4 +1,7 @@
-//! Data on its way out, chunk by chunk: the next one is read when the connection has taken the last.
+//! Streams a large payload, reading each chunk after the connection has accepted the previous one.
+//!
+//! A download pins its chunks on disk even after the message is deleted, as long as it makes progress every
+//! minute. The total pinned size is not limited. A download fails if its environment is reopened.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -69,7 +72,7 @@ impl Body for DataStream {
         let part = read.and_then(|chunk| self.cut(chunk));
         match &part {
             Ok(part) => self.at += u64::try_from(part.len()).unwrap_or(u64::MAX),
-            Err(error) => tracing::warn!(%error, "a stream of data breaks off"),
+            Err(error) => tracing::warn!(%error, "payload download interrupted"),
         }
         Poll::Ready(Some(part.map(Frame::data)))
     }

@@ -1,15 +1,13 @@
-//! Vercel Queues' wire: `/api/v3/topic/…` behind any prefix. What it promises, and where it differs from Vercel's own
-//! service, is in `docs/compatibility/vercel.md`.
+//! The Vercel Queues API: `/api/v3/topic/…` below any prefix. See `docs/compatibility/vercel.md`.
 //!
-//! Topics, groups and partitions are resources of the core with these names:
-//!
-//! | there | here |
+//! | Vercel | Resource in the core |
 //! | --- | --- |
 //! | topic `T` | `topics/T` |
-//! | what deployment `D` sent to it | `topics/T/partitions/D` |
+//! | messages from deployment `D` | `topics/T/partitions/D` |
 //! | consumer group `G` | `topics/T/groups/G` |
 //!
-//! They are made by their first use ([`Call::makes_log`], [`Call::makes_group`]). Bodies and headers are read and written by `millpond_api::vercel`.
+//! Resources are created on first use ([`Call::makes_log`], [`Call::makes_group`]). The wire formats are in
+//! `millpond_api::vercel`.
 
 mod answer_body;
 pub(crate) mod batch;
@@ -42,7 +40,7 @@ pub(crate) use refusal::{Refusal, Refused};
 /// Which environment a region's name in a path stands for.
 pub(crate) type Regions = BTreeMap<String, Arc<Environment>>;
 
-/// What a call is about, but for its body.
+/// A validated request, without its body.
 pub(crate) struct Call<'a> {
     environment: Arc<Environment>,
     names: Names,

@@ -1,7 +1,7 @@
-//! The rules of attributes, the same for all forms.
+//! Validation of event attributes, shared by all formats.
 //!
-//! Stricter than CloudEvents only in sizes. `source`, `dataschema` and the like are not parsed as URIs: what
-//! senders put there in practice isn't always one, and nothing here depends on it.
+//! It is stricter than CloudEvents only in sizes. `source` and `dataschema` are not parsed as URIs, because
+//! real producers do not always send URIs and nothing here depends on them.
 
 use super::{AttributeValue, Event, EventData};
 use crate::input_error::{Fault, InputError};

@@ -1,6 +1,6 @@
-//! The batch form: a JSON array of structured events, `application/cloudevents-batch+json`.
+//! The batch format, `application/cloudevents-batch+json`: a JSON array of structured events.
 //!
-//! CloudEvents allows an empty batch; a call that sends nothing is refused here like in our own form.
+//! CloudEvents allows an empty batch. It is refused here, as in the native format.
 
 use super::{AttributeValue, Event, structured};
 use crate::input_error::InputError;

@@ -1,7 +1,7 @@
-//! The binary form: attributes in `ce-` headers, data as the body, `datacontenttype` as the content type.
+//! Binary mode: attributes in `ce-` headers, the payload in the body, `datacontenttype` in `Content-Type`.
 //!
-//! A header's value is taken out of its quotes if it has any, then percent-decoded once; what results must be
-//! UTF-8. A `%` that no two hex digits follow stands for itself, as some senders do not encode it.
+//! A header value is unquoted and then percent-decoded once, and must be UTF-8. A `%` without two hex digits
+//! is literal, because some producers do not encode it.
 
 use super::{AttributeValue, Attributes, Event, EventData};
 use crate::input_error::{Fault, InputError};

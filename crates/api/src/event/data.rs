@@ -58,7 +58,7 @@ impl EventData {
     ) -> Result<Option<EventData>, InputError> {
         match (data, data_base64) {
             (None, None) => Ok(None),
-            (Some(_), Some(node)) => Err(node.refuse(Fault::new("to be absent where data is given"))),
+            (Some(_), Some(node)) => Err(node.refuse(Fault::new("to be omitted when data is set"))),
             (None, Some(node)) => {
                 let decoded = STANDARD.decode(node.string()?.as_bytes());
                 let bytes = decoded.map_err(|_| node.refuse(Fault::new("standard base64 with padding")))?;

@@ -1,8 +1,7 @@
-//! JSON that every ordinary parser takes.
+//! Checks that a JSON payload can be read by common parsers.
 //!
-//! Syntax allows more than parsers do: nesting without end, escapes that stand for no character, numbers that no float
-//! holds. Data goes out as it came in, amid the messages of others, so one such value would make a whole answer
-//! unreadable.
+//! The JSON grammar allows unbounded nesting, lone surrogates and numbers that overflow a float. Payloads are
+//! returned verbatim next to other messages, so one such value would make a whole response unreadable.
 
 use crate::input_error::Fault;
 use crate::limits::JSON_DEPTH_MAX;

@@ -1,6 +1,6 @@
-//! The structured form: one JSON object, attributes and extensions flat, `application/cloudevents+json`.
+//! Structured mode, `application/cloudevents+json`: one flat JSON object of attributes and extensions.
 //!
-//! Names that CloudEvents does not define are extensions, so no name is unknown here, only illegal.
+//! Any valid name that CloudEvents does not define is an extension, so there are no unknown fields.
 
 use super::{AttributeValue, Attributes, Event, EventData, attributes, push_value};
 use crate::input_error::{Fault, InputError};

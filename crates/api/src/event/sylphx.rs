@@ -1,8 +1,8 @@
-//! Our own form of an event, with the names of the Sylphx documents.
+//! The native event format, which uses Sylphx's field names.
 //!
-//! `{id, source, type, subject, event_time, data_content_type, data_schema, data, extensions}`. Beyond those
-//! documents, `data_base64` carries bytes that are neither JSON nor text, and an extension may be an integer
-//! or a boolean. Names outside this list are refused by path; a null is the same as absent, save for `data`.
+//! The fields are `id`, `source`, `type`, `subject`, `event_time`, `data_content_type`, `data_schema`, `data`
+//! and `extensions`. Millpond adds `data_base64` for binary payloads and allows integer and boolean
+//! extensions. Unknown fields are refused. Null is equivalent to an omitted field, except for `data`.
 
 use super::{AttributeValue, Attributes, Event, EventData, attributes, push_value};
 use crate::input_error::InputError;

@@ -1,4 +1,4 @@
-//! What an environment holds, by name: queues, topics, and the groups and partitions of topics.
+//! Full names of queues, topics, groups and partitions.
 
 use std::fmt;
 
@@ -107,7 +107,10 @@ impl ResourceName {
             ["topics", id] => (Kind::Topic, None, id),
             ["topics", topic, "groups", id] => (Kind::Group, Some(topic), id),
             ["topics", topic, "partitions", id] => (Kind::Partition, Some(topic), id),
-            _ => return Err(Fault::new("queues/{queue}, topics/{topic} or a part of one").at("name", path)),
+            _ => {
+                return Err(Fault::new("queues/{queue}, topics/{topic}, or a topic's group or partition")
+                    .at("name", path));
+            }
         };
         kind.check_id(id).map_err(|fault| fault.at(kind.noun(), id))?;
         if let Some(topic) = topic {

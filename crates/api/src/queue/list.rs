@@ -1,4 +1,4 @@
-//! Listing queues, topics, groups and partitions: the call, which stands in a query, and its page.
+//! List requests and responses for queues, topics, groups and partitions.
 
 use super::Queue;
 use crate::filter::QueueFilter;

@@ -1,7 +1,7 @@
-//! What a queue is asked to do.
+//! Queue settings.
 //!
-//! The first four fields are those of the Sylphx documents; the others are ours. Every field is optional: in
-//! a body an absent one was not given, in an answer it does not apply.
+//! The first four fields come from Sylphx; the rest are Millpond's. Every field is optional: `None` means
+//! omitted in a request and not applicable in a response.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How a queue is going, as the server sees it. Never read from a client.
+//! Queue status. Output only.
 
 use serde::{Serialize, Serializer};
 

@@ -1,8 +1,8 @@
-//! Changing a queue: what a call names, and what is to become of it.
+//! Queue updates and update masks.
 //!
-//! Without an `update_mask` a call changes what its body names, down to the parts of `backoff` and `lost_lease`; a null puts
-//! the default back. With one it changes exactly what the mask names, as a whole: what the body does not give gets its
-//! default, and what the body gives beyond the mask is passed over.
+//! Without `update_mask`, a request updates the fields in its body, including individual members of `backoff`
+//! and `lost_lease`; null restores a default. With a mask, each masked field is replaced whole: omitted
+//! values take their defaults, and fields outside the mask are ignored.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ impl UpdateMask {
 
     /// What becomes of this field of `spec`.
     pub fn of(&self, field: &str) -> Naming {
-        debug_assert!(SPEC_NAMES.contains(&field), "{field} is no field of spec");
+        debug_assert!(SPEC_NAMES.contains(&field), "{field} is not a field of spec");
         self.spec.get(field).copied().unwrap_or(Naming::Kept)
     }
 

@@ -1,7 +1,7 @@
-//! JSON text taken apart by one level, borrowed, each part left as text.
+//! Splits JSON text one level deep into borrowed slices, using serde.
 //!
-//! The only place that speaks serde. Collections are counted to the end but kept only up to a bound, so a
-//! body of a million tiny items costs no memory before it is refused.
+//! Collections are counted in full but retained only up to a limit, so a body with a million tiny items is
+//! refused without allocating memory for them.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -34,7 +34,7 @@ fn paths_name_fields_and_indexes() {
 #[test]
 fn unknown_missing_and_repeated_names_are_refused() {
     let object = |text| detail(text, |root| root.object(&["a", "b"])?.require("a").map(|_| ()));
-    assert_eq!(object(r#"{"a":1,"c":2}"#), "c is not a field, known are a, b");
+    assert_eq!(object(r#"{"a":1,"c":2}"#), "c is not a field; known fields: a, b");
     assert_eq!(object(r#"{"b":1}"#), "a is missing");
     assert_eq!(object(r#"{"a":null}"#), "a is missing");
     assert_eq!(object(r#"{"a":1,"\u0061":2}"#), "a is given twice, expected to be given once");

@@ -16,33 +16,33 @@ fn string() -> Value {
 fn backup() -> Value {
     let environments = json!({ "type": "array", "items": component("BackedUpEnvironment") });
     let fields = vec![
-        ("name", about(string(), "`backups/` and its id.")),
-        ("directory", about(string(), "Where it is, or will be, on the server's machine.")),
+        ("name", about(string(), "`backups/` followed by the id.")),
+        ("directory", about(string(), "The backup's directory on the server.")),
         ("state", words(BackupState::WORDS)),
         ("create_time", time()),
-        ("environments", about(environments, "Those that are in it, whole and checked.")),
+        ("environments", about(environments, "The environments that have been copied and verified.")),
         ("progress", nullable(component("BackupProgress"))),
-        ("error", nullable(about(string(), "Why it failed; nothing of it is left."))),
+        ("error", nullable(about(string(), "The cause of the failure. A failed backup is removed."))),
     ];
-    about(answer(fields), "Copies of environments, as of about one moment each.")
+    about(answer(fields), "A backup. Each environment is a snapshot taken at its own point in time.")
 }
 
 fn environment() -> Value {
     answer(vec![
-        ("name", about(string(), "The whole name.")),
+        ("name", about(string(), "The full resource name.")),
         ("queue_count", about(count(), "Queues, topics, groups, partitions and cursors.")),
         ("delivery_count", about(count(), "Deliveries of messages, in any state.")),
-        ("bytes", about(count(), "Bytes that it takes.")),
+        ("bytes", about(count(), "The size in bytes.")),
     ])
 }
 
 fn progress() -> Value {
     let fields = vec![
-        ("environment", about(string(), "The one that is being copied.")),
-        ("done_count", about(count(), "Environments that were copied.")),
-        ("total_count", about(count(), "Environments that there are to copy.")),
-        ("pages", about(count(), "Pages of this one.")),
-        ("pages_left", about(count(), "Pages of it that are not copied yet.")),
+        ("environment", about(string(), "The environment being copied.")),
+        ("done_count", about(count(), "Environments copied so far.")),
+        ("total_count", about(count(), "Environments to copy in total.")),
+        ("pages", about(count(), "Database pages in the current environment.")),
+        ("pages_left", about(count(), "Pages of the current environment still to copy.")),
     ];
-    about(answer(fields), "How far a backup is.")
+    about(answer(fields), "The progress of a backup.")
 }

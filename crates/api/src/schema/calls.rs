@@ -1,4 +1,4 @@
-//! Bodies and answers of the verbs.
+//! Schemas of the custom verbs' requests and responses.
 
 use serde_json::{Value, json};
 
@@ -95,7 +95,7 @@ fn of_leases(of: &Leases) -> Fields {
         input(names.of(of.kind), must.collect(), may)
     };
     let sends = list(component("Sent"), 0..=EVENTS_PER_CALL_MAX);
-    let sends = about(sends, "The answers to the sends, in order.");
+    let sends = about(sends, "The results of the sends, in request order.");
     vec![
         (of.ack, call(&ACK, Vec::new())),
         (of.extend, call(&EXTEND, vec![("visibility_timeout", timeout())])),
@@ -134,7 +134,7 @@ impl Leases {
     fn lease_id(&self) -> Value {
         let mut fields = vec![("message_id", json!({ "type": "string" })), ("lease_generation", count())];
         fields.extend(self.is_of_groups().then(|| ("delivery", count())));
-        about(answer(fields), "Names a hold on a message; give it back to settle it.")
+        about(answer(fields), "Identifies a lease. Pass it back to settle the message.")
     }
 
     fn stale_leases(&self) -> Value {
@@ -147,8 +147,8 @@ impl Leases {
     fn lease_input(&self) -> Value {
         let messages = || integer(1..=LEASE_MESSAGES_MAX);
         let mut may = vec![
-            ("max_messages", about(messages(), "At most so many; 1 unless given.")),
-            ("min_messages", about(messages(), "Wait for so many; at most `max_messages`.")),
+            ("max_messages", about(messages(), "The maximum number of messages. Default 1.")),
+            ("min_messages", about(messages(), "Wait for this many messages. At most `max_messages`.")),
             ("max_wait", duration_in(WAIT)),
             ("visibility_timeout", timeout()),
             ("wait", duration_in(WAIT)),
@@ -159,10 +159,16 @@ impl Leases {
         let start = words(STARTS.map(|(word, _)| word));
         may.extend([
             ("partition", about(topic_id(), "Only messages of this partition.")),
-            ("start", about(start, "Where the group begins if this makes it; `earliest` unless given.")),
+            (
+                "start",
+                about(start, "The start position if this request creates the group. Default `earliest`."),
+            ),
             (
                 "max_in_flight",
-                about(integer(1..=LEASED_MAX), "Refused unless fewer messages of the group are leased."),
+                about(
+                    integer(1..=LEASED_MAX),
+                    "Refuse the request if the group already holds this many leases.",
+                ),
             ),
         ]);
         input(TOPIC_LEASE_NAMES, self.group().into_iter().collect(), may)
@@ -175,7 +181,10 @@ impl Leases {
             ("lease", component(self.id)),
             (
                 "delivery_count",
-                about(json!({ "type": "integer", "minimum": 1 }), "Leases granted, this one included."),
+                about(
+                    json!({ "type": "integer", "minimum": 1 }),
+                    "The number of deliveries, including this one.",
+                ),
             ),
             ("lease_expire_time", time()),
         ])
@@ -190,17 +199,17 @@ impl Leases {
         let extends = entries(&EXTEND_ENTRY, vec![("visibility_timeout", timeout())]);
         let sends = list(send_entry(), 0..=EVENTS_PER_CALL_MAX);
         let require =
-            about(words(["all"]), "One stale lease refuses all, as it does wherever there are sends.");
+            about(words(["all"]), "Fail the whole request if any lease is stale. Implied by `sends`.");
         let may = vec![
-            ("acks", about(acks, "Leases whose work is done.")),
-            ("nacks", about(nacks, "Leases whose work failed.")),
-            ("extends", about(extends, "Leases that go on.")),
-            ("sends", about(sends, "What is sent in the same commit.")),
+            ("acks", about(acks, "Leases to acknowledge.")),
+            ("nacks", about(nacks, "Leases to release for retry.")),
+            ("extends", about(extends, "Leases to extend.")),
+            ("sends", about(sends, "Messages to send in the same commit.")),
             ("require", require),
         ];
         about(
             input(SETTLE.of(self.kind), self.group().into_iter().collect(), may),
-            "At least one lease or send; at most 100 leases and 100 events in all.",
+            "At least one lease or send; at most 100 leases and 100 events in total.",
         )
     }
 }
@@ -210,9 +219,9 @@ fn send_entry() -> Value {
     let queue = json!({ "type": "string", "pattern": name::QUEUE_REFERENCE_PATTERN });
     let topic = json!({ "type": "string", "pattern": name::TOPIC_REFERENCE_PATTERN });
     let may = vec![
-        ("queue", about(queue, "Where to; the queue or topic of the call unless given.")),
-        ("topic", about(topic, "Or to this topic.")),
-        ("partition", about(topic_id(), "To this partition of the topic.")),
+        ("queue", about(queue, "The destination queue. Default: the queue or topic in the path.")),
+        ("topic", about(topic, "The destination topic. Conflicts with `queue`.")),
+        ("partition", about(topic_id(), "The destination partition of the topic.")),
         ("delay", duration_in(DELAY)),
         ("priority", integer(i32::MIN..=i32::MAX)),
         ("ttl", duration_in(TTL)),
@@ -241,18 +250,24 @@ fn send_input() -> Value {
 
 fn peek_input() -> Value {
     let may = vec![
-        ("max_messages", about(integer(1..=PEEK_MESSAGES_MAX), "At most so many; 10 unless given.")),
-        ("state", about(words(PEEK_STATES.map(|(word, _)| word)), "Which ones; `ready` unless given.")),
+        (
+            "max_messages",
+            about(integer(1..=PEEK_MESSAGES_MAX), "The maximum number of messages. Default 10."),
+        ),
+        ("state", about(words(PEEK_STATES.map(|(word, _)| word)), "The state to select. Default `ready`.")),
     ];
     input(PEEK_NAMES, Vec::new(), may)
 }
 
 fn topic_peek_input() -> Value {
-    let partition = about(topic_id(), "Those of this partition; those of none unless given.");
+    let partition = about(topic_id(), "The partition to read. Default: unpartitioned messages.");
     let states = words(TOPIC_PEEK_STATES.map(|(word, _)| word));
     let may = vec![
-        ("max_messages", about(integer(1..=PEEK_MESSAGES_MAX), "At most so many; 10 unless given.")),
-        ("state", about(states, "Which ones; `ready` unless given.")),
+        (
+            "max_messages",
+            about(integer(1..=PEEK_MESSAGES_MAX), "The maximum number of messages. Default 10."),
+        ),
+        ("state", about(states, "The state to select. Default `ready`.")),
         ("partition", partition),
     ];
     input(TOPIC_PEEK_NAMES, Vec::new(), may)
@@ -260,22 +275,22 @@ fn topic_peek_input() -> Value {
 
 fn purge_input() -> Value {
     let target = words(TARGETS.map(|(word, _)| word));
-    let target = about(target, "Which messages leave; `waiting`, ready and delayed ones, unless given.");
+    let target = about(target, "The messages to remove. Default `waiting`: ready and delayed messages.");
     input(PURGE_NAMES, Vec::new(), vec![("target", target)])
 }
 
 fn selection() -> Fields {
     let ids = list(message_id_input(), 1..=MESSAGE_IDS_PER_CALL_MAX);
     vec![
-        ("start_time", about(time(), "Died at this time or later.")),
-        ("end_time", about(time(), "Died before this time.")),
-        ("message_ids", about(ids, "Only these.")),
+        ("start_time", about(time(), "Only messages dead-lettered at or after this time.")),
+        ("end_time", about(time(), "Only messages dead-lettered before this time.")),
+        ("message_ids", about(ids, "Only the messages with these ids.")),
     ]
 }
 
 fn redrive_input() -> Value {
     let destination = json!({ "type": "string", "pattern": name::QUEUE_REFERENCE_PATTERN });
-    let destination = about(destination, "Where to; each goes to the queue that it came from unless given.");
+    let destination = about(destination, "The destination queue. Default: each message's source queue.");
     let fields = selection().into_iter().chain([("destination", destination)]).collect();
     by_time_or_id(input(REDRIVE_NAMES, Vec::new(), fields))
 }
@@ -290,5 +305,11 @@ fn by_time_or_id(mut schema: Value) -> Value {
 }
 
 fn redriven() -> Value {
-    answer(vec![("redriven_count", count()), ("skipped_count", about(count(), "Those whose queue is gone."))])
+    answer(vec![
+        ("redriven_count", count()),
+        (
+            "skipped_count",
+            about(count(), "Messages not moved, for example because their source queue is gone."),
+        ),
+    ])
 }

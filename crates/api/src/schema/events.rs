@@ -1,4 +1,4 @@
-//! Events in our own form and as CloudEvents.
+//! Schemas of events in the native and CloudEvents formats.
 
 use serde_json::{Map, Value, json};
 
@@ -51,15 +51,15 @@ fn attributes() -> (Fields, Fields) {
     let media_type =
         json!({ "type": "string", "pattern": MEDIA_TYPE, "maxLength": ATTRIBUTE_VALUE_BYTES_MAX });
     let must = vec![
-        ("id", about(attribute(EVENT_ID_BYTES_MAX), "Unique for its source.")),
-        ("source", about(plain(), "What the event comes from, a URI reference as a rule.")),
-        ("type", about(plain(), "What kind of event it is.")),
+        ("id", about(attribute(EVENT_ID_BYTES_MAX), "The event id, unique within its source.")),
+        ("source", about(plain(), "The origin of the event, usually a URI reference.")),
+        ("type", about(plain(), "The event type.")),
     ];
     let may = vec![
-        ("subject", about(plain(), "What it is about.")),
-        ("time", about(time(), "When it happened.")),
-        ("datacontenttype", about(media_type, "The media type of the data; json if there is none.")),
-        ("dataschema", about(plain(), "What the data adheres to, a URI as a rule.")),
+        ("subject", about(plain(), "The subject of the event.")),
+        ("time", about(time(), "When the event occurred.")),
+        ("datacontenttype", about(media_type, "The media type of the payload. Default: JSON.")),
+        ("dataschema", about(plain(), "The schema of the payload, usually a URI.")),
     ];
     (must, may)
 }
@@ -67,12 +67,13 @@ fn attributes() -> (Fields, Fields) {
 /// The payload: at most one of two fields.
 fn data() -> Fields {
     let any = format!(
-        "Any JSON value of up to {JSON_DEPTH_MAX} levels. A string under a media type that is not JSON is text."
+        "Any JSON value, nested up to {JSON_DEPTH_MAX} levels. With a non-JSON media type, a \
+         string is text."
     );
     let base64 = json!({ "type": "string", "pattern": BASE64, "contentEncoding": "base64" });
     vec![
         ("data", json!({ "description": any })),
-        ("data_base64", about(base64, "Data that is neither JSON nor text; not beside `data`.")),
+        ("data_base64", about(base64, "A binary payload in base64. Conflicts with `data`.")),
     ]
 }
 
@@ -99,19 +100,18 @@ fn event(is_input: bool) -> Value {
         "maxProperties": EXTENSIONS_MAX,
         "propertyNames": extension_name(),
         "additionalProperties": value,
-        "description": "Further attributes of CloudEvents.",
+        "description": "CloudEvents extension attributes.",
     });
     let mut may: Vec<_> = attributes.into_iter().map(|(name, schema)| (ours(name), schema)).collect();
     may.extend(data());
     may.push(("extensions", extensions));
     if is_input {
-        about(exclude_both(input(FIELDS, must, may)), "An event in our own form.")
+        about(exclude_both(input(FIELDS, must, may)), "An event in Millpond's native format.")
     } else {
         let path = json!({ "type": "string", "format": "uri-reference" });
-        let reason =
-            "Where the data is, in place of `data`, if it is larger than 256 KiB: a path on this server.";
+        let reason = "The download path of a payload larger than 256 KiB. Replaces `data`.";
         may.push(("data_url", about(path, reason)));
-        about(answer_with(must, may), "An event in our own form.")
+        about(answer_with(must, may), "An event in Millpond's native format.")
     }
 }
 
@@ -139,5 +139,5 @@ fn cloud_event(is_input: bool) -> Value {
     let others = known.join("|");
     let pattern = format!("^(?!({others})$)[a-z0-9]{{1,{ATTRIBUTE_NAME_BYTES_MAX}}}$");
     schema["patternProperties"] = Value::Object(Map::from_iter([(pattern, value)]));
-    about(schema, "A CloudEvent in the JSON format. Whatever is not named here is an extension.")
+    about(schema, "A CloudEvent in the JSON format. Any other member is an extension attribute.")
 }

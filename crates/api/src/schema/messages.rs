@@ -31,24 +31,24 @@ fn message() -> Value {
     let string = || json!({ "type": "string" });
     let always = vec![
         ("message_id", string()),
-        ("queue", about(string(), "The whole name of the queue that holds it.")),
+        ("queue", about(string(), "The full name of the message's queue.")),
         ("state", words(["cancelled", "completed", "dead", "delayed", "leased", "ready"])),
         ("event", component("Event")),
         ("priority", integer(i32::MIN..=i32::MAX)),
-        ("delivery_count", about(number(), "Leases granted.")),
-        ("failure_count", about(number(), "Attempts spent.")),
-        ("lost_lease_count", about(number(), "Leases that ran out in a row.")),
+        ("delivery_count", about(number(), "The number of deliveries.")),
+        ("failure_count", about(number(), "The number of failed attempts.")),
+        ("lost_lease_count", about(number(), "The number of consecutive leases that expired.")),
         ("send_time", time()),
-        ("expire_time", about(time(), "When it is removed, unless it is leased then.")),
+        ("expire_time", about(time(), "When the message expires, unless it is leased at that time.")),
         ("size_bytes", about(count(), "Bytes of attributes and data.")),
     ];
     let sometimes = vec![
-        ("visible_time", about(time(), "From when on it can be leased, while it waits.")),
-        ("lease_expire_time", about(time(), "When its lease ends, while it is leased.")),
-        ("dead_letter_time", about(time(), "When it was out of attempts, or cancelled.")),
+        ("visible_time", about(time(), "When a waiting message becomes available.")),
+        ("lease_expire_time", about(time(), "When the current lease expires.")),
+        ("dead_letter_time", about(time(), "When the message was dead-lettered or cancelled.")),
         ("dead_letter_reason", words(DEATHS)),
-        ("dead_letter_queue", about(string(), "The whole name of the queue or group in which that was.")),
-        ("finish_time", about(time(), "When it was done.")),
+        ("dead_letter_queue", about(string(), "The full name of the queue or group that dead-lettered it.")),
+        ("finish_time", about(time(), "When the message was completed.")),
     ];
     answer_with(always, sometimes)
 }
@@ -57,12 +57,15 @@ fn topic_message() -> Value {
     let string = || json!({ "type": "string" });
     let always = vec![
         ("message_id", string()),
-        ("topic", about(string(), "The whole name of the topic that holds it.")),
+        ("topic", about(string(), "The full name of the message's topic.")),
         ("state", words(["delayed", "ready"])),
         ("event", component("Event")),
         ("send_time", time()),
-        ("expire_time", about(time(), "When it is removed.")),
+        ("expire_time", about(time(), "When the message expires.")),
         ("size_bytes", about(count(), "Bytes of attributes and data.")),
     ];
-    answer_with(always, vec![("visible_time", about(time(), "From when on groups get it, while it waits."))])
+    answer_with(
+        always,
+        vec![("visible_time", about(time(), "When a waiting message becomes available to groups."))],
+    )
 }

@@ -12,26 +12,32 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
     let codes = words(ErrorCode::all().iter().map(|code| code.as_str()));
     let problem = answer_with(
         vec![
-            ("type", about(page, "The page of the code.")),
-            ("title", about(json!({ "type": "string" }), "The same few words for every occurrence.")),
-            ("status", about(integer(400..=599), "The status of the answer.")),
-            ("detail", about(json!({ "type": "string" }), "One sentence about this occurrence.")),
+            ("type", about(page, "The documentation URL of the error code.")),
+            ("title", about(json!({ "type": "string" }), "A short summary, constant for each code.")),
+            ("status", about(integer(400..=599), "The HTTP status.")),
+            ("detail", about(json!({ "type": "string" }), "An explanation of this occurrence.")),
             (
                 "instance",
                 about(json!({ "type": "string" }), "The id of the request, as in `Millpond-Request-Id`."),
             ),
-            ("code", about(codes, "What went wrong, from a closed set.")),
-            ("retryable", about(boolean(), "Whether the same call may succeed later, unchanged.")),
-            ("effect", about(words(["applied", "none", "unknown"]), "What the refused call has changed.")),
+            ("code", about(codes, "The machine-readable error code.")),
+            ("retryable", about(boolean(), "Whether the same request may succeed later.")),
+            (
+                "effect",
+                about(words(["applied", "none", "unknown"]), "Whether the failed request changed anything."),
+            ),
         ],
         vec![
-            ("retry_after_ms", about(json!({ "type": "integer", "minimum": 0 }), "When to try again.")),
-            ("field", about(json!({ "type": "string" }), "Which field was refused.")),
-            ("value", about(text(0..=SHOWN_VALUE_CHARS_MAX), "What the field held, shortened.")),
-            ("limit", about(json!({ "type": "string" }), "The bound that was broken.")),
+            (
+                "retry_after_ms",
+                about(json!({ "type": "integer", "minimum": 0 }), "Milliseconds to wait before retrying."),
+            ),
+            ("field", about(json!({ "type": "string" }), "The path of the invalid field.")),
+            ("value", about(text(0..=SHOWN_VALUE_CHARS_MAX), "The invalid value, truncated.")),
+            ("limit", about(json!({ "type": "string" }), "The limit that was exceeded.")),
         ],
     );
-    vec![("Problem", about(problem, "Why a call was refused, by RFC 9457."))]
+    vec![("Problem", about(problem, "An error, as RFC 9457 problem details."))]
 }
 
 /// A problem with one of these codes.

@@ -48,15 +48,18 @@ pub(super) fn queue_reference() -> Value {
 
 /// Whatever a client may send back of what it has read; passed over.
 pub(super) fn read_only() -> Value {
-    json!({ "description": "Set by the server alone; passed over." })
+    json!({ "description": "Output only. Ignored in requests." })
 }
 
 fn queue() -> Value {
     let schema = answer(vec![
-        ("name", about(queue_name(), "The whole name.")),
+        ("name", about(queue_name(), "The full resource name.")),
         (
             "uid",
-            about(json!({ "type": "string" }), "Never used again, not even for a queue of the same name."),
+            about(
+                json!({ "type": "string" }),
+                "A unique id. A resource recreated with the same name gets a new one.",
+            ),
         ),
         ("meta", component("QueueMeta")),
         ("spec", component("QueueSpec")),
@@ -67,13 +70,13 @@ fn queue() -> Value {
 
 fn queue_input() -> Value {
     let may = vec![
-        ("name", about(queue_name(), "The whole name; must agree with the path and with `queue_id`.")),
+        ("name", about(queue_name(), "The full resource name. Must match the path and `queue_id`.")),
         ("uid", read_only()),
         ("meta", meta_input()),
         ("spec", component("QueueSpecInput")),
         ("status", read_only()),
     ];
-    about(input(QUEUE_NAMES, Vec::new(), may), "A queue to be made, or a change of one.")
+    about(input(QUEUE_NAMES, Vec::new(), may), "A queue to create or update.")
 }
 
 fn queue_list() -> Value {
@@ -83,7 +86,7 @@ fn queue_list() -> Value {
 
 /// Leads to the next page.
 pub(super) fn next_page_token() -> Value {
-    about(json!({ "type": "string" }), "Leads to the next page; empty on the last.")
+    about(json!({ "type": "string" }), "The token for the next page. Empty on the last page.")
 }
 
 fn strings(entries_max: usize, value_bytes_max: usize) -> Value {
@@ -98,11 +101,11 @@ fn strings(entries_max: usize, value_bytes_max: usize) -> Value {
 /// What a client sets of `meta`.
 fn own_meta() -> Fields {
     vec![
-        ("display_name", about(text(0..=DISPLAY_NAME_BYTES_MAX), "For people.")),
-        ("labels", about(strings(LABELS_MAX, LABEL_VALUE_BYTES_MAX), "For selecting.")),
+        ("display_name", about(text(0..=DISPLAY_NAME_BYTES_MAX), "A human-readable name.")),
+        ("labels", about(strings(LABELS_MAX, LABEL_VALUE_BYTES_MAX), "Key-value pairs for filtering lists.")),
         (
             "annotations",
-            about(strings(ANNOTATIONS_MAX, ANNOTATION_VALUE_BYTES_MAX), "For tools to leave notes."),
+            about(strings(ANNOTATIONS_MAX, ANNOTATION_VALUE_BYTES_MAX), "Free-form metadata for tools."),
         ),
     ]
 }
@@ -110,7 +113,7 @@ fn own_meta() -> Fields {
 pub(super) fn meta_input() -> Value {
     let etag = about(
         text(1..=LABEL_VALUE_BYTES_MAX),
-        "The state that the client has in mind: a change of any other is refused.",
+        "The expected etag. The update fails if the current one differs.",
     );
     let server = ["generation", "create_time", "update_time"].map(|name| (name, read_only()));
     let may = own_meta().into_iter().chain([("etag", etag)]).chain(server).collect();
@@ -123,8 +126,8 @@ fn queue_meta() -> Value {
         if name == "display_name" { sometimes.push((name, schema)) } else { always.push((name, schema)) }
     }
     always.extend([
-        ("generation", about(count(), "Grows with each change of the spec.")),
-        ("etag", about(text(1..=LABEL_VALUE_BYTES_MAX), "Changes with each change of the queue.")),
+        ("generation", about(count(), "Increases with each change to the spec.")),
+        ("etag", about(text(1..=LABEL_VALUE_BYTES_MAX), "Changes whenever the resource does.")),
         ("create_time", time()),
         ("update_time", time()),
     ]);
@@ -151,31 +154,37 @@ pub(super) fn sent(names: &[&str], fields: Fields) -> Value {
 pub(super) fn settings(part: Part) -> Fields {
     vec![
         ("visibility_timeout", duration_in(VISIBILITY_TIMEOUT)),
-        (
-            "max_deliveries",
-            about(integer(1..=MAX_DELIVERIES_MAX), "At this count a message is out of attempts."),
-        ),
+        ("max_deliveries", about(integer(1..=MAX_DELIVERIES_MAX), "The attempt limit of a message.")),
         (
             "dead_letter_queue",
-            about(queue_reference(), "Takes messages out of attempts: a queue of the environment."),
+            about(
+                queue_reference(),
+                "A queue in the same environment that receives messages that reach the limit.",
+            ),
         ),
         ("retention", duration_in(RETENTION_MIN..=RETENTION_MAX)),
         (
             "at_limit",
             about(
                 words(AT_LIMIT.map(|(word, _)| word)),
-                "What happens out of attempts without a dead-letter queue.",
+                "The action at the attempt limit if there is no dead-letter queue.",
             ),
         ),
         ("backoff", backoff(part)),
-        ("concurrency_max", about(integer(1..=CONCURRENCY_MAX), "So many leased at once, exactly.")),
+        (
+            "concurrency_max",
+            about(
+                integer(1..=CONCURRENCY_MAX),
+                "The maximum number of messages leased at once, enforced exactly.",
+            ),
+        ),
         ("delay", duration_in(DELAY)),
         ("finished_retention", duration_in(Duration::ZERO..=FINISHED_RETENTION_MAX)),
-        ("fresh_first", about(boolean(), "Never-delivered messages before retried ones.")),
-        ("leased_max", about(integer(1..=LEASED_MAX), "Bound on leases held at once.")),
+        ("fresh_first", about(boolean(), "Deliver new messages before retries.")),
+        ("leased_max", about(integer(1..=LEASED_MAX), "An upper bound on leases held at once.")),
         ("limit_counts", about(words(LIMIT_COUNTS.map(|(word, _)| word)), "What `max_deliveries` counts.")),
         ("lost_lease", lost_lease(part)),
-        ("order", about(words(QUEUE_ORDER.map(|(word, _)| word)), "Which of two ready messages goes first.")),
+        ("order", about(words(QUEUE_ORDER.map(|(word, _)| word)), "The delivery order of ready messages.")),
     ]
 }
 
@@ -189,7 +198,8 @@ fn backoff(part: Part) -> Value {
         ("jitter_min", jitter()),
         ("jitter_max", jitter()),
     ];
-    let text = "Wait after failure n: initial x factor^(n - 1), at most max, times a number from jitter_min to jitter_max.";
+    let text = "The delay after failure n: min(initial x factor^(n - 1), max), multiplied by a random \
+     number from jitter_min to jitter_max.";
     about(part(BACKOFF_NAMES, may), text)
 }
 
@@ -199,15 +209,15 @@ fn lost_lease(part: Part) -> Value {
         ("in_a_row_max", integer(0..=LOST_IN_A_ROW_MAX)),
         ("backs_off", boolean()),
     ];
-    about(part(LOST_LEASE_NAMES, may), "What a lease that ran out means.")
+    about(part(LOST_LEASE_NAMES, may), "How an expired lease is handled.")
 }
 
 fn condition() -> Value {
     answer(vec![
         ("type", json!({ "type": "string" })),
         ("status", words(["False", "True", "Unknown"])),
-        ("reason", about(json!({ "type": "string" }), "One word for programs.")),
-        ("message", about(json!({ "type": "string" }), "One sentence for people.")),
+        ("reason", about(json!({ "type": "string" }), "A machine-readable reason.")),
+        ("message", about(json!({ "type": "string" }), "A human-readable explanation.")),
         ("last_transition_time", time()),
     ])
 }
@@ -216,25 +226,28 @@ fn queue_status() -> Value {
     let always = vec![
         ("observed_generation", count()),
         ("conditions", json!({ "type": "array", "items": component("Condition") })),
-        ("ready_count", about(count(), "Messages that could be leased now.")),
-        ("leased_count", about(count(), "Messages under a lease.")),
-        ("delayed_count", about(count(), "Messages hidden until a time.")),
-        ("dead_letter_count", about(count(), "Messages out of attempts.")),
-        ("finished_count", about(count(), "Settled messages that are still kept.")),
+        ("ready_count", about(count(), "Messages available to lease.")),
+        ("leased_count", about(count(), "Messages currently leased.")),
+        ("delayed_count", about(count(), "Messages scheduled for later delivery.")),
+        ("dead_letter_count", about(count(), "Dead-lettered messages.")),
+        ("finished_count", about(count(), "Settled messages that are still retained.")),
         ("paused", boolean()),
     ];
     about(
         answer_with(always, vec![("why", component("Why"))]),
-        "Exact counts, the caller's own writes included.",
+        "Exact counts, with read-your-writes consistency.",
     )
 }
 
 fn why() -> Value {
     let always = vec![
-        ("reason", about(json!({ "type": "string" }), "One word for programs.")),
-        ("detail", about(json!({ "type": "string" }), "One sentence for people.")),
+        ("reason", about(json!({ "type": "string" }), "A machine-readable reason.")),
+        ("detail", about(json!({ "type": "string" }), "A human-readable explanation.")),
     ];
-    about(answer_with(always, vec![("since", time()), ("until", time())]), "Why nothing is being handed out.")
+    about(
+        answer_with(always, vec![("since", time()), ("until", time())]),
+        "Why messages are, or are not, being delivered.",
+    )
 }
 
 fn queue_why() -> Value {

@@ -12,7 +12,10 @@ type Fields = Vec<(&'static str, Value)>;
 
 pub(super) fn all() -> Fields {
     vec![
-        ("Group", about(resource(GROUP_NAME_PATTERN, "GroupSpec", "GroupStatus"), "A reader of a topic.")),
+        (
+            "Group",
+            about(resource(GROUP_NAME_PATTERN, "GroupSpec", "GroupStatus"), "A consumer group of a topic."),
+        ),
         ("GroupInput", group_input()),
         ("GroupList", page(Kind::Group, "Group")),
         ("GroupSpec", answer_with(Vec::new(), settings_of(Kind::Group, answered))),
@@ -20,7 +23,7 @@ pub(super) fn all() -> Fields {
         ("GroupStatus", group_status()),
         (
             "Partition",
-            about(resource(PARTITION_NAME_PATTERN, "TopicSpec", "TopicStatus"), "A part of a topic."),
+            about(resource(PARTITION_NAME_PATTERN, "TopicSpec", "TopicStatus"), "A partition of a topic."),
         ),
         ("PartitionList", page(Kind::Partition, "Partition")),
         ("Topic", about(resource(TOPIC_NAME_PATTERN, "TopicSpec", "TopicStatus"), "A topic.")),
@@ -43,10 +46,13 @@ fn name(pattern: &str) -> Value {
 
 fn resource(pattern: &str, spec: &str, status: &str) -> Value {
     answer(vec![
-        ("name", about(name(pattern), "The whole name.")),
+        ("name", about(name(pattern), "The full resource name.")),
         (
             "uid",
-            about(json!({ "type": "string" }), "Never used again, not even for another of the same name."),
+            about(
+                json!({ "type": "string" }),
+                "A unique id. A resource recreated with the same name gets a new one.",
+            ),
         ),
         ("meta", component("QueueMeta")),
         ("spec", component(spec)),
@@ -58,7 +64,7 @@ fn body(pattern: &str, spec: &str) -> Fields {
     vec![
         (
             "name",
-            about(name(pattern), "The whole name; must agree with the path and with the id in the query."),
+            about(name(pattern), "The full resource name. Must match the path and the id in the query."),
         ),
         ("uid", read_only()),
         ("meta", meta_input()),
@@ -69,14 +75,14 @@ fn body(pattern: &str, spec: &str) -> Fields {
 
 fn topic_input() -> Value {
     let may = body(TOPIC_NAME_PATTERN, "TopicSpecInput");
-    about(input(QUEUE_NAMES, Vec::new(), may), "A topic to be made, or a change of one.")
+    about(input(QUEUE_NAMES, Vec::new(), may), "A topic to create or update.")
 }
 
 fn group_input() -> Value {
     let start = words(STARTS.map(|(word, _)| word));
-    let start = about(start, "Where it begins if it is made now: at the oldest message unless given.");
+    let start = about(start, "The start position of a new group. Default: the oldest message.");
     let may = body(GROUP_NAME_PATTERN, "GroupSpecInput").into_iter().chain([("start", start)]).collect();
-    about(input(GROUP_NAMES, Vec::new(), may), "A group to be made, or a change of one.")
+    about(input(GROUP_NAMES, Vec::new(), may), "A consumer group to create or update.")
 }
 
 fn page(kind: Kind, item: &str) -> Value {
@@ -89,22 +95,22 @@ fn topic_status() -> Value {
         ("observed_generation", count()),
         ("conditions", json!({ "type": "array", "items": component("Condition") })),
         ("ready_count", about(count(), "Messages that are visible.")),
-        ("delayed_count", about(count(), "Messages hidden until a time.")),
+        ("delayed_count", about(count(), "Messages scheduled for later delivery.")),
     ];
-    about(answer(always), "Exact counts, of a topic over all its partitions.")
+    about(answer(always), "Exact counts. A topic's cover all its partitions.")
 }
 
 fn group_status() -> Value {
     let always = vec![
         ("observed_generation", count()),
         ("conditions", json!({ "type": "array", "items": component("Condition") })),
-        ("ready_count", about(count(), "Messages that could be leased now.")),
-        ("leased_count", about(count(), "Messages under a lease.")),
-        ("delayed_count", about(count(), "Messages that failed and wait for their next try.")),
+        ("ready_count", about(count(), "Messages available to lease.")),
+        ("leased_count", about(count(), "Messages currently leased.")),
+        ("delayed_count", about(count(), "Failed messages waiting for a retry.")),
         ("paused", boolean()),
     ];
     about(
         answer_with(always, vec![("why", component("Why"))]),
-        "Exact counts, the caller's own writes included.",
+        "Exact counts, with read-your-writes consistency.",
     )
 }

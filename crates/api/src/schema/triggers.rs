@@ -1,4 +1,4 @@
-//! Triggers, deployments, what became of pushes, and what they are signed with.
+//! Schemas of triggers, deployments, push statistics and the signing secret.
 
 use serde_json::{Value, json};
 
@@ -51,7 +51,7 @@ fn all_of(item: &str) -> Value {
 }
 
 fn whole_name() -> Value {
-    about(string(), "The whole name.")
+    about(string(), "The full resource name.")
 }
 
 /// Those that must be given.
@@ -69,9 +69,9 @@ fn addresses() -> Fields {
         "examples": ["http://127.0.0.1:3000/queue"],
     });
     vec![
-        ("topic", about(topic, "The id of a topic, or the start of such ids and a `*` behind it.")),
-        ("group", about(topic_id(), "The id of the group; it is made where it is not there.")),
-        ("target", about(target, "Where to: a URL without user name and fragment, allowed by the server.")),
+        ("topic", about(topic, "A topic id, or an id prefix followed by `*`.")),
+        ("group", about(topic_id(), "The id of the consumer group, created if necessary.")),
+        ("target", about(target, "The push URL, on an allowed network, without user info or fragment.")),
     ]
 }
 
@@ -87,51 +87,61 @@ fn bounds() -> Fields {
     let deliveries = integer(1..=TRIGGER_DELIVERIES_MAX);
     let concurrency = integer(1..=LEASED_MAX);
     vec![
-        ("max_deliveries", about(deliveries, "At this count a message leaves the group; without it never.")),
-        ("max_concurrency", about(concurrency, "So many messages of the group in flight at once, exactly.")),
-        ("dead_letter_queue", about(queue_reference(), "Takes messages that are out of deliveries.")),
+        (
+            "max_deliveries",
+            about(deliveries, "The delivery limit of a message in the group. Default: unlimited."),
+        ),
+        (
+            "max_concurrency",
+            about(concurrency, "The maximum number of the group's messages in flight, enforced exactly."),
+        ),
+        (
+            "dead_letter_queue",
+            about(queue_reference(), "The queue that receives messages that reach `max_deliveries`."),
+        ),
     ]
 }
 
 fn trigger_input() -> Value {
     let may = durations().into_iter().chain(bounds()).collect();
-    about(input(TRIGGER_NAMES, addresses(), may), "A trigger to be made.")
+    about(input(TRIGGER_NAMES, addresses(), may), "A trigger to create.")
 }
 
 fn trigger() -> Value {
     let mut fields = vec![
         ("name", whole_name()),
         ("trigger_id", topic_id()),
-        ("uid", about(string(), "Never used again, not even for another of the same id.")),
+        ("uid", about(string(), "A unique id. A resource recreated with the same name gets a new one.")),
         ("deployment", nullable(about(deployment_id(), "The deployment that it belongs to."))),
-        ("current", about(boolean(), "Its deployment is the one deployed last.")),
-        ("starts_at", about(time(), "Nothing is pushed before.")),
+        ("current", about(boolean(), "Whether its deployment is the most recent one.")),
+        ("starts_at", about(time(), "When pushes start.")),
         ("create_time", time()),
-        ("state", about(words(["active", "down", "starting"]), "How it is doing.")),
+        ("state", about(words(["active", "down", "starting"]), "The delivery status.")),
         ("trouble", nullable(component("TriggerTrouble"))),
         ("pushes", nullable(component("PushCounts"))),
     ];
     fields.extend(addresses());
     fields.extend(durations());
     fields.extend(bounds().into_iter().map(|(name, schema)| (name, nullable(schema))));
-    about(answer(fields), "Pushes messages of topics to a target, for a group.")
+    about(answer(fields), "Pushes a consumer group's messages from matching topics to a target.")
 }
 
 fn trouble() -> Value {
     let fields = vec![
         ("since", time()),
-        ("error", about(string(), "What the last try said.")),
-        ("next_try", about(time(), "When it is tried again.")),
+        ("error", about(string(), "The error of the last attempt.")),
+        ("next_try", about(time(), "The time of the next attempt.")),
     ];
-    about(answer(fields), "Why the target gets nothing for the time being.")
+    about(answer(fields), "Why pushes to the target are suspended.")
 }
 
 fn deployment_input() -> Value {
     let triggers = list(component("TriggerInput"), 1..=TRIGGERS_MAX);
-    let triggers = about(triggers, "The n-th gets the id `DEPLOYMENT-n`, n from 1.");
+    let triggers =
+        about(triggers, "The triggers, which get the ids `DEPLOYMENT-1`, `DEPLOYMENT-2` and so on.");
     about(
         input(DEPLOYMENT_NAMES, vec![("triggers", triggers)], Vec::new()),
-        "Takes the place of what it was.",
+        "Replaces the deployment's triggers.",
     )
 }
 
@@ -139,47 +149,59 @@ fn deployment() -> Value {
     let fields = vec![
         ("name", whole_name()),
         ("deployment_id", deployment_id()),
-        ("current", about(boolean(), "It is the one deployed last, which reads what was sent by none.")),
+        (
+            "current",
+            about(boolean(), "Whether it is the latest deployment, which gets messages sent without one."),
+        ),
         ("create_time", about(time(), "When it was last deployed.")),
         ("triggers", all_of("Trigger")),
     ];
-    about(answer(fields), "Triggers that are put and removed together.")
+    about(answer(fields), "Triggers that are deployed and removed together.")
 }
 
 fn push_counts() -> Value {
     let milliseconds = || nullable(json!({ "type": "integer", "minimum": 0 }));
     let fields = vec![
-        ("total", about(count(), "Pushes that ended.")),
-        ("succeeded", about(count(), "The answer was 2xx.")),
-        ("failed", about(count(), "The answer was another one.")),
-        ("broken", about(count(), "The connection broke before an answer.")),
-        ("gave_up", about(count(), "There was no answer while the lease lasted.")),
-        ("unreachable", about(count(), "There was no connection.")),
-        ("unwritable", about(count(), "The message cannot be written as a push.")),
-        ("in_flight", about(count(), "Pushes that have no answer yet.")),
+        ("total", about(count(), "Completed pushes.")),
+        ("succeeded", about(count(), "Pushes with a 2xx response.")),
+        ("failed", about(count(), "Pushes with any other response.")),
+        ("broken", about(count(), "Pushes whose connection broke before a response.")),
+        ("gave_up", about(count(), "Pushes with no response before the lease expired.")),
+        ("unreachable", about(count(), "Pushes that could not connect.")),
+        ("unwritable", about(count(), "Messages that could not be encoded as a push request.")),
+        ("in_flight", about(count(), "Pushes awaiting a response.")),
         (
             "duration_p50_ms",
-            about(milliseconds(), "Half of the last ones that reached the target took at most so long."),
+            about(milliseconds(), "The median duration of recent pushes that reached the target."),
         ),
-        ("duration_p99_ms", about(milliseconds(), "Of a hundred of them 99 did.")),
+        ("duration_p99_ms", about(milliseconds(), "The 99th percentile of the same durations.")),
     ];
-    about(answer(fields), "Pushes since the server was started; null where it does not push.")
+    about(answer(fields), "Push counts since the server started. Null if it does not push.")
 }
 
 fn push_record() -> Value {
-    let inline = "The data went with it; otherwise its handler fetches the message by its id.";
+    let inline = "Whether the push carried the payload. If not, the handler fetches the message by id.";
     answer(vec![
-        ("at", about(time(), "When it ended.")),
+        ("at", about(time(), "When the push completed.")),
         ("message_id", string()),
         (
             "delivery_count",
-            about(json!({ "type": "integer", "minimum": 1 }), "Deliveries, this one included."),
+            about(
+                json!({ "type": "integer", "minimum": 1 }),
+                "The number of deliveries, including this one.",
+            ),
         ),
         ("inline", about(boolean(), inline)),
         ("duration_ms", json!({ "type": "integer", "minimum": 0 })),
         ("outcome", words(PushOutcome::ALL.map(PushOutcome::word))),
-        ("status", about(json!({ "type": ["integer", "null"] }), "Of the answer, if there was one.")),
-        ("error", about(nullable(string()), "How an answer that is not 2xx begins, or why there was none.")),
+        (
+            "status",
+            about(json!({ "type": ["integer", "null"] }), "The HTTP status, if there was a response."),
+        ),
+        (
+            "error",
+            about(nullable(string()), "The start of a non-2xx response body, or why there was no response."),
+        ),
     ])
 }
 
@@ -187,7 +209,7 @@ fn trigger_pushes() -> Value {
     let last = list(component("PushRecord"), 0..=PUSHES_KEPT_MAX);
     answer(vec![
         ("pushes", nullable(component("PushCounts"))),
-        ("last", about(last, "The last ones, newest first.")),
+        ("last", about(last, "Recent pushes, newest first.")),
     ])
 }
 
@@ -195,14 +217,14 @@ fn rotate_input() -> Value {
     let grace = duration_in(GRACE);
     about(
         input(ROTATE_NAMES, Vec::new(), vec![("grace", grace)]),
-        "How long the secret so far signs as well.",
+        "How long pushes are also signed with the old secret.",
     )
 }
 
 fn signing_secret() -> Value {
-    let previous = nullable(about(time(), "Until when the one before signs as well; null without one."));
+    let previous = nullable(about(time(), "When the previous secret is retired. Null if there is none."));
     answer(vec![
-        ("secret", about(string(), "`whsec_` and 32 bytes in base64, as Standard Webhooks write it.")),
+        ("secret", about(string(), "`whsec_` followed by 32 bytes in base64, as in Standard Webhooks.")),
         ("since", time()),
         ("previous_until", previous),
     ])

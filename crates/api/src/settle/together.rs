@@ -1,7 +1,7 @@
 //! `:settle`: acks, nacks, extensions and sends in one commit.
 //!
-//! Without sends and without `require` stale leases are listed as by the plain calls; with either of them one stale lease
-//! refuses the whole call.
+//! With sends or `require`, one stale lease fails the whole request. Otherwise stale leases are listed in the
+//! response.
 
 use std::time::Duration;
 
@@ -163,7 +163,7 @@ fn read_to(kind: Kind, entry: &mut Object<'_, '_>) -> Result<SendTo, InputError>
         if of_topic {
             read_id(&node, Kind::Partition)
         } else {
-            Err(node.refuse(Fault::new("a topic beside")))
+            Err(node.refuse(Fault::new("topic to be set as well")))
         }
     })?;
     Ok(match queue {

@@ -1,4 +1,4 @@
-//! Bodies of answers, but for messages in parts: errors, ids, the results of a batch, and messages as lines.
+//! Response bodies other than multipart: errors, ids, batch results and NDJSON messages.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

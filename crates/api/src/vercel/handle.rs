@@ -1,8 +1,7 @@
-//! Receipt handles, and the ids that duplicates are answered with: texts of `A-Z`, `a-z`, `0-9`, `_` and `-` that only this
-//! server reads.
+//! Receipt handles and the ids returned for duplicates: opaque strings of letters, digits, `_` and `-`.
 //!
-//! A handle says all that there is to say about a lease, so nothing is stored for it. Its length keeps it apart from
-//! `visibility`, which a path may have in its place.
+//! A handle encodes the whole identity of a lease, so nothing is stored for it. Its length distinguishes it
+//! from the path segment `visibility`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

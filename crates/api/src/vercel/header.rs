@@ -1,5 +1,4 @@
-//! Headers of calls: their names, their defaults and their bounds. `header` of a call looks one up by its name in lower
-//! case.
+//! Request headers with their defaults and limits. The `header` callbacks take lower-case names.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -38,7 +37,7 @@ impl<'h> SendHeaders<'h> {
         let retention = number(&header, RETENTION, retention)?.unwrap_or(VERCEL_RETENTION_DEFAULT.as_secs());
         let delay = number(&header, DELAY, 0..=VERCEL_DELAY_MAX.as_secs())?;
         if let Some(delay) = delay.filter(|delay| *delay > retention) {
-            let expected = format!("at most the {retention} seconds that the message lives");
+            let expected = format!("at most the retention of {retention} seconds");
             return Err(Fault::beyond(retention, expected).at(DELAY, &delay.to_string()));
         }
         let key = header("vqs-idempotency-key").filter(|key| !key.is_empty());

@@ -1,7 +1,7 @@
-//! `multipart/mixed`: the parts of a batch as they come in, and messages as they go out.
+//! `multipart/mixed`: parsing batch requests and writing received messages.
 //!
-//! Real clients read what goes out more strictly than RFC 2046 has it: nothing may stand before the first delimiter, nor
-//! behind the last, not even a line break.
+//! Vercel's clients are stricter than RFC 2046: they accept nothing before the first delimiter or after the
+//! last, not even a line break.
 
 use memchr::memmem;
 
@@ -50,7 +50,7 @@ pub fn boundary_of(content_type: &str) -> Result<String, InputError> {
     if (1..=BOUNDARY_CHARS_MAX).contains(&bare.len()) && bare.bytes().all(legal) && !bare.ends_with(' ') {
         return Ok(bare.to_owned());
     }
-    refuse("a boundary of 1 to 70 characters that may stand in one")
+    refuse("a boundary of 1 to 70 valid characters")
 }
 
 /// Takes a body apart: 1 to 100 parts, in order. What stands before the first delimiter and behind the last is passed over.
@@ -64,7 +64,8 @@ pub fn parse<'b>(body: &'b [u8], boundary: &str) -> Result<Vec<Part<'b>>, InputE
             return Err(Fault::beyond(VERCEL_BATCH_MESSAGES_MAX, expected).at("body", "more"));
         }
         let (headers, from) = read_headers(body, at)?;
-        let (until, next) = delimiters.behind(from).ok_or_else(|| malformed("its last part has no end"))?;
+        let (until, next) =
+            delimiters.behind(from).ok_or_else(|| malformed("the closing boundary is missing"))?;
         let payload = body.get(from..until).unwrap_or_default();
         parts.push(Part { headers, payload });
         (at, is_last) = next;
@@ -140,7 +141,7 @@ fn read_headers(body: &[u8], from: usize) -> Result<(Headers<'_>, usize), InputE
     loop {
         let rest = body.get(at..limit).unwrap_or_default();
         let Some(length) = memmem::find(rest, b"\r\n") else {
-            return Err(malformed("the headers of a part do not end, or have more than 64 KiB"));
+            return Err(malformed("a part's headers are unterminated or exceed 64 KiB"));
         };
         let line = rest.get(..length).unwrap_or_default();
         at += length + 2;

@@ -1,5 +1,7 @@
-//! Paths: what stands before `/api/v3/topic/` is the deployment's own and says at most which region is meant; each segment
-//! behind it is percent-encoded by itself, so that a slash inside of one does not part it.
+//! Paths of the Vercel Queues API.
+//!
+//! The prefix before `/api/v3/topic/` is arbitrary and may name a region. Segments are percent-decoded after
+//! splitting, so an encoded slash stays within its segment.
 
 use crate::event::binary::percent_decode;
 use crate::input_error::{Fault, InputError};

@@ -1,4 +1,4 @@
-//! `{"visibilityTimeoutSeconds": n}`: how long a lease lasts from now; 0 gives it back.
+//! `{"visibilityTimeoutSeconds": n}`: the new lease duration, counted from now. Zero releases the lease.
 
 use std::time::Duration;
 

@@ -127,7 +127,7 @@ fn a_lease_is_named_by_message_and_generation() {
             (r#"{"leases":{}}"#, "leases is {}, expected an array"),
             ("{}", "leases is missing"),
             ("", "body is not valid json"),
-            (r#"{"leases":[],"delay":"1s"}"#, "delay is not a field, known are leases"),
+            (r#"{"leases":[],"delay":"1s"}"#, "delay is not a field; known fields: leases"),
         ],
     );
 }

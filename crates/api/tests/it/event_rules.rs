@@ -112,7 +112,7 @@ fn unknown_names_are_extensions_in_the_standard_forms_and_refused_in_ours() {
     let error = SendRequest::parse(SendForm::Native, body.as_bytes()).expect_err("foo is unknown");
     assert_eq!((error.code, error.field.as_deref()), (ErrorCode::UnknownField, Some("events[1].foo")));
     let error = SendRequest::parse(SendForm::Native, br#"{"events":[],"dealy":"5s"}"#).expect_err("unknown");
-    assert_eq!(error.detail, "dealy is not a field, known are events, delay");
+    assert_eq!(error.detail, "dealy is not a field; known fields: events, delay");
 }
 
 #[test]

@@ -198,7 +198,7 @@ fn queue() -> Queue {
                 kind: "Ready".to_owned(),
                 status: ConditionStatus::True,
                 reason: "Open".to_owned(),
-                message: "takes and hands out messages".to_owned(),
+                message: "accepting and delivering messages".to_owned(),
                 last_transition_time: 0,
             }],
             ready_count: u64::MAX,
@@ -233,7 +233,7 @@ fn an_answer_holds_64_bit_integers_as_strings_and_times_in_utc() {
         "status": {
             "observed_generation": "3",
             "conditions": [{
-                "type": "Ready", "status": "True", "reason": "Open", "message": "takes and hands out messages",
+                "type": "Ready", "status": "True", "reason": "Open", "message": "accepting and delivering messages",
                 "last_transition_time": "1970-01-01T00:00:00Z",
             }],
             "ready_count": "18446744073709551615", "leased_count": "1", "delayed_count": "2",

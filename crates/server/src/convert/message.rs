@@ -1,4 +1,7 @@
-//! Events to message contents; grants to leased messages, and rows to messages as resources.
+//! Converts events to stored content, and grants and rows to response messages.
+//!
+//! A chunked payload (over 256 KiB) is never inlined as JSON or text, whatever its content type. The response
+//! has a `data_url` instead.
 
 use std::sync::Arc;
 

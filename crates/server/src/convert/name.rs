@@ -1,6 +1,7 @@
-//! Names: the core's, short and within an environment, and those that clients see.
+//! Converts between full resource names and the core's names, which are relative to an environment.
 //!
-//! To the core a queue is `q`, a topic `topics/t`, and what belongs to it `topics/t/groups/g` or `topics/t/partitions/p`.
+//! The core calls a queue `q`, a topic `topics/t`, a group `topics/t/groups/g` and a partition
+//! `topics/t/partitions/p`.
 
 use millpond_api::InputError;
 use millpond_api::name::{EnvironmentName, Kind, ResourceName};

@@ -1,6 +1,7 @@
-//! The queue resource: body to command, view to answer.
+//! Converts queue requests to commands, and views to responses.
 //!
-//! Labels, annotations and the display name are one JSON text to the core, written and read here alone.
+//! The core stores labels, annotations and the display name as one opaque JSON string, which only this module
+//! reads and writes.
 
 use std::collections::BTreeMap;
 
@@ -189,14 +190,15 @@ fn ready_of(row: &QueueRow, is_read: bool) -> Condition {
             kind,
             status: ConditionStatus::True,
             reason: "Open".to_owned(),
-            message: if is_read { "takes and hands out messages" } else { "takes messages" }.to_owned(),
+            message: if is_read { "accepting and delivering messages" } else { "accepting messages" }
+                .to_owned(),
             last_transition_time: row.updated_at.as_millis(),
         },
         Some(since) => Condition {
             kind,
             status: ConditionStatus::False,
             reason: "Paused".to_owned(),
-            message: "takes messages and hands none out".to_owned(),
+            message: "accepting messages, delivery is paused".to_owned(),
             last_transition_time: since.as_millis(),
         },
     }

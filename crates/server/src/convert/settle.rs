@@ -1,6 +1,6 @@
-//! Lease ids to settlements, and stale leases back in the order of the request.
+//! Converts lease ids to settlements, and reports stale leases in request order.
 //!
-//! An id that is no message id names nothing that could be held: it is stale, and never gets to the core.
+//! A malformed message id cannot name a lease, so it is reported as stale without reaching the core.
 
 use std::collections::BTreeSet;
 

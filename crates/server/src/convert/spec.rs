@@ -1,4 +1,4 @@
-//! Policies of a queue: what a client asks for, laid over what there is, and what is shown.
+//! Merges requested queue settings into the current ones, and renders them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Triggers and deployments: bodies to commands, views to answers.
+//! Converts trigger and deployment requests to commands, and views to responses.
 
 use millpond_api::deployment::{self, Deployment};
 use millpond_api::name::{EnvironmentName, QueueReference};

@@ -1,4 +1,8 @@
-//! Why a queue hands nothing out: one word for programs, one sentence for people.
+//! Explains a queue's delivery state with a machine-readable reason and a sentence.
+//!
+//! It describes only what blocks the next delivery. Dead letters are not mentioned while other messages are
+//! ready, or once they have moved to another queue. For a group it covers neither partitions nor messages
+//! that reached the attempt limit. Clock skew from PostgreSQL is reported in the log, not here.
 
 use millpond_api::duration::render as show;
 use millpond_api::queue::Why;
@@ -21,80 +25,80 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
         }
         CoreWhy::ConcurrencyFull { limit, until } => {
             let detail =
-                format!("{ready}, but {}, which is concurrency_max", numbered((*limit).into(), "leased"));
-            because("concurrency_full", detail).until(*until, "the first lease ends")
+                format!("{ready}, but concurrency_max is reached: {}", numbered((*limit).into(), "leased"));
+            because("concurrency_full", detail).until(*until, "the first lease expires")
         }
         CoreWhy::LeasedLimit { limit } => {
-            let detail = format!("{ready}, but {}, which is leased_max", numbered((*limit).into(), "leased"));
+            let detail =
+                format!("{ready}, but leased_max is reached: {}", numbered((*limit).into(), "leased"));
             because("leased_limit", detail)
         }
         CoreWhy::NoConsumer { since: None } => {
-            because("no_consumer", format!("{ready} and nobody has ever asked for {}", pronoun(counts.ready)))
+            because("no_consumer", format!("{ready}, but no worker has ever polled"))
         }
         CoreWhy::NoConsumer { since: Some(since) } => {
-            let detail = format!("{ready} and nobody has asked since {}", at(*since));
+            let detail = format!("{ready}, but no worker has polled since {}", at(*since));
             because("no_consumer", detail).since(Some(*since))
         }
         CoreWhy::TargetDown { trigger, trouble } => {
             let detail = format!(
-                "{ready}, but the target of trigger {trigger} cannot be reached since {}: {}",
+                "{ready}, but the target of trigger {trigger} has been unreachable since {}: {}",
                 at(trouble.since),
                 trouble.error
             );
             because("target_down", detail)
                 .since(Some(trouble.since))
-                .until(Some(trouble.next_try), "it is tried again")
+                .until(Some(trouble.next_try), "the next attempt is")
         }
         CoreWhy::TriggerStarts { trigger, at } => {
-            because("trigger_starts", format!("{ready}, and trigger {trigger} was made lately"))
-                .until(Some(*at), "it begins")
+            because("trigger_starts", format!("{ready}, but trigger {trigger} has not started yet"))
+                .until(Some(*at), "it starts")
         }
         CoreWhy::NoDeployment { deployment } => {
             let detail = format!(
-                "{ready} for deployment {deployment}, which has no trigger for this group, and nobody polls"
+                "{ready} for deployment {deployment}, which has no trigger for this group, and no worker \
+                 is polling"
             );
             because("no_deployment", detail)
         }
-        CoreWhy::Delivering => because("delivering", format!("{ready} and being handed out")),
+        CoreWhy::Delivering => because("delivering", format!("{ready} and being delivered")),
         CoreWhy::AllDelayed { until } => {
-            because("all_delayed", format!("{}, nothing is ready", numbered(counts.delayed, "delayed")))
-                .until(*until, "the first is ready")
+            because("all_delayed", format!("{} and none is ready", numbered(counts.delayed, "delayed")))
+                .until(*until, "the first is due")
         }
         CoreWhy::AllLeased { until } => {
-            because("all_leased", format!("{}, nothing else is left", numbered(counts.leased, "leased")))
-                .until(*until, "the first lease ends")
+            because("all_leased", format!("{} and none is ready", numbered(counts.leased, "leased")))
+                .until(*until, "the first lease expires")
         }
         CoreWhy::HeldByTransactions { since } => {
             because("held_by_transactions", held(counts.leased, *since)).since(Some(*since))
         }
         CoreWhy::AllDead => {
-            let dead = numbered(counts.dead, "out of attempts");
-            because("all_dead", format!("{dead} (the limit is {}), nothing else is left", attempts(view)))
+            let dead = numbered(counts.dead, "dead-lettered");
+            because("all_dead", format!("{dead} (attempt limit {}) and none is ready", attempts(view)))
         }
         // How long messages are kept is its topic's to say.
         CoreWhy::Empty if matches!(view.queue.role, Role::Group { .. }) => {
-            because("empty", "there is nothing that this group has not had".to_owned())
+            because("empty", "the group has no backlog".to_owned())
         }
-        CoreWhy::Empty => because("empty", format!("there is nothing; messages are kept {}", kept(view))),
+        CoreWhy::Empty => {
+            because("empty", format!("the queue is empty; messages are retained {}", kept(view)))
+        }
     }
 }
 
 /// What is said of leases that open transactions hold.
 fn held(leased: u64, since: Timestamp) -> String {
     format!(
-        "{}, and transactions that settle some of them are open for longer than the leases, the first of which ended at {}",
+        "{}, some held past lease expiry by open SQL transactions; the first lease expired at {}",
         numbered(leased, "leased"),
         at(since)
     )
 }
 
-/// `1 is ready`, `2 are ready`.
+/// `1 message is ready`, `2 messages are ready`.
 fn numbered(count: u64, how: &str) -> String {
-    if count == 1 { format!("1 is {how}") } else { format!("{count} are {how}") }
-}
-
-fn pronoun(count: u64) -> &'static str {
-    if count == 1 { "it" } else { "them" }
+    if count == 1 { format!("1 message is {how}") } else { format!("{count} messages are {how}") }
 }
 
 fn at(time: Timestamp) -> String {
@@ -107,7 +111,7 @@ fn attempts(view: &QueueView) -> String {
 
 fn kept(view: &QueueView) -> String {
     view.queue.spec.retention.map_or_else(
-        || "for ever".to_owned(),
+        || "indefinitely".to_owned(),
         |retention| match retention.as_secs() {
             DAY => "for a day".to_owned(),
             seconds if seconds > 0 && seconds % DAY == 0 => format!("for {} days", seconds / DAY),

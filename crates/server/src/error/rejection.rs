@@ -1,4 +1,6 @@
-//! What each refusal of the core becomes.
+//! Maps the core's rejections to API errors.
+//!
+//! The detail of `byte_limit` counts the declared sizes of uploads in flight as bytes already held.
 
 use millpond_api::name::Kind;
 use millpond_api::{ErrorCode, time};
@@ -14,9 +16,10 @@ impl From<Rejection> for ApiError {
     fn from(rejection: Rejection) -> Self {
         let of_state = |detail| Self::new(ErrorCode::InvalidState, detail);
         match rejection {
-            Rejection::AlreadySettled { message } => {
-                Self::new(ErrorCode::MessageSettled, format!("the group has settled message {message}"))
-            }
+            Rejection::AlreadySettled { message } => Self::new(
+                ErrorCode::MessageSettled,
+                format!("the group has already settled message {message}"),
+            ),
             Rejection::BeyondExpiry { expires_at, requested } => beyond_expiry(expires_at, requested),
             Rejection::ByteLimit { held, more, limit } => {
                 room(ErrorCode::ByteLimit, "bytes", held, more, limit)
@@ -27,14 +30,14 @@ impl From<Rejection> for ApiError {
             }
             Rejection::DeadLetterQueueInvalid { name, problem } => dead_letter_queue_invalid(&name, problem),
             Rejection::DedupLimit { limit } => {
-                let detail = format!("{limit} idempotency keys are remembered, which is the limit");
+                let detail = format!("the limit of {limit} idempotency keys is reached");
                 Self::limited(ErrorCode::DedupLimit, detail, limit)
             }
             Rejection::EtagMismatch { current } => {
-                Self::new(ErrorCode::EtagMismatch, format!("the etag is {current} by now")).about("etag")
+                Self::new(ErrorCode::EtagMismatch, format!("the current etag is {current}")).about("etag")
             }
             Rejection::IdempotencyKeyReused { key } => {
-                let detail = format!("idempotency key {key} was used for another call");
+                let detail = format!("idempotency key {key} was used for another request");
                 Self::new(ErrorCode::IdempotencyKeyReused, detail).about("idempotency-key")
             }
             Rejection::LeaseStale { stale } => {
@@ -51,7 +54,7 @@ impl From<Rejection> for ApiError {
                 room(ErrorCode::MessageLimit, "messages", held, more, limit)
             }
             Rejection::MessageNotFound { message } => {
-                Self::new(ErrorCode::MessageNotFound, format!("message {message} is not there"))
+                Self::new(ErrorCode::MessageNotFound, format!("message {message} does not exist"))
             }
             Rejection::OutOfRange { field, value, limit } => out_of_range(field, value, limit),
             Rejection::Paused { name } => of_state(format!("{} is paused", called(&name).1)),
@@ -61,22 +64,25 @@ impl From<Rejection> for ApiError {
             Rejection::QueueNotFound { name } => not_found(&name),
             Rejection::RunLimit { limit } => run_limit(limit),
             Rejection::StorageFull => {
-                Self::new(ErrorCode::StorageFull, "the store has no room for new messages")
+                Self::new(ErrorCode::StorageFull, "storage is too full to accept new messages")
                     .retry_after_ms(RETRY_UNAVAILABLE_MS)
             }
             Rejection::TriggerAlreadyExists { id } => {
-                Self::new(ErrorCode::TriggerAlreadyExists, format!("trigger {id} exists already"))
+                Self::new(ErrorCode::TriggerAlreadyExists, format!("trigger {id} already exists"))
                     .about("trigger_id")
             }
             Rejection::TriggerLimit { limit } => trigger_limit(limit),
             Rejection::TriggerNotFound { of } => trigger_not_found(&of),
             Rejection::TriggerOverlaps { id, other } => trigger_overlaps(&id, &other),
-            Rejection::Unsuited { name, wanted } => {
-                Self::new(ErrorCode::UnsuitedResource, format!("{name} does not do this, expected {wanted}"))
-            }
+            Rejection::Unsuited { name, wanted } => Self::new(
+                ErrorCode::UnsuitedResource,
+                format!("{name} does not support this operation, expected {wanted}"),
+            ),
             Rejection::UploadLimit { what, limit } => upload_limit(what, limit),
             Rejection::UploadLost => upload_lost(),
-            Rejection::WaiterLimit { limit } => Self::overloaded("too many lease calls wait".into(), limit),
+            Rejection::WaiterLimit { limit } => {
+                Self::overloaded("too many lease requests are waiting".into(), limit)
+            }
         }
     }
 }
@@ -90,12 +96,12 @@ fn already_exists(name: &str) -> ApiError {
         Kind::Partition | Kind::Queue => ErrorCode::QueueAlreadyExists,
         Kind::Topic => ErrorCode::TopicAlreadyExists,
     };
-    ApiError::new(code, format!("{called} exists already"))
+    ApiError::new(code, format!("{called} already exists"))
 }
 
 fn beyond_expiry(expires_at: Timestamp, requested: Timestamp) -> ApiError {
     let [expires_at, requested] = [expires_at, requested].map(|at| time::render(at.as_millis()));
-    let detail = format!("the lease would last to {requested}, the message lives to {expires_at}");
+    let detail = format!("the lease would last until {requested}, but the message expires at {expires_at}");
     ApiError::limited(ErrorCode::BeyondExpiry, detail, expires_at).about("visibility_timeout")
 }
 
@@ -108,7 +114,7 @@ fn dead_letter_queue_invalid(name: &str, problem: DeadLetterProblem) -> ApiError
     let why = match problem {
         DeadLetterProblem::Missing => "which does not exist",
         DeadLetterProblem::Itself => "which is the queue itself",
-        DeadLetterProblem::Circle => "from which dead letters would come back",
+        DeadLetterProblem::Circle => "which would create a dead-letter cycle",
     };
     let field = "spec.dead_letter_queue";
     ApiError::field(field, name, format!("{field} is {name}, {why}"))
@@ -117,7 +123,7 @@ fn dead_letter_queue_invalid(name: &str, problem: DeadLetterProblem) -> ApiError
 /// Whose dead letters go to a queue: another queue's, or a trigger's.
 fn in_use(by: &str) -> String {
     let by = by.strip_prefix("triggers/").map_or(by.to_owned(), |id| format!("trigger {id}"));
-    format!("it is the dead-letter queue of {by}; force deletes it even so")
+    format!("it is the dead-letter queue of {by}; use force to delete it anyway")
 }
 
 fn not_found(name: &str) -> ApiError {
@@ -149,12 +155,13 @@ fn queue_limit(what: &str, limit: usize) -> ApiError {
 }
 
 fn room(code: ErrorCode, what: &str, held: u64, more: u64, limit: u64) -> ApiError {
-    let detail = format!("the environment holds {held} {what} and this call adds {more}, limit {limit}");
+    let detail = format!("the environment holds {held} {what} and this request adds {more}, limit {limit}");
     ApiError::quota(code, detail, limit)
 }
 
 fn run_limit(limit: usize) -> ApiError {
-    let detail = format!("the group took {limit} runs of messages out of their order, which is the limit");
+    let detail =
+        format!("the group has reached the limit of {limit} ranges of messages received out of order");
     ApiError::limited(ErrorCode::RunLimit, detail, limit)
 }
 
@@ -174,7 +181,7 @@ fn trigger_not_found(of: &TriggersOf) -> ApiError {
 }
 
 fn trigger_overlaps(id: &str, other: &str) -> ApiError {
-    let detail = format!("trigger {other} is for the same group and for topics of trigger {id}");
+    let detail = format!("trigger {other} has the same group as trigger {id} and overlapping topics");
     ApiError::new(ErrorCode::TriggerOverlaps, detail).about("topic")
 }
 
@@ -184,6 +191,6 @@ fn upload_limit(what: &str, limit: u64) -> ApiError {
 }
 
 fn upload_lost() -> ApiError {
-    let detail = "the upload was given up: too little came, or the store was opened again";
+    let detail = "the upload was aborted because it stalled or the store was reopened";
     ApiError::retryable(ErrorCode::RequestTimeout, detail.to_owned())
 }

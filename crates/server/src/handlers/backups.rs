@@ -1,4 +1,4 @@
-//! Backups: begun by a call, and looked at by others until they are made.
+//! Starts backups and reports their progress.
 
 use std::sync::Arc;
 
@@ -35,10 +35,10 @@ pub(crate) async fn create(
         Ok(begun) => Ok(json(begun.render())),
         Err(NotBegun::Running(name)) => Err(ApiError::new(
             ErrorCode::InvalidState,
-            format!("{name} is being made; one is made at a time"),
+            format!("{name} is still running; only one backup runs at a time"),
         )),
         Err(NotBegun::Directory(error)) => {
-            Err(ApiError::internal(format!("the directory of backups cannot be used: {error}")))
+            Err(ApiError::internal(format!("cannot use the backup directory: {error}")))
         }
     }
 }
@@ -52,13 +52,13 @@ pub(crate) async fn get(
     Query::of(&parts.uri, &[])?;
     let id = target.raw("backup");
     let missing = || {
-        let detail = format!("no backup {id:?} was begun since the server was started");
+        let detail = format!("backup {id:?} was not started since the last restart");
         ApiError::new(ErrorCode::NotFound, detail)
     };
     Ok(json(backups_of(app)?.get(id).ok_or_else(missing)?.render()))
 }
 
 fn backups_of(app: &App) -> Result<&Arc<Backups>, ApiError> {
-    let none = || ApiError::new(ErrorCode::NotFound, "this server has no directory for backups");
+    let none = || ApiError::new(ErrorCode::NotFound, "this server has no backup directory");
     app.backups.as_ref().ok_or_else(none)
 }

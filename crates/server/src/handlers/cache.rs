@@ -1,4 +1,4 @@
-//! The runtime cache, as Vercel's clients speak to it: values by keys, and their removal by tags.
+//! The Vercel runtime cache API: get, set, delete, and delete by tag.
 
 use std::sync::Arc;
 
@@ -80,7 +80,7 @@ pub(crate) async fn revalidate(
 }
 
 fn cache_of(app: &App) -> Result<&Arc<RuntimeCache>, ApiError> {
-    let off = "the runtime cache is off, millpond serve --runtime-cache BYTES turns it on";
+    let off = "the runtime cache is off; enable it with millpond serve --runtime-cache BYTES";
     app.runtime_cache.as_ref().ok_or_else(|| ApiError::new(ErrorCode::NotFound, off))
 }
 

@@ -1,4 +1,4 @@
-//! The data of one message, as it was sent: whole or a range of it, as a stream where it is large.
+//! Downloads a message's payload or a byte range of it. Large payloads are streamed.
 
 use std::ops::Range;
 
@@ -47,7 +47,8 @@ pub(crate) async fn get(
     let answer = app.submit(&path.environment, open).await;
     let Answer { outcome, contents, pin, .. } = answer.map_err(|error| match error.code() {
         ErrorCode::InvalidState => {
-            let detail = format!("message {message} is leased: who holds it names it by {LEASE_GENERATION}");
+            let detail =
+                format!("message {message} is leased; the lease holder must send {LEASE_GENERATION}");
             ApiError::new(ErrorCode::InvalidState, detail)
         }
         _ => error,

@@ -1,4 +1,7 @@
-//! Dead letters: listed, made ready again where they are, or moved.
+//! Lists, replays and redrives dead letters.
+//!
+//! Two concurrent replays or redrives with the same idempotency key both run. The later one returns
+//! `idempotency_key_reused` or the other's result.
 
 use axum::body::Body;
 use axum::http::request::Parts;

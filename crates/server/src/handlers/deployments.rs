@@ -1,4 +1,4 @@
-//! Deployments: triggers that are put and removed together. A deployment is there as long as it has a trigger.
+//! Creates, lists and deletes deployments. A deployment exists as long as it has a trigger.
 
 use std::collections::BTreeMap;
 

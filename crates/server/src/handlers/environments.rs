@@ -1,4 +1,4 @@
-//! Environments: making one. Making it again is no error and changes nothing.
+//! Creates environments. Creating an existing one succeeds without changes.
 
 use axum::body::Body;
 use axum::http::request::Parts;

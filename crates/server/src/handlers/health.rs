@@ -1,4 +1,4 @@
-//! Whether the server answers at all. It says nothing about the store: a store that is away shows in the calls.
+//! The liveness check. It does not check the store: storage failures appear in requests and in the log.
 
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -12,7 +12,7 @@ use crate::extract::Target;
 
 pub(crate) async fn get(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result<Response, ApiError> {
     if app.shutdown.is_draining() {
-        return Err(ApiError::new(ErrorCode::ShuttingDown, "the server is going down"));
+        return Err(ApiError::new(ErrorCode::ShuttingDown, "the server is shutting down"));
     }
     Ok(json(r#"{"status":"ok"}"#))
 }

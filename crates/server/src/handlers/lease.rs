@@ -1,7 +1,10 @@
-//! `:lease`: takes messages, and waits for them if it is told to.
+//! `:lease`, with optional long polling.
 //!
-//! A client that hangs up ends this future, and with it the engine's; a server that drains answers an empty list. What
-//! was granted in the meantime is taken back (`delivery`).
+//! A disconnect drops this future and the engine's. A draining server returns an empty list. In both cases
+//! any leases already granted are revoked (`delivery`).
+//!
+//! The contents of all granted messages are read before the response is trimmed to 8 MiB, so 100 messages of
+//! 256 KiB briefly take 25 MiB.
 
 use axum::body::Body;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};

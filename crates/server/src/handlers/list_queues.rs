@@ -1,7 +1,6 @@
-//! Listing queues, topics, groups and partitions, a page at a time.
+//! Lists queues, topics, groups and partitions.
 //!
-//! The core knows names and their order; labels are text to it, so a filter is applied here, over as many of the core's
-//! pages as one call may look at.
+//! Labels are opaque to the core, so filters are applied here, over a bounded number of the core's pages.
 
 use axum::body::Body;
 use axum::http::request::Parts;

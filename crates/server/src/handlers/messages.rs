@@ -1,4 +1,6 @@
-//! Messages as resources: looked up, looked at, deleted. Nothing is leased or counted.
+//! Gets, peeks at and deletes messages, without taking leases or counting deliveries.
+//!
+//! Each request may read up to 8 MiB. Only the connection limit bounds how many do so at once.
 
 use axum::body::Body;
 use axum::http::request::Parts;
@@ -54,7 +56,7 @@ pub(super) async fn named(app: &App, path: &ResourcePath<'_>) -> Result<MessageR
         return Ok(MessageRef { queue, message });
     }
     app.submit(&path.environment, Command::GetQueue { queue }).await?;
-    Err(ApiError::new(ErrorCode::MessageNotFound, "what the path names is no message id"))
+    Err(ApiError::new(ErrorCode::MessageNotFound, "the message id in the path is not valid"))
 }
 
 pub(crate) async fn peek(

@@ -1,4 +1,4 @@
-//! What an operator watches, as text.
+//! The Prometheus scrape endpoint.
 
 use axum::body::Body;
 use axum::http::HeaderValue;

@@ -1,5 +1,5 @@
-//! Queues: making, showing, explaining, pausing, emptying and removing them; and which verb a POST means. Topics, groups and
-//! partitions are handled alike: the core knows what each of them does.
+//! Creates, gets, explains, pauses, purges and deletes queues. Topics, groups and partitions share these
+//! handlers.
 
 use std::hash::{BuildHasher, RandomState};
 

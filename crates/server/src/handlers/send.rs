@@ -1,4 +1,4 @@
-//! `:send`: one call, four forms, told apart by content type and headers.
+//! `:send`. The content type and headers select one of four body formats.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -75,7 +75,7 @@ fn with_options(options: SendOptions, request: SendRequest) -> Result<Vec<NewMes
         return Err(ApiError::field(
             "delay",
             value,
-            "delay stands in the query and in the body, expected one",
+            "delay is set in both the query and the body, expected one",
         ));
     }
     let options = SendOptions { delay: options.delay.or(request.delay), ..options };

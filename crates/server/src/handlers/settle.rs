@@ -1,5 +1,5 @@
-//! `:ack`, `:nack` and `:extend`: leases that are no longer held are listed, the others are settled. `:settle`: all of
-//! them and sends in one commit.
+//! `:ack`, `:nack` and `:extend`, which report stale leases and settle the rest, and `:settle`, which
+//! combines them with sends in one commit.
 
 use axum::body::Body;
 use axum::http::request::Parts;

@@ -1,4 +1,4 @@
-//! The secret that an environment's pushes are signed with: it is made when it is first asked for.
+//! Gets and rotates an environment's push signing secret, which is generated on first use.
 
 use std::time::Duration;
 

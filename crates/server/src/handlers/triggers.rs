@@ -1,5 +1,4 @@
-//! Triggers: making, showing and removing them, and what became of their pushes. What deployments do with triggers is
-//! done here as well (`put`, `remove`, `all`).
+//! Creates, lists and deletes triggers, and reports their pushes. `deployments` reuses these functions.
 
 use axum::body::Body;
 use axum::http::request::Parts;

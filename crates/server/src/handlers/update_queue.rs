@@ -1,4 +1,6 @@
-//! Changing a queue: what the call names is laid over what there is, and takes its place if nobody was quicker.
+//! Updates a queue by optimistic concurrency: read, merge the request, and write if the etag is unchanged.
+//!
+//! An empty query parameter counts as omitted, so `?etag=` updates unconditionally.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -166,7 +168,7 @@ pub(super) fn one_etag<const N: usize>(given: [Option<&str>; N]) -> Result<Optio
     let first = given.next();
     match (first, given.find(|other| Some(*other) != first)) {
         (Some(first), Some(other)) => {
-            let detail = format!("etag is {other}, expected {first}, which is given as well");
+            let detail = format!("etag is {other}, but the request also specifies {first}");
             Err(ApiError::field("etag", other, detail))
         }
         _ => Ok(first),

@@ -1,5 +1,4 @@
-//! What the server counts of requests and connections. Counting is a few additions to atomics; nothing is looked up or
-//! written out before somebody asks.
+//! Request and connection metrics. Recording is a few atomic additions; formatting waits for a scrape.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the system says of this process. Where it has no `/proc`, nothing is shown.
+//! Process metrics from `/proc`. They are omitted on systems without it.
 
 use std::fs;
 

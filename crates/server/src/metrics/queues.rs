@@ -1,7 +1,11 @@
-//! What is in the queues, looked at anew for each page: environments that are open are asked, a bounded number of queues
-//! at a time, those that were closed are remembered by the engine. Nothing is opened for it.
+//! Queue metrics, collected on each scrape.
 //!
-//! Queues are shown singly up to a limit, in the order of their names; the sums of environments are of all of them.
+//! Open environments are read a bounded number of queues at a time, and the engine remembers the counts of
+//! closed ones. A scrape opens nothing, so environments unused since startup are missing. Queues get their
+//! own series up to a limit, in name order; environment totals cover all queues.
+//!
+//! Topics and groups are omitted. A group's backlog is counted over its topic's bitmaps, which takes time
+//! proportional to the topic's size, and a scrape must not stall an environment.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;

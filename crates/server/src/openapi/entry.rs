@@ -220,23 +220,23 @@ fn refer_to(headers: &[&str]) -> Value {
     Value::Object(headers.iter().map(refer).collect())
 }
 
-/// The headers of answers.
+/// Returns the response header components.
 pub(super) fn headers() -> Value {
     let string = || json!({ "type": "string" });
     let header = |schema, text, required| json!({ "schema": about(schema, text), "required": required });
     let seconds = json!({ "type": "integer", "minimum": 0 });
     json!({
         "Accept-Ranges": header(string(), "`bytes`.", true),
-        "Allow": header(string(), "The methods that the route takes.", false),
-        "Content-Range": header(string(), "Which part, and of how many bytes.", true),
-        "ETag": header(string(), "The message's id: its data never changes.", true),
+        "Allow": header(string(), "The methods that the path supports.", false),
+        "Content-Range": header(string(), "The returned byte range and the total size.", true),
+        "ETag": header(string(), "The message id. A payload never changes.", true),
         "Millpond-Idempotent-Replay": header(
             json!({ "type": "string", "const": "true" }),
-            "The answer was given before under this key; nothing was done now.",
+            "The stored response for this idempotency key was returned; nothing was changed.",
             false,
         ),
-        "Millpond-Request-Id": header(string(), "Names the request in the server's log.", true),
-        "Retry-After": header(seconds, "Seconds to wait before the next try.", false),
+        "Millpond-Request-Id": header(string(), "Identifies the request in the server log.", true),
+        "Retry-After": header(seconds, "Seconds to wait before retrying.", false),
         "X-Vercel-Cache-State": header(json!({ "type": "string", "const": FRESH }), "`fresh`.", true),
     })
 }

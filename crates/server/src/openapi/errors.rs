@@ -1,11 +1,11 @@
-//! Which codes come together, by what a request passes on its way.
+//! The error codes that each stage of request processing can return.
 
 use millpond_api::ErrorCode::{self, *};
 
-/// What every request may get: the guards, and bugs.
+/// Any request: host and origin checks, and internal errors.
 pub(super) const EVERYWHERE: &[ErrorCode] = &[CrossOrigin, HostNotAllowed, Internal];
 
-/// What the engine may answer instead of the core.
+/// Failures of the engine or its store.
 pub(super) const ENGINE: &[ErrorCode] = &[
     EnvironmentNotFound,
     OutcomeUnknown,
@@ -16,13 +16,13 @@ pub(super) const ENGINE: &[ErrorCode] = &[
     StorageUnavailable,
 ];
 
-/// What a path with ids in it may get: an id may be none, or turn it into another path.
+/// Paths with parameters: an id may be invalid, or may change which route matches.
 pub(super) const PATH: &[ErrorCode] = &[InvalidField, NotFound];
 
-/// What a query may get.
+/// Query parsing.
 pub(crate) const QUERY: &[ErrorCode] = &[InvalidField, UnknownField];
 
-/// What a body may get.
+/// Reading and parsing a body.
 pub(crate) const BODY: &[ErrorCode] = &[
     InvalidField,
     MalformedJson,
@@ -33,5 +33,5 @@ pub(crate) const BODY: &[ErrorCode] = &[
     UnsupportedMediaType,
 ];
 
-/// What a call with an idempotency key may get.
+/// Requests with an idempotency key.
 pub(super) const KEYED: &[ErrorCode] = &[DedupLimit, IdempotencyKeyReused, InvalidField];

@@ -1,8 +1,7 @@
-//! Messages on their way out, in parts or in lines: small payloads in one piece with what is around them, large ones as they
-//! are read.
+//! Writes received messages as multipart or NDJSON. Small payloads are buffered and large ones streamed.
 //!
-//! A grant counts as delivered when the last byte of its message was written: clients settle the first message of an answer
-//! while the next one is still on its way, so an answer that breaks off takes back only what was not whole.
+//! Each lease is confirmed when the last byte of its own message is written. Clients settle the first message
+//! while the next is in transit, so an interrupted response revokes only the incomplete messages.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
-//! Sends many messages, each in a part of the body. What a part does wrong is its own failure, in an answer that is a success.
+//! Batch sends, one message per part. An invalid part fails individually within a successful response.
 //!
-//! Messages are stored in commits of up to [`COMMIT_BYTES`], which most batches have one of; a payload that is too large to be sent
-//! whole is stored by itself, like a send of its own. A commit that is refused as such, because the environment is full, say, fails all
-//! that is not stored by then; if nothing is, it fails the call.
+//! Messages are stored in commits of up to [`COMMIT_BYTES`], usually one per batch. A chunked payload is
+//! stored separately. If a commit is refused, for example because the environment is full, all remaining
+//! messages fail. If none was stored, the request fails.
 
 use axum::body::Body;
 use axum::http::HeaderValue;

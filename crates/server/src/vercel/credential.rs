@@ -1,6 +1,7 @@
-//! What a call may do that comes with the token of a push: what handlers of pushes need, which is to take messages by their ids,
-//! to settle them, and to send, all in the push's environment. Not in the push's group alone: Vercel's client for Python keeps one
-//! token for its process, whichever push it came with. Any other credential says nothing: the server knows no keys.
+//! Authorization of push tokens. Other credentials are ignored, because the server has no access keys.
+//!
+//! A push token may receive by id, settle and send within its environment. It is not restricted to its group,
+//! because Vercel's Python client keeps one token per process, whichever push supplied it.
 
 use axum::http::header::AUTHORIZATION;
 use millpond_api::ErrorCode;
@@ -22,12 +23,12 @@ pub(super) async fn check(app: &App, call: &Call<'_>, push_token: PushToken) -> 
     let Some(token) = value.and_then(bearer).filter(|token| token::is_ours(token)) else { return Ok(()) };
     let environment = &call.environment.text;
     let claims = pushes.verify(environment, token).await.map_err(|error| {
-        Refusal::new(ErrorCode::CredentialInvalid, 401, format!("the token of the call is not good: {error}"))
+        Refusal::new(ErrorCode::CredentialInvalid, 401, format!("the push token is invalid: {error}"))
     })?;
     if push_token == PushToken::Allowed && claims.environment == **environment {
         return Ok(());
     }
-    let text = "the token of a push is for taking messages by their ids, settling them and sending, in its environment";
+    let text = "a push token may only receive by id, settle and send, within its own environment";
     Err(Refusal::new(ErrorCode::CredentialScope, 403, text))
 }
 

@@ -1,4 +1,6 @@
-//! What becomes of a lease: acknowledged, made longer or shorter, given back.
+//! Acknowledges, extends, shortens and releases leases.
+//!
+//! A `PATCH` body is validated before the lease is looked up, so an invalid body hides a stale lease.
 
 use std::time::Duration;
 

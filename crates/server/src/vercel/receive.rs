@@ -1,4 +1,7 @@
-//! Takes messages: some, or the one of an id. Never waits: there is something, or the answer is 204.
+//! Receives the next messages, or one by id. It never long-polls: an empty result is a 204.
+//!
+//! A peek (visibility timeout 0) is empty if the group is at its concurrency limit and a page of the log
+//! would have to be read.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Refusals as Vercel's clients read them: `{"error": …}`, under a status that tells them what to do.
+//! Errors in the format that Vercel's clients expect: `{"error": …}`.
 //!
-//! Overload and limits are 429 with `Retry-After`: clients take 503 for a project without consumers, and know neither 423
-//! nor 507. Trouble with the store is 500.
+//! Overload and limits map to 429 with `Retry-After`, because the clients interpret 503 as a project without
+//! consumers and do not handle 423 or 507. Storage failures map to 500.
 
 use axum::body::Body;
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER};

@@ -1,4 +1,4 @@
-//! Sends one message: its payload is the body, of any length up to the server's bound.
+//! Sends one message, whose payload is the request body.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;

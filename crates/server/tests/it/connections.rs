@@ -1,4 +1,4 @@
-//! When an answer with grants counts as delivered (design-holes B13).
+//! A lease counts as delivered only once its whole response is written.
 
 use std::io;
 use std::pin::Pin;

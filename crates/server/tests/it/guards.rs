@@ -1,4 +1,4 @@
-//! What a web page can make a browser send is not obeyed (design-holes B17).
+//! Requests that a web page can make a browser send are refused.
 
 use axum::body::Body;
 use axum::http::{Method, Request};

@@ -1,4 +1,4 @@
-//! Clients that hang up while they wait, or at any other moment (design-holes B13).
+//! Clients that disconnect during a long poll or at any other point.
 
 use std::io;
 use std::pin::Pin;

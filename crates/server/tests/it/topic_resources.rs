@@ -32,7 +32,7 @@ async fn a_topic_is_made_with_the_defaults_of_topics() {
     assert_eq!(made, server.get(&format!("/v1/{HOME}/topics/Orders_1")).await.ok());
     let again = server.post("/v1/topics?topic_id=Orders_1", json!({})).await;
     assert_eq!(again.refusal(), refused(409, "topic_already_exists"));
-    assert_eq!(again.json()["detail"], "topic Orders_1 exists already");
+    assert_eq!(again.json()["detail"], "topic Orders_1 already exists");
     server.post("/v1/topics?topic_id=orders_1", json!({})).await.ok();
     assert_eq!(server.get("/v1/topics/ORDERS_1").await.refusal(), refused(404, "topic_not_found"));
 

@@ -138,7 +138,7 @@ async fn triggers_of_a_group_do_not_overlap() {
     let reply = server.post("/v1/triggers?trigger_id=b", trigger()).await;
     assert_eq!(reply.refusal(), refused(409, "trigger_overlaps"));
     assert_eq!(reply.json()["field"], "topic");
-    assert_eq!(reply.json()["detail"], "trigger a is for the same group and for topics of trigger b");
+    assert_eq!(reply.json()["detail"], "trigger a has the same group as trigger b and overlapping topics");
     server.post("/v1/triggers?trigger_id=b", with("group", json!("other"))).await.ok();
 }
 
@@ -148,7 +148,7 @@ async fn a_queue_that_takes_dead_letters_of_a_trigger_is_in_use() {
     server.post("/v1/triggers?trigger_id=mail", with("dead_letter_queue", json!("q"))).await.ok();
     let reply = server.delete("/v1/queues/q").await;
     assert_eq!(reply.refusal(), refused(409, "invalid_state"));
-    let detail = "it is the dead-letter queue of trigger mail; force deletes it even so";
+    let detail = "it is the dead-letter queue of trigger mail; use force to delete it anyway";
     assert_eq!(reply.json()["detail"], detail);
     server.delete("/v1/queues/q?force=true").await.ok();
 }

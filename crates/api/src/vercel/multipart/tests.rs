@@ -1,4 +1,4 @@
-//! What is read as a batch, and what is written to the byte.
+//! Tests of batch parsing and of the exact bytes written.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -87,10 +87,10 @@ fn what_is_not_whole_is_refused() {
         ("--other\r\n\r\na\r\n--other--", "no boundary"),
         ("--vqs-1", "no boundary"),
         ("--vqs-1x\r\n\r\na\r\n--vqs-1x--", "no boundary"),
-        ("--vqs-1\r\n", "do not end"),
-        ("--vqs-1\r\na: b\r\n", "do not end"),
-        ("--vqs-1\r\n\r\na", "no end"),
-        ("--vqs-1\r\n\r\na\r\n--vqs-1", "no end"),
+        ("--vqs-1\r\n", "are unterminated"),
+        ("--vqs-1\r\na: b\r\n", "are unterminated"),
+        ("--vqs-1\r\n\r\na", "closing boundary is missing"),
+        ("--vqs-1\r\n\r\na\r\n--vqs-1", "closing boundary is missing"),
         ("--vqs-1\r\nno colon\r\n\r\na\r\n--vqs-1--", "no name"),
         ("--vqs-1\r\n: b\r\n\r\na\r\n--vqs-1--", "no name"),
         ("--vqs-1\r\na b: c\r\n\r\na\r\n--vqs-1--", "no name"),

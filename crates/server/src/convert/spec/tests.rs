@@ -1,4 +1,4 @@
-//! What bodies and masks make of specs.
+//! Tests of applying request bodies and update masks to specs.
 
 use millpond_api::queue::QueueUpdate;
 use serde_json::json;

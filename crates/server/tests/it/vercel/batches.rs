@@ -134,7 +134,7 @@ async fn what_is_no_batch_is_refused_and_makes_no_topic() {
     assert_eq!(error(&timed.post(&path, &[], good.clone()).await).0, 400);
     let cut = good[..good.len() - 13].to_vec();
     let reply = send(&timed, &[], cut).await;
-    assert_eq!(error(&reply), failure(400, "body is not multipart/mixed: its last part has no end"));
+    assert_eq!(error(&reply), failure(400, "body is not multipart/mixed: the closing boundary is missing"));
     let long = body(&[(&[], &vec![b'x'; 8 << 20])]);
     assert_eq!(error(&send(&timed, &[], long).await).0, 413);
     let command = millpond_core::Command::GetQueue { queue: "topics/orders".into() };

@@ -95,7 +95,7 @@ async fn a_region_has_the_environment_that_it_was_given() {
         messages(&server.call(Method::POST, &format!("{prefix}{GROUP}"), &headers, "").await).len()
     };
     assert_eq!((receive("/r/iad1").await, receive("").await), (2, 2));
-    let expected = failure(400, "region sfo1 has no environment here, vercel-region gives it one");
+    let expected = failure(400, "region sfo1 has no environment; map it with --vercel-region");
     assert_eq!(error(&send("/r/sfo1").await), expected);
     let (status, text) = error(&send("/r/fra1").await);
     assert_eq!((status, text.contains("does not exist")), (500, true));

@@ -101,7 +101,7 @@ async fn options_are_taken_up_to_their_bounds_and_refused_beyond_them() {
         ("Vqs-Retention-Seconds", "Infinity", "an integer from 60 to 604800"),
         ("Vqs-Delay-Seconds", "-1", "an integer from 0 to 604800"),
         ("Vqs-Delay-Seconds", "604801", "an integer from 0 to 604800"),
-        ("Vqs-Delay-Seconds", "86401", "at most the 86400 seconds that the message lives"),
+        ("Vqs-Delay-Seconds", "86401", "at most the retention of 86400 seconds"),
     ] {
         let reply = timed.post(TOPIC, &[(name, value)], "x").await;
         assert_eq!(error(&reply), failure(400, &format!("{name} is {value}, expected {expected}")));
@@ -198,7 +198,7 @@ async fn limits_and_overload_are_429_and_say_when_to_come_back() {
     }
     timed.server.engine.shut_down().await;
     let reply = timed.post(TOPIC, &[], "x").await;
-    assert_eq!(error(&reply), failure(429, "the server is going down"));
+    assert_eq!(error(&reply), failure(429, "the server is shutting down"));
     assert_eq!(reply.header("retry-after"), "1");
 }
 
