@@ -17,8 +17,6 @@ const DAY: u64 = 86_400;
 pub(crate) fn why_of(view: &QueueView) -> Why {
     let counts = &view.counters;
     let ready = numbered(counts.ready, "ready");
-    let because =
-        |reason: &str, detail: String| Why { reason: reason.to_owned(), detail, since: None, until: None };
     match &view.why {
         CoreWhy::Paused { since } => {
             because("paused", format!("paused since {}", at(*since))).since(Some(*since))
@@ -55,11 +53,8 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
                 .until(Some(*at), "it starts")
         }
         CoreWhy::NoDeployment { deployment } => {
-            let detail = format!(
-                "{ready} for deployment {deployment}, which has no trigger for this group, and no worker \
-                 is polling"
-            );
-            because("no_deployment", detail)
+            let cause = "which has no trigger for this group, and no worker is polling";
+            because("no_deployment", format!("{ready} for deployment {deployment}, {cause}"))
         }
         CoreWhy::Delivering => because("delivering", format!("{ready} and being delivered")),
         CoreWhy::AllDelayed { until } => {
@@ -87,7 +82,11 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
     }
 }
 
-/// What is said of leases that open transactions hold.
+fn because(reason: &str, detail: String) -> Why {
+    Why { reason: reason.to_owned(), detail, since: None, until: None }
+}
+
+/// Describes leases that open transactions hold.
 fn held(leased: u64, since: Timestamp) -> String {
     format!(
         "{}, some held past lease expiry by open SQL transactions; the first lease expired at {}",
