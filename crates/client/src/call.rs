@@ -88,7 +88,7 @@ impl Call {
         let refuse = |_| Error::InvalidArgument {
             field,
             value: value.to_owned(),
-            expected: "characters that can stand in a header",
+            expected: "characters that are valid in an HTTP header",
         };
         let value = HeaderValue::from_bytes(value.as_bytes()).map_err(refuse)?;
         self.headers.retain(|(own, _)| *own != name);
@@ -171,7 +171,7 @@ impl Call {
         }
         // Names were encoded and headers checked; what is left is an address of many kilobytes.
         let refuse =
-            |_| Error::InvalidArgument { field: "address", value: uri.clone(), expected: "a shorter one" };
+            |_| Error::InvalidArgument { field: "address", value: uri.clone(), expected: "a shorter URL" };
         request.body(Full::new(self.body.clone())).map_err(refuse)
     }
 }

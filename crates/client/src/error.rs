@@ -23,7 +23,7 @@ pub enum Error {
     #[error("{0}")]
     Refused(Box<Problem>),
     /// The request was sent but no complete response arrived. It may or may not have taken effect.
-    #[error("{url} gave no answer: {reason}")]
+    #[error("no response from {url}: {reason}")]
     Unanswered {
         /// The server's URL.
         url: String,
@@ -31,7 +31,7 @@ pub enum Error {
         reason: String,
     },
     /// The response is not in Millpond's format; for example, a proxy's error page.
-    #[error("{url} answered what is not Millpond's: {reason}")]
+    #[error("unexpected response from {url}: {reason}")]
     Unexpected {
         /// The server's URL.
         url: String,

@@ -135,7 +135,9 @@ impl Event {
             Some(Data::Json(json)) => serde_json::from_str(json.get()),
             Some(Data::Text(text)) => serde_json::from_str(text),
             Some(Data::Bytes(bytes)) => serde_json::from_slice(bytes),
-            Some(Data::Url(_)) => Err(de::Error::custom("the data is not here but at its data_url")),
+            Some(Data::Url(_)) => {
+                Err(de::Error::custom("the payload is not inline; download it from data_url"))
+            }
         }
     }
 }

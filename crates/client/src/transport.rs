@@ -67,7 +67,7 @@ impl Transport {
     ) -> Result<Reply, Error> {
         match tokio::time::timeout(most, self.answer(request)).await {
             Ok(result) => result,
-            Err(_) => Err(self.unanswered(format!("none within {} s", most.as_secs_f64()))),
+            Err(_) => Err(self.unanswered(format!("timed out after {} s", most.as_secs_f64()))),
         }
     }
 

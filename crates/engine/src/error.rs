@@ -5,7 +5,7 @@
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum EngineError {
     /// The environment's stored data is unusable. The engine periodically tries to reopen it.
-    #[error("what is stored cannot be used: {0}")]
+    #[error("the stored data is unusable: {0}")]
     Corrupt(String),
     /// There is no such environment.
     #[error("environment {0} does not exist")]
@@ -14,7 +14,7 @@ pub enum EngineError {
     #[error("the store is full")]
     Full,
     /// The environment has too much pending work. Retry later.
-    #[error("{what} waiting commands, limit {limit}")]
+    #[error("too many pending {what} (limit {limit})")]
     Overloaded {
         /// The limit that was reached: `commands` or `bytes`.
         what: &'static str,

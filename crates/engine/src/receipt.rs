@@ -43,7 +43,7 @@ impl Receipt {
     }
 
     /// Moves one lease into its own receipt, so that a streamed response can confirm messages one at a time.
-    #[must_use = "the grant is taken back if this is dropped"]
+    #[must_use = "dropping a receipt revokes its leases or cancels its upload"]
     pub fn split(&mut self, lease: &LeaseRef) -> Receipt {
         let mut given = Vec::new();
         if let Given::Leases(leases) = &mut self.given {

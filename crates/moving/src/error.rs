@@ -6,7 +6,7 @@ use millpond_store::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
     /// A checksum is not that of what stands before it.
-    #[error("lines {from} to {to} are not as they were written: their checksum is another")]
+    #[error("checksum mismatch in lines {from} to {to}")]
     Altered {
         /// The first line that may be another.
         from: u64,
@@ -14,7 +14,7 @@ pub enum MoveError {
         to: u64,
     },
     /// The file ends where it must not.
-    #[error("the file ends behind line {0}, before the end of the export: the rest of it is missing")]
+    #[error("the export is truncated after line {0}")]
     EndsEarly(u64),
     /// A line cannot be what was written.
     #[error("line {line}: {what}")]
@@ -28,7 +28,7 @@ pub enum MoveError {
     #[error("environment {0} is not empty")]
     NotEmpty(String),
     /// The target waits for the rest of another file.
-    #[error("line {line}: an import into {environment} was broken off, and it was of another file")]
+    #[error("line {line}: {environment} has an interrupted import of a different file")]
     OtherFile {
         /// The target.
         environment: String,
@@ -36,7 +36,7 @@ pub enum MoveError {
         line: u64,
     },
     /// The environment has other rows than it counts.
-    #[error("environment {environment} has {rows} rows where it counts {counted}: it is damaged")]
+    #[error("environment {environment} is damaged: it has {rows} rows, expected {counted}")]
     Miscounted {
         /// Which one.
         environment: String,
@@ -52,7 +52,7 @@ pub enum MoveError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The source waits for the rest of an import.
-    #[error("an import into {0} was broken off: finish it first")]
+    #[error("an import into {0} was interrupted: finish it first")]
     Unfinished(String),
     /// Writing the file failed.
     #[error("writing the file")]

@@ -50,9 +50,9 @@ pub fn import(
     let header = match lines.next()? {
         Line::MillpondExport(header) if header.version == VERSION => header,
         Line::MillpondExport(header) => {
-            return Err(lines.wrong(format!("version {} of the format, expected {VERSION}", header.version)));
+            return Err(lines.wrong(format!("format version {}, expected {VERSION}", header.version)));
         }
-        _ => return Err(lines.wrong("an export begins with another line")),
+        _ => return Err(lines.wrong("expected an export header")),
     };
     let name = environment.unwrap_or(&header.environment).to_owned();
     EnvironmentName::parse("environment", &name).map_err(|error| lines.wrong(error.to_string()))?;
@@ -64,8 +64,9 @@ pub fn import(
     let end = loop {
         match lines.next()? {
             Line::Row(line) => {
-                let row =
-                    line.row().map_err(|field| lines.wrong(format!("{field} is none of this version")))?;
+                let row = line
+                    .row()
+                    .map_err(|field| lines.wrong(format!("{field} is not valid in this format version")))?;
                 page.take(row).map_err(|what| lines.wrong(what))?;
             }
             Line::Check(check) => {
@@ -76,7 +77,7 @@ pub fn import(
                 progress(MoveProgress { rows: counts.total(), rows_total });
             }
             Line::End(end) => break end,
-            Line::MillpondExport(_) => return Err(lines.wrong("a second export begins")),
+            Line::MillpondExport(_) => return Err(lines.wrong("unexpected second export header")),
         }
     };
     lines.end(&end, counts, &header)?;
@@ -100,10 +101,10 @@ impl Page {
     fn take(&mut self, row: StoredRow) -> Result<(), &'static str> {
         let kind = row.kind();
         if self.counts.total() == PAGE_ROWS_MAX {
-            return Err("more rows than one page has stand before it without a checksum");
+            return Err("too many rows without a checksum");
         }
         if self.kind.is_some_and(|before| before > kind) {
-            return Err("rows of this kind stand before those of the last line");
+            return Err("row kinds are out of order");
         }
         self.kind = Some(kind);
         self.counts.add(kind, 1);
@@ -150,14 +151,14 @@ impl Lines<'_> {
         let whole = line.ends_with(b"\n");
         if !whole {
             let what = match usize_of(LINE_BYTES_MAX) == line.len() {
-                true => "it is longer than any line of an export",
-                false => "it is torn: the file ends within it",
+                true => "the line is too long",
+                false => "the line is truncated",
             };
             return Err(MoveError::Line { line: self.checksum.lines + 1, what: what.to_owned() });
         }
         let parsed = serde_json::from_slice(&line).map_err(|_| MoveError::Line {
             line: self.checksum.lines + 1,
-            what: format!("it is no line of an export, altered, or of another version: {}", why_not(&line)),
+            what: format!("not a valid export line (edited, or from another version): {}", why_not(&line)),
         })?;
         if matches!(parsed, Line::Check(_) | Line::End(_)) {
             self.before = self.checksum.text();
@@ -185,13 +186,16 @@ impl Lines<'_> {
         self.check(&end.sha256)?;
         if end.lines + 1 != self.checksum.lines || end.rows != Counts::of(&counts) || end.rows != header.rows
         {
-            return Err(self.wrong("it counts other lines or rows than there are"));
+            return Err(self.wrong("the line or row count does not match the file"));
         }
         let more = self.from.fill_buf().map_err(MoveError::Read)?;
         if more.is_empty() {
             return Ok(());
         }
-        Err(MoveError::Line { line: self.checksum.lines + 1, what: "it stands behind the end".to_owned() })
+        Err(MoveError::Line {
+            line: self.checksum.lines + 1,
+            what: "unexpected data after the end of the export".to_owned(),
+        })
     }
 }
 
@@ -199,7 +203,7 @@ impl Lines<'_> {
 fn why_not(line: &[u8]) -> String {
     match serde_json::from_slice::<RowLine>(line) {
         Err(error) => error.to_string(),
-        Ok(_) => "it is another kind of line".to_owned(),
+        Ok(_) => "unexpected kind of line".to_owned(),
     }
 }
 
@@ -266,7 +270,7 @@ impl Target {
     /// Commits a page whose checksum was right, unless it is there already.
     fn end_page(&mut self, lines: &Lines<'_>, check: &Check, page: &mut Page) -> Result<(), MoveError> {
         if page.counts.total() != check.rows {
-            return Err(lines.wrong("it counts other rows than there are"));
+            return Err(lines.wrong("the row counts do not match the file"));
         }
         let changes = std::mem::take(&mut page.changes);
         let line = lines.checksum.lines;

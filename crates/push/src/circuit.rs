@@ -17,7 +17,7 @@ const PROBE_MAX: Duration = Duration::from_secs(10);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Admission {
     /// The circuit is closed: pushes proceed.
-    Open,
+    Allow,
     /// The circuit is half-open: one push may proceed, after calling [`Circuit::begin_probe`].
     Probe,
     /// The circuit is open or a probe is in flight: wait until this time or a state change.
@@ -41,7 +41,7 @@ struct Down {
 impl Circuit {
     pub(crate) fn admit(&self, now: Timestamp) -> Admission {
         match &self.down {
-            None => Admission::Open,
+            None => Admission::Allow,
             Some(down) if down.next_try > now => Admission::Wait(down.next_try),
             Some(Down { probed_until: Some(until), .. }) if *until > now => Admission::Wait(*until),
             Some(_) => Admission::Probe,
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn a_target_that_is_down_is_tried_by_one_at_longer_and_longer_intervals_until_it_is_reached() {
         let mut circuit = Circuit::default();
-        assert_eq!(circuit.admit(at(0)), Admission::Open);
+        assert_eq!(circuit.admit(at(0)), Admission::Allow);
         let mut now = at(0);
         let mut waits = Vec::new();
         for _ in 0..9 {
@@ -120,6 +120,6 @@ mod tests {
         assert_eq!(circuit.admit(now), Admission::Wait(now.plus(PROBE_MAX)));
         assert!(circuit.begin_probe(now.plus(PROBE_MAX)), "a probe that was dropped");
         assert!(circuit.reached() && !circuit.reached());
-        assert_eq!(circuit.admit(now), Admission::Open);
+        assert_eq!(circuit.admit(now), Admission::Allow);
     }
 }

@@ -60,15 +60,15 @@ impl TcpConnector {
                     return Ok(stream);
                 }
                 Ok(Err(error)) => failure = Some(describe(*address, &error.to_string())),
-                Err(_) => failure = Some(describe(*address, "no answer")),
+                Err(_) => failure = Some(describe(*address, "no response")),
             }
         }
         Err(failure.unwrap_or_else(|| match addresses.refused.first() {
             Some(address) => {
-                let text = format!("this server may not push to it, only to {}", self.allowed);
+                let text = format!("address not allowed; this server may push only to {}", self.allowed);
                 describe(*address, &text)
             }
-            None => io::Error::other("the name has no address"),
+            None => io::Error::other("the host name resolved to no addresses"),
         }))
     }
 }

@@ -115,7 +115,7 @@ impl Delivery {
         let mut rendered = Form::VercelV2Beta.render(&push).map_err(|error| error.to_string())?;
         sign(&mut rendered.headers, &secrets.in_force(now), &message, now, &rendered.body);
         let target = Target::parse(&self.feed.trigger().target);
-        let target = target.map_err(|fault| format!("the target is no {}", fault.expected))?;
+        let target = target.map_err(|fault| format!("invalid target, expected {}", fault.expected))?;
         Ok(CallRequest { target, headers: rendered.headers, body: rendered.body })
     }
 
@@ -146,7 +146,7 @@ impl Delivery {
                     is_stopped = true;
                     // A trigger that is removed pushes nothing any more to a target that it is only about to reach.
                     if !is_connected.load(Ordering::SeqCst) {
-                        let error = "the trigger was removed before there was a connection".to_owned();
+                        let error = "the trigger was deleted before a connection was established".to_owned();
                         return Call::Made(Err(CallError::Unreachable { error }));
                     }
                     continue;
@@ -194,7 +194,7 @@ impl Delivery {
             // It never can be: it is tried again like one that failed, until its deliveries or its time are over.
             Call::Unwritable(error) => {
                 let trigger = &self.feed.trigger().id;
-                tracing::warn!(%trigger, message = %self.grant.message, error, "a message cannot be pushed");
+                tracing::warn!(%trigger, message = %self.grant.message, error, "cannot encode a message as a push");
                 (Ended::Unwritable { error }, Some(SettleAction::Nack(None)))
             }
         };
@@ -225,7 +225,7 @@ impl Delivery {
         let is_new = self.feed.standing.circuit().trouble().is_some_and(|(since, ..)| since == now);
         if is_new {
             let trigger = &self.feed.trigger().id;
-            tracing::warn!(%trigger, error, "the target of a trigger cannot be reached");
+            tracing::warn!(%trigger, error, "push target is unreachable");
         }
         self.report().await;
     }
@@ -234,7 +234,7 @@ impl Delivery {
         let was_down = self.feed.standing.circuit().reached();
         if was_down {
             self.feed.standing.turned.notify_waiters();
-            tracing::info!(trigger = %self.feed.trigger().id, "the target of a trigger is reached again");
+            tracing::info!(trigger = %self.feed.trigger().id, "push target recovered");
             self.report().await;
         }
     }

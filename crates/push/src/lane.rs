@@ -46,7 +46,7 @@ pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
                 // The topic is gone: if it is made again, another begins.
                 Outcome::Rejected(Rejection::QueueNotFound { .. }) => return,
                 Outcome::Rejected(rejection) => {
-                    tracing::warn!(%group, ?rejection, "nothing can be leased for a trigger");
+                    tracing::warn!(%group, ?rejection, "cannot lease messages for a trigger");
                     patience.wait().await;
                 }
                 _ => {
@@ -56,7 +56,7 @@ pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
             },
             Err(EngineError::ShuttingDown | EngineError::EnvironmentNotFound(_)) => return,
             Err(error) => {
-                tracing::debug!(%group, %error, "nothing leased for a trigger, tried again");
+                tracing::debug!(%group, %error, "leasing for a trigger failed; retrying");
                 patience.wait().await;
             }
         }
@@ -88,7 +88,7 @@ async fn make_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
     match shared.insist(feed.environment.name(), create).await {
         None | Some(Outcome::Rejected(Rejection::QueueNotFound { .. })) => false,
         Some(Outcome::Rejected(Rejection::QueueLimit { limit, .. })) => {
-            tracing::warn!(group, limit, "there are too many groups: a trigger cannot push");
+            tracing::warn!(group, limit, "a trigger cannot push: the group limit is reached");
             Patience::long().wait().await;
             true
         }
@@ -102,7 +102,7 @@ async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
         let turned = feed.standing.turned.notified();
         let admission = feed.standing.circuit().admit(shared.engine.now());
         let most = match admission {
-            Admission::Open => MESSAGES_PER_LEASE,
+            Admission::Allow => MESSAGES_PER_LEASE,
             Admission::Probe => 1,
             Admission::Wait(until) => {
                 tokio::select! {
@@ -132,7 +132,7 @@ fn hand_on(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answ
     let now = shared.engine.now();
     let admission = feed.standing.circuit().admit(now);
     let most = match admission {
-        Admission::Open => grants.len(),
+        Admission::Allow => grants.len(),
         Admission::Probe => usize::from(feed.standing.circuit().begin_probe(now)),
         Admission::Wait(_) => 0,
     };

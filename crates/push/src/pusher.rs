@@ -111,7 +111,7 @@ impl Pusher {
         let (shared, environment) = (Arc::clone(&self.shared), environment.to_owned());
         let looked = tokio::spawn(async move { look(&shared, &environment).await });
         if let Err(error) = looked.await {
-            tracing::error!(%error, "a look at triggers broke off");
+            tracing::error!(%error, "reloading triggers failed");
         }
     }
 
@@ -157,7 +157,9 @@ impl Pusher {
         let all = self.shared.settings.calls.unwrap_or(CALLS).clamp(1, Semaphore::MAX_PERMITS);
         let all = u32::try_from(all).unwrap_or(u32::MAX);
         if tokio::time::timeout(patience, self.shared.calls.acquire_many(all)).await.is_err() {
-            tracing::warn!("pushes were still under way {patience:?} after the stop; their leases run out");
+            tracing::warn!(
+                "pushes still in flight {patience:?} after shutdown began; their leases will expire"
+            );
         }
     }
 }
@@ -200,7 +202,7 @@ impl Shared {
             match self.engine.submit(environment, command.clone()).await {
                 Ok(answer) => return Some(answer.outcome),
                 Err(EngineError::ShuttingDown | EngineError::EnvironmentNotFound(_)) => return None,
-                Err(error) => tracing::debug!(environment, %error, "not carried out, tried again"),
+                Err(error) => tracing::debug!(environment, %error, "command failed; retrying"),
             }
             tokio::select! {
                 () = patience.wait() => {}
@@ -317,7 +319,7 @@ async fn begin(shared: &Arc<Shared>, pushed: &Pushed, feeds: &[Arc<Feed>]) {
 /// What pushes are signed with; made if there is nothing yet.
 async fn learn_secret(shared: &Arc<Shared>, pushed: &Pushed) {
     let Ok(drawn) = Secret::draw() else {
-        tracing::error!("the system gives no random bytes: pushes are not signed");
+        tracing::error!("cannot generate a random secret; pushes are not signed");
         return;
     };
     let set = SetSecret { secret: drawn.reveal().into(), grace: Duration::ZERO, only_if_none: true };

@@ -18,7 +18,7 @@ impl Secrets {
         let read = |text: &str| {
             let secret = Secret::parse(text).ok();
             if secret.is_none() {
-                tracing::error!("a stored secret is none: it signs no push");
+                tracing::error!("ignoring an invalid stored signing secret");
             }
             secret
         };

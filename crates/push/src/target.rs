@@ -118,7 +118,7 @@ fn parse_network(entry: &str) -> Result<IpNet, Fault> {
     let network = address.or_else(|_| entry.parse::<IpNet>());
     let network = network.map_err(|_| Fault::new("an address or a network like 10.0.0.0/8"))?;
     if network.trunc() != network {
-        return Err(Fault::new(format!("no bits behind the prefix, as in {}", network.trunc())));
+        return Err(Fault::new(format!("no host bits after the prefix, as in {}", network.trunc())));
     }
     Ok(match network {
         IpNet::V6(wide) if wide.prefix_len() >= MAPPED_BITS => match wide.network().to_ipv4_mapped() {
@@ -294,7 +294,7 @@ mod tests {
         let (named, fault) = AllowList::parse(["10.0.0.1/8"]).expect_err("bits behind the prefix");
         assert_eq!(
             (named, fault.expected.as_str()),
-            ("10.0.0.1/8", "no bits behind the prefix, as in 10.0.0.0/8")
+            ("10.0.0.1/8", "no host bits after the prefix, as in 10.0.0.0/8")
         );
         let many = vec!["10.0.0.1"; ALLOWED_MAX + 1];
         assert_eq!(AllowList::parse(many).expect_err("too many").1.limit.as_deref(), Some("1000"));

@@ -59,10 +59,10 @@ struct Payload<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// Its time is over.
-    #[error("the token has ended")]
+    #[error("the token has expired")]
     Expired,
     /// It is none of ours, or damaged.
-    #[error("the token is none that this server makes")]
+    #[error("the token is not in this server's format")]
     Foreign,
     /// No secret in use has signed it.
     #[error("the token was not signed with a secret of this environment")]

@@ -28,12 +28,12 @@ use crate::{pooling, schema, text};
 /// A [`StoreFactory`] backed by one PostgreSQL schema. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct PostgresFactory {
-    place: Arc<Place>,
+    shared: Arc<FactoryState>,
 }
 
 /// State shared by all open stores. The ownership lease is held until the last of them is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct FactoryState {
     pub(crate) pool: Arc<Pool>,
     pub(crate) presence: Arc<Presence>,
     open: Mutex<HashMap<String, usize>>,
@@ -49,7 +49,7 @@ pub(crate) struct Place {
 /// One open store, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OpenStore {
-    pub(crate) place: Arc<Place>,
+    pub(crate) shared: Arc<FactoryState>,
     name: String,
 }
 
@@ -76,7 +76,7 @@ impl PostgresFactory {
         let renewing = Some(presence.renew(Arc::clone(&pool))?);
         let upkeep: Arc<Upkeep> = Arc::default();
         let vacuuming = Some(upkeep.start(Arc::clone(&pool), Arc::clone(&presence))?);
-        let place = Place {
+        let shared = FactoryState {
             pool,
             presence,
             open: Mutex::default(),
@@ -88,97 +88,100 @@ impl PostgresFactory {
             upkeep,
             vacuuming,
         };
-        Ok(Self { place: Arc::new(place) })
+        Ok(Self { shared: Arc::new(shared) })
     }
 
     /// Returns how far the database's clock is ahead of the local one, in milliseconds; negative if it is
     /// behind. Measured once a second.
     #[must_use]
     pub fn clock_offset_millis(&self) -> i64 {
-        self.place.presence.clock_offset_millis()
+        self.shared.presence.clock_offset_millis()
     }
 
     fn create(&self, session: &Session, name: &str) -> Result<bool, StoreError> {
         let sql = "with made as (insert into environment (name) values ($1) on conflict (name) do nothing returning number) \
                    insert into head (environment) select number from made returning 1";
-        let rows = session.query(sql, &[&text::stored(name)], "making an environment known")?;
+        let rows = session.query(sql, &[&text::stored(name)], "creating an environment")?;
         Ok(!rows.is_empty())
     }
 
     fn try_open(&self, session: &mut Session, name: &str) -> Result<(Box<dyn Store>, Opened), StoreError> {
-        let place = &self.place;
-        let hold = place.presence.hold().ok_or_else(not_held)?;
+        let shared = &self.shared;
+        let hold = shared.presence.hold().ok_or_else(not_held)?;
         self.create(session, name)?;
         let identity = Identity::of(session)?;
-        if !place.presence.is_in(&identity) {
+        if !shared.presence.is_in(&identity) {
             return Err(not_held());
         }
-        let open = OpenStore::new(place, name);
-        let taken = take_over(session, name, &identity, place)?;
+        let open = OpenStore::new(shared, name);
+        let taken = take_over(session, name, &identity, shared)?;
         let opened = read_all(session, &taken)?;
         let seen = Seen { epoch: taken.epoch, commit: taken.commit };
-        place.presence.memory.begin(name, seen);
+        shared.presence.memory.begin(name, seen);
         Ok((Box::new(PostgresStore::new(open, taken.number, seen, hold)), opened))
     }
 }
 
 impl StoreFactory for PostgresFactory {
     fn open(&self, environment: &str) -> Result<(Box<dyn Store>, Opened), StoreError> {
-        self.place.pool.with(|session| self.try_open(session, environment))
+        self.shared.pool.with(|session| self.try_open(session, environment))
     }
 
     fn create_environment(&self, environment: &str) -> Result<bool, StoreError> {
-        self.place.pool.with(|session| self.create(session, environment))
+        self.shared.pool.with(|session| self.create(session, environment))
     }
 
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError> {
         let sql = "select 1 from environment where name = $1";
         let rows = self
-            .place
+            .shared
             .pool
-            .with(|session| session.query(sql, &[&text::stored(environment)], "looking an environment up"))?;
+            .with(|session| session.query(sql, &[&text::stored(environment)], "looking up an environment"))?;
         Ok(!rows.is_empty())
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {
         let sql = "update environment set next_due = $2 where name = $1 returning 1";
-        let rows = self.place.pool.with(|session| {
-            session.query(sql, &[&text::stored(environment), &next_due], "noting when an environment is due")
+        let rows = self.shared.pool.with(|session| {
+            session.query(sql, &[&text::stored(environment), &next_due], "saving an environment's due time")
         })?;
         match rows.is_empty() {
-            true => Err(StoreError::new(StoreErrorKind::Unavailable, "environment is not known")),
+            true => Err(StoreError::new(StoreErrorKind::Unavailable, "the environment does not exist")),
             false => Ok(()),
         }
     }
 
     fn begin_backup(&self, _to: &Path) -> Result<Box<dyn Backup>, StoreError> {
-        let what = "the data is in PostgreSQL, whose own backups hold it: pg_dump of the database, or of the schema alone, \
-                    pg_basebackup, or what the host of the database offers";
+        // Released CLIs match the text before the colon.
+        let what = "the data is in PostgreSQL, whose own backups hold it: use pg_dump (database or schema), \
+                    pg_basebackup or your provider's backups";
         Err(StoreError::new(StoreErrorKind::Unavailable, what))
     }
 
     fn hold(&self) -> Option<u64> {
-        self.place.presence.hold()
+        self.shared.presence.hold()
     }
 
     fn watch(&self, wake: Wake) {
-        let mut watching = lock(&self.place.watching);
+        let mut watching = lock(&self.shared.watching);
         if watching.is_some() {
-            tracing::error!("what SQL sends is watched already");
+            tracing::error!("the SQL intake watcher is already running");
             return;
         }
-        match self.place.start_watching(wake) {
+        match self.shared.start_watching(wake) {
             Ok(thread) => *watching = Some(thread),
-            Err(error) => tracing::error!(%error, "what SQL sends is not noticed"),
+            Err(error) => tracing::error!(%error, "cannot poll the SQL intake"),
         }
     }
 
     fn due_environments(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError> {
-        let open = self.place.open().clone();
+        let open = self.shared.open().clone();
         let most = i64::try_from(limit.saturating_add(open.len())).unwrap_or(i64::MAX);
         let sql = "select name from environment where next_due <= $1 order by next_due, name limit $2";
-        let rows =
-            self.place.pool.with(|session| session.query(sql, &[&now, &most], "asking what is due"))?;
+        let rows = self
+            .shared
+            .pool
+            .with(|session| session.query(sql, &[&now, &most], "listing due environments"))?;
         let mut due = Vec::new();
         for row in &rows {
             let name = String::from(row::text(row, 0)?);
@@ -191,7 +194,7 @@ impl StoreFactory for PostgresFactory {
     }
 }
 
-impl Place {
+impl FactoryState {
     /// Checks that this server holds the ownership lease and may therefore serve reads.
     pub(crate) fn check_held(&self) -> Result<(), StoreError> {
         self.presence.hold().map(drop).ok_or_else(not_held)
@@ -229,7 +232,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for FactoryState {
     fn drop(&mut self) {
         // A thread can only have ended by a panic, which was told already.
         let join = |thread: Option<JoinHandle<()>>| drop(thread.map(JoinHandle::join));
@@ -243,20 +246,20 @@ impl Drop for Place {
 }
 
 impl OpenStore {
-    fn new(place: &Arc<Place>, name: &str) -> Self {
-        *place.open().entry(name.to_owned()).or_default() += 1;
-        Self { place: Arc::clone(place), name: name.to_owned() }
+    fn new(shared: &Arc<FactoryState>, name: &str) -> Self {
+        *shared.open().entry(name.to_owned()).or_default() += 1;
+        Self { shared: Arc::clone(shared), name: name.to_owned() }
     }
 
     /// Remembers what was seen durable, so that a database that goes back in time is noticed.
     pub(crate) fn note(&self, seen: Seen) {
-        self.place.presence.memory.note(&self.name, seen);
+        self.shared.presence.memory.note(&self.name, seen);
     }
 }
 
 impl Drop for OpenStore {
     fn drop(&mut self) {
-        let mut open = self.place.open();
+        let mut open = self.shared.open();
         if let Some(count) = open.get_mut(&self.name) {
             *count -= 1;
             if *count == 0 {
@@ -271,7 +274,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn not_held() -> StoreError {
-    let what = "this server has not reached the database in time, or another server has taken its place";
+    let what = "the ownership lease was not renewed in time, or another server has taken it";
     StoreError::new(StoreErrorKind::Unavailable, what)
 }
 
@@ -280,7 +283,7 @@ fn check_schema_name(name: &str) -> Result<(), StoreError> {
     if fits && name != "information_schema" {
         return Ok(());
     }
-    let what = format!("schema {name:?} cannot be used: 1 to 63 bytes, not one of PostgreSQL's own");
+    let what = format!("invalid schema {name:?}: expected 1 to 63 bytes and not a system schema");
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
@@ -294,11 +297,16 @@ struct Taken {
 }
 
 /// Raises the epoch in a transaction of its own, which fences whoever was the owner, and settles the lineage.
-fn take_over(session: &Session, name: &str, identity: &Identity, place: &Place) -> Result<Taken, StoreError> {
-    let result = take_over_in_transaction(session, name, identity, place);
+fn take_over(
+    session: &Session,
+    name: &str,
+    identity: &Identity,
+    shared: &FactoryState,
+) -> Result<Taken, StoreError> {
+    let result = take_over_in_transaction(session, name, identity, shared);
     if result.is_err() {
         // The error that counts is the one that led here.
-        let _: Result<(), StoreError> = session.batch("rollback", "taking an environment over");
+        let _: Result<(), StoreError> = session.batch("rollback", "taking ownership of an environment");
     }
     result
 }
@@ -307,13 +315,13 @@ fn take_over_in_transaction(
     session: &Session,
     name: &str,
     identity: &Identity,
-    place: &Place,
+    shared: &FactoryState,
 ) -> Result<Taken, StoreError> {
-    let context = "taking an environment over";
+    let context = "taking ownership of an environment";
     session.batch("begin", context)?;
     let sql = "select number, system, timeline, database from environment where name = $1 for no key update";
     let rows = session.query(sql, &[&text::stored(name)], context)?;
-    let gone = || StoreError::new(StoreErrorKind::Corrupt, "an environment just made is not there");
+    let gone = || StoreError::new(StoreErrorKind::Corrupt, "a newly created environment is missing");
     let known = rows.first().ok_or_else(gone)?;
     let number: i32 = get(known, 0)?;
     // Waits for a commit that is under way.
@@ -322,8 +330,8 @@ fn take_over_in_transaction(
     let rows = session.query(sql, &[&number], context)?;
     let head = rows.first().ok_or_else(gone)?;
     let (stored, mut environment) = stored(known, head)?;
-    let seen = place.presence.memory.of(name);
-    let judged = judge(&stored, identity, seen, place.presence.lived_lately());
+    let seen = shared.presence.memory.of(name);
+    let judged = judge(&stored, identity, seen, shared.presence.lived_lately());
     // A copy that lacks no commit is a restart to a server that lives on, and is elsewhere all the same.
     if judged == Lineage::Restored || !stored.identity.is_same_database(identity) {
         // Numbers of transactions may be of where it came from: the keys of leases ended now.
@@ -332,7 +340,7 @@ fn take_over_in_transaction(
         session.query("delete from intake_reach where environment = $1", &[&number], context)?;
     }
     let lineage = match judged {
-        Lineage::Restored if place.pool.settings().assume_restart => Lineage::Restarted,
+        Lineage::Restored if shared.pool.settings().assume_restart => Lineage::Restarted,
         judged => judged,
     };
     if lineage == Lineage::Restored {
@@ -351,7 +359,7 @@ fn take_over_in_transaction(
     session.take_warning();
     session.batch("commit", context)?;
     if session.take_warning() {
-        let what = "the database warns that a failover may lose what is read";
+        let what = "the database warned that a failover may lose the data being read";
         return Err(StoreError::new(StoreErrorKind::Unavailable, what));
     }
     Ok(Taken { number, epoch, commit: stored.commit, environment, lineage })

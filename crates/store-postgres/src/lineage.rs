@@ -47,7 +47,7 @@ impl Identity {
         let sql = "select (select system_identifier::text from pg_control_system()), \
                    ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::bigint, \
                    (select oid from pg_database where datname = current_database())";
-        let rows = session.query(sql, &[], "asking which database this is")?;
+        let rows = session.query(sql, &[], "identifying the database")?;
         match rows.first() {
             Some(row) => Ok(Self { system: get(row, 0)?, timeline: get(row, 1)?, database: get(row, 2)? }),
             None => Ok(Self::default()),

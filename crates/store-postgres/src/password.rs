@@ -64,7 +64,7 @@ fn in_file(config: &Config, file: &Path) -> Result<Option<String>, StoreError> {
     if found.is_some() && about.permissions().mode() & 0o077 != 0 {
         let file = file.display();
         return Err(invalid(&format!(
-            "the password is in {file}, which others may read: `chmod 600 {file}`"
+            "the password file {file} is readable by other users: run `chmod 600 {file}`"
         )));
     }
     Ok(found)

@@ -55,7 +55,7 @@ impl Pool {
         let generation = self.lock_free().generation;
         let settings = PostgresSettings { answer_timeout, ..self.settings.clone() };
         let session = Session::connect(&self.target, &settings)?.of_generation(generation);
-        let context = "asking whether it is a standby";
+        let context = "checking for a standby";
         let rows = session.query("select pg_is_in_recovery()", &[], context)?;
         if rows.first().map_or(Ok(true), |row| get(row, 0))? {
             let what = "the database is read-only: it is a standby";

@@ -21,7 +21,8 @@ const ROUNDS: u32 = 8;
 pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
     let one = pool.connect()?;
     let two = pool.connect_for(pool.settings().connect_timeout).map_err(|error| {
-        let what = "a second connection cannot be had: the server needs a dozen, through a pooler (pool_size) as well";
+        let what =
+            "cannot open a second connection: the server needs about 12 (check the pooler's pool_size)";
         StoreError::new(error.kind, what).with_source(error)
     })?;
     let context = "comparing connections";
@@ -44,7 +45,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
 /// Which process of the server answers. By text alone: what is prepared may be gone at the next statement.
 fn process_of(session: &Session) -> Result<Option<String>, StoreError> {
     let answers = session
-        .wait(session.client().simple_query("select pg_backend_pid()"), "asking which process answers")?;
+        .wait(session.client().simple_query("select pg_backend_pid()"), "reading the backend process ID")?;
     Ok(answers.iter().find_map(|answer| match answer {
         SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
         _ => None,

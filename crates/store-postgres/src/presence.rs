@@ -34,7 +34,7 @@ use crate::session::Session;
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// After a renewal that failed.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// For so long after a renewal was sent the place is held: a second less than it takes until another may have it.
+/// How long the lease counts as held after a renewal is sent: one second less than its takeover age.
 const HELD_FOR: Duration = Duration::from_secs(4);
 /// A renewal that is not answered within this time is sent again, on a new connection: an old one may be dead and not know it.
 const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
@@ -46,16 +46,16 @@ const PATIENCE_STEP: Duration = Duration::from_millis(250);
 /// What the column `process` says of a server that stopped in order.
 const STOPPED: &str = "stopped";
 
-/// What all parts of a server know of its place.
+/// The shared state of the ownership lease.
 #[derive(Debug)]
 pub(crate) struct Presence {
     id: String,
     begun: Instant,
-    /// Nanoseconds since `begun` until which the place is held.
+    /// Nanoseconds since `begun` until which the ownership lease is held.
     held_until: AtomicU64,
-    /// Counts how often the place was taken.
+    /// Counts how often the ownership lease was taken.
     hold: AtomicU64,
-    /// A server was seen within a minute before this one took the place.
+    /// A server was seen within a minute before this one took the ownership lease.
     lived_lately: AtomicBool,
     /// How far the database's clock is ahead of this machine's, in milliseconds.
     clock_offset: AtomicI64,
@@ -68,14 +68,14 @@ pub(crate) struct Presence {
     end: Condvar,
 }
 
-/// What came of asking for the place.
+/// The result of an attempt to acquire the ownership lease.
 enum Asked {
     Taken { lived_lately: bool, identity: Identity, seen_at: i64 },
     Busy { name: String, seen_at: String, age: f64 },
 }
 
 impl Presence {
-    /// Takes the place, waiting for a row that nobody renews to get old.
+    /// Acquires the ownership lease, waiting for an abandoned one to expire.
     pub(crate) fn take(pool: &Pool) -> Result<Arc<Self>, StoreError> {
         let presence = Self {
             id: uuid(),
@@ -105,15 +105,14 @@ impl Presence {
                     let is_renewed = first_seen.as_ref().is_some_and(|first| *first != seen_at);
                     if is_renewed || presence.begun.elapsed() > PATIENCE {
                         let what = format!(
-                            "another server, {name}, serves this schema; it was there {age:.1} s ago. Stop it, or use \
-                             another schema"
+                            "another server, {name}, serves this schema (last seen {age:.1} s ago). Stop it, or use another schema"
                         );
                         return Err(StoreError::new(StoreErrorKind::Unavailable, what));
                     }
                     if first_seen.replace(seen_at).is_none() {
                         tracing::info!(
                             server = name,
-                            "waiting for a server that was here just now to be gone"
+                            "waiting for the previous server's ownership lease to expire"
                         );
                     }
                     std::thread::sleep(PATIENCE_STEP);
@@ -122,7 +121,7 @@ impl Presence {
         }
     }
 
-    /// Renews the place until [`Presence::stop`].
+    /// Renews the ownership lease until [`Presence::stop`].
     pub(crate) fn renew(self: &Arc<Self>, pool: Arc<Pool>) -> Result<JoinHandle<()>, StoreError> {
         let presence = Arc::clone(self);
         let thread = std::thread::Builder::new().name("millpond-presence".to_owned());
@@ -131,13 +130,13 @@ impl Presence {
         thread.spawn(move || presence.run(&pool)).map_err(failed)
     }
 
-    /// Ends the renewals; the thread then gives the place up.
+    /// Ends the renewals; the thread then releases the lease.
     pub(crate) fn stop(&self) {
         *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
         self.end.notify_all();
     }
 
-    /// The number of the hold, if the place is held right now.
+    /// The number of the hold, if the ownership lease is held right now.
     pub(crate) fn hold(&self) -> Option<u64> {
         let hold = self.hold.load(Ordering::Acquire);
         let until = Duration::from_nanos(self.held_until.load(Ordering::Acquire));
@@ -149,7 +148,7 @@ impl Presence {
         self.lived_lately.load(Ordering::Acquire)
     }
 
-    /// Whether the place is held in this database.
+    /// Whether the ownership lease is held in this database.
     pub(crate) fn is_in(&self, identity: &Identity) -> bool {
         lock(&self.renewed).0 == *identity
     }
@@ -188,7 +187,7 @@ impl Presence {
                     session = Some(connected);
                     wait = RENEW_EVERY;
                     if let Some(lasted) = outage.over(self.begun.elapsed()) {
-                        tracing::info!(?lasted, "this server's place in the database is held again");
+                        tracing::info!(?lasted, "ownership lease reacquired");
                     }
                 }
                 Err(error) => {
@@ -196,7 +195,7 @@ impl Presence {
                     if self.hold().is_none()
                         && let Some(lasted) = outage.failed(self.begun.elapsed())
                     {
-                        tracing::warn!(%error, ?lasted, "this server's place in the database is not held");
+                        tracing::warn!(%error, ?lasted, "ownership lease not held");
                     }
                     wait = RETRY_AFTER.mul_f64(0.5 + fastrand::f64());
                 }
@@ -215,16 +214,14 @@ impl Presence {
                    update server s set seen_at = clock_timestamp() from before b where s.id = b.id \
                    returning (extract(epoch from b.seen_at) * 1000000)::bigint, \
                    (extract(epoch from s.seen_at) * 1000000)::bigint";
-        if let Some(row) = session.query(sql, &[&self.id], "renewing this server's place")?.first() {
+        if let Some(row) = session.query(sql, &[&self.id], "renewing the ownership lease")?.first() {
             self.note_found(found, get(row, 0)?, get(row, 1)?);
             self.note_renewed(sent);
             return Ok(());
         }
-        // Somebody else has, or had, the place: what is in memory is of the past.
+        // Another server holds or held the lease, so in-memory state may be stale.
         if self.held_until.swap(0, Ordering::AcqRel) != 0 {
-            tracing::error!(
-                "another server has taken the place of this one, which answers nothing until it is gone"
-            );
+            tracing::error!("another server took the ownership lease; not serving until it is released");
         }
         match self.ask(pool)? {
             Asked::Taken { .. } => Ok(()),
@@ -244,7 +241,7 @@ impl Presence {
             tracing::warn!(
                 went_back,
                 moved = moved.is_some(),
-                "the database failed over or was restored: all is opened anew"
+                "the database failed over or was restored; reopening all environments"
             );
             self.lived_lately.store(now.saturating_sub(before) < LATELY_MICROS, Ordering::Release);
             self.hold.fetch_add(1, Ordering::AcqRel);
@@ -272,14 +269,14 @@ impl Presence {
         self.held_until.store(u64::try_from(until).unwrap_or(u64::MAX), Ordering::Release);
     }
 
-    /// Takes the place if it is free.
+    /// Takes the ownership lease if it is free.
     fn ask(&self, pool: &Pool) -> Result<Asked, StoreError> {
         let sent = self.begun.elapsed();
         let asked = pool.with(|session| {
             let result = self.ask_in_transaction(session);
             if result.is_err() {
                 // The error that counts is the one that led here.
-                let _: Result<(), StoreError> = session.batch("rollback", "asking for the server's place");
+                let _: Result<(), StoreError> = session.batch("rollback", "acquiring the ownership lease");
             }
             result
         })?;
@@ -293,7 +290,7 @@ impl Presence {
     }
 
     fn ask_in_transaction(&self, session: &Session) -> Result<Asked, StoreError> {
-        let context = "asking for the server's place";
+        let context = "acquiring the ownership lease";
         session.batch("begin; lock table server in exclusive mode", context)?;
         let mut youngest = f64::INFINITY;
         for row in session.query(OTHERS, &[&self.id], context)? {

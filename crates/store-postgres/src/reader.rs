@@ -18,7 +18,7 @@ use crate::external::{
     self, Claims, DURABLE, EARLIER, HORIZON, Horizon, PAGE, PUT_BEHIND, REACHED, REST, REST_MAX, Reach,
     Reached, SIZE,
 };
-use crate::factory::Place;
+use crate::factory::FactoryState;
 use crate::keyed::lookup;
 use crate::lineage::Seen;
 use crate::row::{self, dedup_columns, delivery_columns, get};
@@ -28,7 +28,7 @@ use crate::session::Session;
 /// Reads of one environment.
 #[derive(Debug)]
 pub(crate) struct PostgresReader {
-    place: Arc<Place>,
+    shared: Arc<FactoryState>,
     environment: i32,
     epoch: i64,
     /// The owner's last commit: a database that does not have it went back in time.
@@ -45,13 +45,13 @@ pub(crate) const COMMIT_NUMBER: &str =
 
 impl PostgresReader {
     pub(crate) fn new(
-        place: Arc<Place>,
+        shared: Arc<FactoryState>,
         (environment, epoch): (i32, i64),
         durable: Arc<AtomicU64>,
         reached: Arc<Reached>,
         claims: Arc<Claims>,
     ) -> Self {
-        Self { place, environment, epoch, durable, reached, claims }
+        Self { shared, environment, epoch, durable, reached, claims }
     }
 
     /// Asks all of it in one snapshot.
@@ -60,13 +60,13 @@ impl PostgresReader {
         queries: &[Query<'_>],
         context: &'static str,
     ) -> Result<(CommitSequence, Vec<Vec<Row>>), StoreError> {
-        self.place.check_held()?;
+        self.shared.check_held()?;
         let durable = self.durable.load(Ordering::Acquire);
         let (Seen { epoch, commit }, answers) =
-            self.place.pool.with(|session| in_snapshot(session, self.environment, queries, context))?;
+            self.shared.pool.with(|session| in_snapshot(session, self.environment, queries, context))?;
         if epoch != self.epoch || commit.0 < durable {
-            self.place.pool.forget_free();
-            let what = format!("{context}: commit {commit} of epoch {epoch} is not what was stored last");
+            self.shared.pool.forget_free();
+            let what = format!("{context}: commit {commit} of epoch {epoch} is not the latest stored commit");
             return Err(StoreError::new(StoreErrorKind::Fenced, what));
         }
         Ok((commit, answers))
@@ -77,7 +77,7 @@ impl PostgresReader {
     fn add_rest(&self, rows: &mut Vec<Row>) -> Result<(), StoreError> {
         let Some(last) = rows.last() else { return Ok(()) };
         let (id, transaction): (i64, i64) = (get(last, 0)?, get(last, 1)?);
-        let (context, environment) = ("reading what SQL sent", self.environment);
+        let (context, environment) = ("reading the SQL intake", self.environment);
         let behind = || vec![&environment as &(dyn ToSql + Sync), &transaction, &id, &REST_MAX];
         let (_, size) = self.ask(&[(SIZE, behind())], context)?;
         if size.iter().flatten().next().map_or(Ok(false), external::fits)? {
@@ -89,8 +89,7 @@ impl PostgresReader {
     /// Where the intake has to be read, as the database knows it.
     fn stored_reach(&self) -> Result<Reach, StoreError> {
         let environment = self.environment;
-        let (_, answers) =
-            self.ask(&[(REACHED, vec![&environment])], "reading how far the intake was read")?;
+        let (_, answers) = self.ask(&[(REACHED, vec![&environment])], "reading the intake position")?;
         let Some(row) = answers.iter().flatten().next() else { return Ok(Reach::default()) };
         Ok(Reach { since: get(row, 0)?, earlier: get(row, 1)? })
     }
@@ -116,14 +115,14 @@ fn in_snapshot(
         join3(client.batch_execute(BEGIN), client.query(number, &numbered), join_all(asked)),
         client.batch_execute("commit"),
     );
-    let no_answer = || StoreError::new(StoreErrorKind::Unavailable, format!("{context}: no answer"));
+    let no_answer = || StoreError::new(StoreErrorKind::Unavailable, format!("{context}: no response"));
     let ((begun, number, answers), ended) = session.run(work).ok_or_else(no_answer)?;
     begun.map_err(before_commit(context))?;
     let number = number.map_err(before_commit(context))?;
     let answers: Vec<Vec<Row>> =
         answers.into_iter().collect::<Result<_, _>>().map_err(before_commit(context))?;
     ended.map_err(before_commit(context))?;
-    let gone = || StoreError::new(StoreErrorKind::Unavailable, "the environment is not there any more");
+    let gone = || StoreError::new(StoreErrorKind::Unavailable, "the environment no longer exists");
     let number = number.first().ok_or_else(gone)?;
     let seen = Seen { commit: CommitSequence(row::unsigned(number, 0)?), epoch: get(number, 1)? };
     Ok((seen, answers))
@@ -212,7 +211,7 @@ impl StoreReader for PostgresReader {
         let mut claims = HashMap::new();
         if !leases.is_empty() {
             let owner = (environment, self.epoch);
-            claims = self.place.pool.with(|session| self.claims.claim(session, owner, &leases))?;
+            claims = self.shared.pool.with(|session| self.claims.claim(session, owner, &leases))?;
         }
         let mut rows = Rows { snapshot, ..Rows::default() };
         for key in keys {
@@ -273,7 +272,7 @@ impl StoreReader for PostgresReader {
         if !reach.earlier.is_empty() {
             queries.insert(2, (EARLIER, vec![&environment, &reach.earlier, &one_more]));
         }
-        let (snapshot, mut answers) = self.ask(&queries, "reading what SQL sent")?;
+        let (snapshot, mut answers) = self.ask(&queries, "reading the SQL intake")?;
         let horizon = Horizon::of(&answers.remove(0))?;
         let durable = answers.remove(0).first().map_or(Ok(0), |row| get(row, 0))?;
         let mut rows: Vec<Row> = answers.into_iter().flatten().collect();
@@ -286,8 +285,8 @@ impl StoreReader for PostgresReader {
         }
         let early = external::early_cancels(&rows)?;
         if !early.is_empty() {
-            let context = "putting cancellations behind their sends";
-            self.place.pool.with(|session| session.query(PUT_BEHIND, &[&early], context))?;
+            let context = "ordering cancellations after their sends";
+            self.shared.pool.with(|session| session.query(PUT_BEHIND, &[&early], context))?;
             // Read anew, a page has both, so that nobody is handed the message in between.
             return Ok(ExternalPage { snapshot, commands: Vec::new(), more: true, is_shared: true });
         }

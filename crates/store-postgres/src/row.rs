@@ -138,7 +138,7 @@ pub(crate) fn known<T>(column: usize, value: Option<T>) -> Read<T> {
 }
 
 fn damaged(column: usize) -> StoreError {
-    StoreError::new(StoreErrorKind::Corrupt, format!("column {column} of a row is not a known value"))
+    StoreError::new(StoreErrorKind::Corrupt, format!("column {column} has an unknown value"))
 }
 
 pub(crate) fn time(row: &Row, column: usize) -> Read<Timestamp> {

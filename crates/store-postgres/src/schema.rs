@@ -33,7 +33,7 @@ pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError>
             return check_owner(session, schema);
         }
         let Err(error) = migrate_from(session, schema, known) else { return Ok(()) };
-        session.batch("rollback", "ending a step of the schema")?;
+        session.batch("rollback", "finishing a migration")?;
         // Several servers may be started at once: whoever waited for another to make the same is refused, and finds it made.
         if applied(session, schema)? == before {
             return Err(error);
@@ -46,9 +46,9 @@ pub(crate) fn check_current(session: &Session, schema: &str) -> Result<(), Store
     let (applied, known) = (applied(session, schema)?, known());
     check_not_later(schema, applied, known)?;
     let what = match applied {
-        0 => format!("the database has no schema {schema} of Millpond"),
+        0 => format!("the database has no Millpond schema {schema}"),
         step if step < known => format!(
-            "the schema {schema} is of an earlier version of Millpond: serve it once, which brings it up to date"
+            "the schema {schema} is from an earlier version of Millpond: start a server on it once to migrate it"
         ),
         _ => return Ok(()),
     };
@@ -65,14 +65,14 @@ fn check_not_later(schema: &str, applied: i32, known: i32) -> Result<(), StoreEr
         return Ok(());
     }
     let what = format!(
-        "the schema {schema} was brought to step {applied} by a later version of Millpond; this one knows {known}"
+        "the schema {schema} was migrated to step {applied} by a later version of Millpond; this one supports {known}"
     );
     Err(StoreError::new(StoreErrorKind::Corrupt, what))
 }
 
 /// In one transaction. What it makes, no other can make before it has ended; and who finds it made waits for its lock.
 fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), StoreError> {
-    let context = "bringing the schema up to date";
+    let context = "migrating the schema";
     session.batch("begin", context)?;
     let exists = session.query("select 1 from pg_namespace where nspname = $1", &[&schema], context)?;
     if exists.is_empty() {
@@ -88,7 +88,7 @@ fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), Store
     };
     for (step, number) in STEPS.iter().zip(1..=known) {
         if number > applied {
-            tracing::info!(schema, step = step.name, "schema is brought up to date");
+            tracing::info!(schema, step = step.name, "applying a schema migration");
             let literal = format!("'{}'", schema.replace('\'', "''"));
             // A name may have what ends the body of a function.
             let sql = step.sql.replace("$$", &body_quote(schema));
@@ -109,7 +109,7 @@ fn body_quote(schema: &str) -> String {
 
 /// Whoever owns a schema, or may create in it, decides what runs with the rights of its functions.
 fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
-    let context = "looking who owns the schema";
+    let context = "checking the schema's owner";
     let sql = "select o.rolname, o.rolname = current_user or (not u.rolsuper and pg_has_role(o.oid, 'usage')), \
                (select string_agg(distinct case role when 0 then 'everybody' else pg_get_userbyid(role) end, ', ') from ( \
                select a.grantee from aclexplode(n.nspacl) a where a.privilege_type = 'CREATE' \
@@ -124,12 +124,12 @@ fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
     let name = quoted(schema);
     let what = match others {
         _ if !is_own => format!(
-            "the schema {schema} belongs to role {owner}, who could change what is in it: it has to belong to the server's role \
-             (alter schema {name} owner to …)"
+            "the schema {schema} belongs to role {owner}, which could modify its contents: it must belong to \
+             the server's role (alter schema {name} owner to …)"
         ),
         Some(others) => format!(
-            "others may create functions in the schema {schema}, or have some there, and so can change what its own do: {others} \
-             (revoke create on schema {name} from …)"
+            "other roles can create or already own functions in the schema {schema}, and could override \
+             Millpond's: {others} (revoke create on schema {name} from …)"
         ),
         None => return Ok(()),
     };
@@ -162,8 +162,7 @@ fn check_version(session: &Session) -> Result<(), StoreError> {
     let encoding: String = get(row, 4)?;
     check_number(number, &version)?;
     if encoding != "UTF8" {
-        let what =
-            format!("the database's encoding is {encoding}, which cannot hold every text: UTF8 is needed");
+        let what = format!("the database's encoding is {encoding}, but UTF8 is required");
         return Err(StoreError::new(StoreErrorKind::Corrupt, what));
     }
     if read_only {
@@ -171,7 +170,7 @@ fn check_version(session: &Session) -> Result<(), StoreError> {
         return Err(StoreError::new(StoreErrorKind::Unavailable, what));
     }
     if !flushes {
-        tracing::warn!("the database runs with fsync off: a loss of power loses what was answered");
+        tracing::warn!("the database runs with fsync off: a power failure can lose acknowledged writes");
     }
     Ok(())
 }

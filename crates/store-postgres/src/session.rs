@@ -114,7 +114,7 @@ impl Session {
     ) -> Result<T, StoreError> {
         match self.run(work) {
             Some(result) => result.map_err(before_commit(context)),
-            None => Err(StoreError::new(StoreErrorKind::Unavailable, format!("{context}: no answer"))),
+            None => Err(StoreError::new(StoreErrorKind::Unavailable, format!("{context}: no response"))),
         }
     }
 
@@ -198,7 +198,7 @@ async fn connect(
     let connecting = target.config.connect(target.tls.clone());
     let connected = timeout(settings.connect_timeout, connecting).await;
     let Ok(connected) = connected else {
-        return Err(StoreError::new(StoreErrorKind::Unavailable, "connecting: no answer"));
+        return Err(StoreError::new(StoreErrorKind::Unavailable, "connecting: no response"));
     };
     let (client, mut connection) = connected.map_err(before_commit(target.connecting))?;
     let heard = Arc::clone(heard);
@@ -207,7 +207,7 @@ async fn connect(
             match message {
                 AsyncMessage::Notification(_) => heard.notified.store(true, Ordering::Relaxed),
                 AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
-                    tracing::warn!(message = notice.message(), "the database warns");
+                    tracing::warn!(message = notice.message(), "database warning");
                     // There are others, such as that numbers of transactions run out, and they say nothing of a commit.
                     if notice.routine() == Some("SyncRepWaitForLSN") {
                         heard.warned.store(true, Ordering::Relaxed);

@@ -140,8 +140,8 @@ fn begin(session: &Session, name: &str) -> Result<(), StoreError> {
         "select count(*) from intake i join environment e on e.number = i.environment where e.name = $1";
     let begun = Instant::now();
     loop {
-        session.batch("begin isolation level repeatable read read only", "beginning to read")?;
-        let rows = session.query(sql, &[&texts::stored(name)], "counting what SQL sent")?;
+        session.batch("begin isolation level repeatable read read only", "starting a read transaction")?;
+        let rows = session.query(sql, &[&texts::stored(name)], "counting pending SQL commands")?;
         let waiting = rows.first().map_or(Ok(0), |row| unsigned(row, 0))?;
         if waiting == 0 {
             return Ok(());
@@ -153,7 +153,7 @@ fn begin(session: &Session, name: &str) -> Result<(), StoreError> {
             );
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }
-        session.batch("rollback", "beginning to read")?;
+        session.batch("rollback", "starting a read transaction")?;
         std::thread::sleep(LOOK_AGAIN_AFTER);
     }
 }

@@ -9,7 +9,7 @@ use millpond_core::id::{CommitSequence, Incarnation};
 use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 
 use crate::external::{Claims, Reached};
-use crate::factory::{OpenStore, Place};
+use crate::factory::{FactoryState, OpenStore};
 use crate::lineage::Seen;
 use crate::reader::PostgresReader;
 use crate::session::Session;
@@ -18,7 +18,7 @@ use crate::write::{self, Beside};
 /// The owner of one environment.
 #[derive(Debug)]
 pub(crate) struct PostgresStore {
-    place: Arc<Place>,
+    shared: Arc<FactoryState>,
     environment: i32,
     epoch: i64,
     /// The acquisition of the ownership lease under which this store was opened.
@@ -40,7 +40,7 @@ pub(crate) struct PostgresStore {
 impl PostgresStore {
     pub(crate) fn new(open: OpenStore, environment: i32, seen: Seen, hold: u64) -> Self {
         Self {
-            place: Arc::clone(&open.place),
+            shared: Arc::clone(&open.shared),
             environment,
             epoch: seen.epoch,
             hold,
@@ -60,10 +60,12 @@ impl PostgresStore {
     }
 
     fn check_hold(&self) -> Result<(), StoreError> {
-        match self.place.presence.hold() {
+        match self.shared.presence.hold() {
             Some(hold) if hold == self.hold => Ok(()),
-            Some(_) => Err(StoreError::new(StoreErrorKind::Fenced, "another server was here since")),
-            None => Err(StoreError::new(StoreErrorKind::Unavailable, "this server's place is not held")),
+            Some(_) => {
+                Err(StoreError::new(StoreErrorKind::Fenced, "another server has held the ownership lease"))
+            }
+            None => Err(StoreError::new(StoreErrorKind::Unavailable, "ownership lease not held")),
         }
     }
 }
@@ -80,21 +82,21 @@ impl Store for PostgresStore {
             reach: self.reached.to_store(&changes.external_taken),
             importing: importing.filter(|_| self.importing != importing),
         };
-        let mut session = self.place.pool.take()?;
+        let mut session = self.shared.pool.take()?;
         let result = write::commit(&mut session, self.environment, self.epoch, changes, beside);
         match &result {
             Ok(()) => {
                 self.importing = importing;
-                self.place.pool.give(session);
-                self.place.upkeep.note(changes);
+                self.shared.pool.give(session);
+                self.shared.upkeep.note(changes);
                 self.note_durable(changes.commit);
             }
             Err(error) => match error.kind {
                 StoreErrorKind::Unknown => self.unresolved = Some(changes.commit),
                 // Who is fenced may have talked to a database that is not served any more.
-                StoreErrorKind::Fenced | StoreErrorKind::Unavailable => self.place.pool.forget_free(),
-                StoreErrorKind::Full => self.place.note_full(),
-                _ => self.place.pool.give(session),
+                StoreErrorKind::Fenced | StoreErrorKind::Unavailable => self.shared.pool.forget_free(),
+                StoreErrorKind::Full => self.shared.note_full(),
+                _ => self.shared.pool.give(session),
             },
         }
         result
@@ -103,14 +105,14 @@ impl Store for PostgresStore {
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
         self.check_hold()?;
         // The connections that are free may be of a server that is gone.
-        self.place.pool.forget_free();
-        let session = self.place.pool.connect()?;
+        self.shared.pool.forget_free();
+        let session = self.shared.pool.connect()?;
         let was_sent = std::mem::replace(&mut self.claim_sent, true);
         let resolution = claim_number(&session, self.environment, self.epoch, commit)?;
-        self.place.pool.give(session);
+        self.shared.pool.give(session);
         if was_sent && resolution == Resolution::Happened {
             // The number may be taken by the claim before, whose answer was lost.
-            let context = format!("commit {commit} was asked for twice");
+            let context = format!("commit {commit} was submitted twice");
             return Err(StoreError::new(StoreErrorKind::Unknown, context));
         }
         (self.unresolved, self.claim_sent) = (None, false);
@@ -120,7 +122,7 @@ impl Store for PostgresStore {
 
     fn reader(&mut self) -> Result<Box<dyn StoreReader>, StoreError> {
         Ok(Box::new(PostgresReader::new(
-            Arc::clone(&self.place),
+            Arc::clone(&self.shared),
             (self.environment, self.epoch),
             Arc::clone(&self.durable),
             Arc::clone(&self.reached),
@@ -129,7 +131,7 @@ impl Store for PostgresStore {
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
-        self.place.stats()
+        self.shared.stats()
     }
 
     fn close(self: Box<Self>) -> Result<(), StoreError> {
@@ -145,7 +147,7 @@ fn claim_number(
     epoch: i64,
     commit: CommitSequence,
 ) -> Result<Resolution, StoreError> {
-    let context = "claiming a number";
+    let context = "resolving a commit";
     let number = commit.0.cast_signed();
     let sql = "update head set commit_seq = $3 where environment = $1 and epoch = $2 and commit_seq = $3::bigint - 1 returning 1";
     if !session.query(sql, &[&environment, &epoch, &number], context)?.is_empty() {
@@ -157,12 +159,12 @@ fn claim_number(
     session.take_warning();
     let found = session.query(sql, &[&environment, &epoch, &number], context)?;
     if !found.is_empty() && session.take_warning() {
-        let context = format!("commit {commit} is there, but the database warns that a failover may lose it");
+        let context = format!("commit {commit} exists, but the database warned that a failover may lose it");
         return Err(StoreError::new(StoreErrorKind::Unknown, context));
     }
     if !found.is_empty() {
         return Ok(Resolution::Happened);
     }
-    let context = format!("commit {commit} of epoch {epoch} is not what is stored");
+    let context = format!("commit {commit} of epoch {epoch} does not match the stored state");
     Err(StoreError::new(StoreErrorKind::Fenced, context))
 }

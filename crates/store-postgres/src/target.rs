@@ -235,7 +235,7 @@ impl Parts {
             (Some("verify-full"), _) => Ok(Trust::Host),
             (Some("disable"), _) => Ok(Trust::Anybody),
             (Some(mode), Some("system")) => Err(invalid(&format!(
-                "sslmode={mode} is too weak for sslrootcert=system, whose authorities anybody can ask: use verify-full"
+                "sslmode={mode} is too weak for sslrootcert=system, since anyone can get a public certificate: use verify-full"
             ))),
             (Some("verify-ca"), _) => Ok(Trust::Authority),
             // As libpq does: who names authorities wants them asked.

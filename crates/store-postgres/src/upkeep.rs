@@ -88,10 +88,10 @@ impl Upkeep {
         let process = self.vacuuming.load(Ordering::Acquire);
         if process != 0 {
             let cancel = |session: &mut Session| {
-                session.query("select pg_cancel_backend($1)", &[&process], "ending a vacuum").map(drop)
+                session.query("select pg_cancel_backend($1)", &[&process], "cancelling a vacuum").map(drop)
             };
             if let Err(error) = pool.with(cancel) {
-                tracing::warn!(%error, "a vacuum goes on until it is done");
+                tracing::warn!(%error, "cannot cancel the vacuum; it will run to completion");
             }
         }
     }
@@ -109,7 +109,7 @@ impl Upkeep {
             if let Err(error) = self.tidy(pool, &mut last)
                 && !*self.lock_ended()
             {
-                tracing::warn!(%error, "tables are not vacuumed for a minute but by the database itself");
+                tracing::warn!(%error, "vacuum failed; relying on autovacuum for the next minute");
                 wait = RETRY_AFTER;
             }
         }
@@ -117,7 +117,7 @@ impl Upkeep {
 
     fn tidy(&self, pool: &Pool, last: &mut HashMap<Box<str>, Last>) -> Result<(), StoreError> {
         let dead = pool.settings().vacuum_after.cast_signed();
-        let untidy = pool.with(|session| session.query(UNTIDY, &[&dead], "looking at tables"))?;
+        let untidy = pool.with(|session| session.query(UNTIDY, &[&dead], "reading table statistics"))?;
         let mut tables = Vec::new();
         for row in &untidy {
             let (table, oldest): (Box<str>, i64) = (text(row, 0)?, get(row, 1)?);

@@ -94,7 +94,7 @@ impl Run {
             if let Err(error) = watched
                 && let Some(lasted) = self.outage.failed(self.begun.elapsed())
             {
-                tracing::warn!(%error, ?lasted, "what SQL sends is not noticed");
+                tracing::warn!(%error, ?lasted, "cannot poll the SQL intake");
             }
             wait = LOOK_AT_LEAST_EVERY.mul_f64(0.5 + fastrand::f64());
         }
@@ -112,7 +112,7 @@ impl Run {
         loop {
             let (found, is_full) = self.look(session, &mut horizon)?;
             if let Some(lasted) = self.outage.over(self.begun.elapsed()) {
-                tracing::info!(?lasted, "what SQL sends is noticed again");
+                tracing::info!(?lasted, "SQL intake polling recovered");
             }
             let asleep = self.watcher.asleep.load(Ordering::Relaxed);
             in_vain = if found.is_empty() { in_vain + 1 } else { 0 };
@@ -147,7 +147,7 @@ impl Run {
     fn set_asleep(&self, session: &Session, asleep: bool) -> Result<(), StoreError> {
         let sql = "insert into watcher values ($1::text::uuid, $2) \
                    on conflict (server) do update set asleep = excluded.asleep";
-        session.query(sql, &[&self.server, &asleep], "saying whether to be notified")?;
+        session.query(sql, &[&self.server, &asleep], "updating the notification flag")?;
         if !asleep {
             session.query(
                 "delete from watcher where server <> $1::text::uuid",
@@ -199,7 +199,7 @@ fn forget_reach_of_copies(session: &Session) -> Result<(), StoreError> {
     session.query(sql, &[&system, &database], CONTEXT).map(drop)
 }
 
-const CONTEXT: &str = "looking for what SQL sent";
+const CONTEXT: &str = "polling the SQL intake";
 /// Where transactions wrote from this one on.
 pub(crate) const NEW: &str = "select distinct environment, transaction from intake where transaction >= $1::bigint::text::xid8 \
      order by transaction, environment limit $2";
@@ -230,7 +230,7 @@ fn ask(session: &mut Session, horizon: &Horizon) -> Result<(Horizon, [Vec<Row>; 
         join3(client.query(seen, &[]), client.query(new, &new_values), client.query(ended, &ended_values)),
         client.batch_execute("commit"),
     );
-    let no_answer = || StoreError::new(StoreErrorKind::Unavailable, format!("{CONTEXT}: no answer"));
+    let no_answer = || StoreError::new(StoreErrorKind::Unavailable, format!("{CONTEXT}: no response"));
     let (begun, (seen, new, ended), committed) = session.run(work).ok_or_else(no_answer)?;
     let failed = || before_commit(CONTEXT);
     begun.map_err(failed())?;
@@ -246,6 +246,6 @@ fn names(session: &mut Session, environments: &BTreeSet<i32>) -> Result<HashMap<
     let numbers: Vec<i32> = environments.iter().copied().collect();
     let sql = "select number, name from environment where number = any($1)";
     session.prepare(&[sql])?;
-    let rows = session.query(session.statement(sql)?, &[&numbers], "looking environments up")?;
+    let rows = session.query(session.statement(sql)?, &[&numbers], "looking up environments")?;
     rows.iter().map(|row| Ok((get(row, 0)?, text(row, 1)?))).collect()
 }

@@ -105,7 +105,7 @@ pub(crate) fn commit(
     };
     let unknown = |why: &str| StoreError::new(StoreErrorKind::Unknown, format!("committing: {why}"));
     let answers = match answers {
-        None => return Err(unknown("no answer")),
+        None => return Err(unknown("no response")),
         // The connection is given up, and with it the transaction.
         Some(Err(unsent)) => {
             let what = "a statement could not be sent";

@@ -20,7 +20,7 @@ use crate::connection::{Database, get, set, sync_directory};
 use crate::copying::Copying;
 use crate::directory::make_private;
 use crate::error::{before_commit, of_file};
-use crate::factory::Place;
+use crate::factory::FactoryState;
 use crate::schema::{APPLICATION_ID, LAYOUT};
 use crate::snapshot;
 
@@ -38,7 +38,7 @@ const PAGES: u32 = 4_096;
 
 /// A backup of a data directory that is being made.
 pub(crate) struct NewBackup {
-    place: Arc<Place>,
+    shared: Arc<FactoryState>,
     to: PathBuf,
     unfinished: PathBuf,
     entries: Vec<Entry>,
@@ -53,7 +53,7 @@ pub(crate) struct Entry {
 }
 
 impl NewBackup {
-    pub(crate) fn begin(place: Arc<Place>, to: &Path) -> Result<Self, StoreError> {
+    pub(crate) fn begin(shared: Arc<FactoryState>, to: &Path) -> Result<Self, StoreError> {
         let mut unfinished = to.as_os_str().to_owned();
         unfinished.push(UNFINISHED);
         let unfinished = PathBuf::from(unfinished);
@@ -63,8 +63,8 @@ impl NewBackup {
                 return Err(StoreError::new(StoreErrorKind::Unavailable, context));
             }
         }
-        make_private(&unfinished).map_err(of_file(format!("making {}", unfinished.display())))?;
-        Ok(Self { place, to: to.to_owned(), unfinished, entries: Vec::new() })
+        make_private(&unfinished).map_err(of_file(format!("creating {}", unfinished.display())))?;
+        Ok(Self { shared, to: to.to_owned(), unfinished, entries: Vec::new() })
     }
 
     fn next_name(&self) -> String {
@@ -92,7 +92,7 @@ impl NewBackup {
 
 impl Backup for NewBackup {
     fn environments(&self) -> Result<Vec<String>, StoreError> {
-        self.place.catalogue.names()
+        self.shared.catalogue.names()
     }
 
     fn next_file(&self) -> PathBuf {
@@ -106,14 +106,14 @@ impl Backup for NewBackup {
     ) -> Result<(), StoreError> {
         let context = "copying a database";
         let to = self.next_file();
-        let Some(from) = self.place.database_of(environment)? else {
+        let Some(from) = self.shared.database_of(environment)? else {
             // Known and never opened: its database is still to be made.
-            let empty = Database { path: to, vfs: None, synchronous: self.place.settings.synchronous };
+            let empty = Database { path: to, vfs: None, synchronous: self.shared.settings.synchronous };
             let (connection, _) =
                 empty.open(crate::connection::Missing::Create, 0, crate::schema::ENVIRONMENT)?;
             return set(&connection, "journal_mode", "delete").map_err(before_commit(context));
         };
-        let connection = from.open_reader(self.place.settings.cache_other_kib)?;
+        let connection = from.open_reader(self.shared.settings.cache_other_kib)?;
         let mut copy = || {
             let mut copying = Copying::begin(&connection, &to)?;
             loop {
@@ -173,7 +173,7 @@ pub(crate) fn check_marks(connection: &Connection, path: &Path) -> Result<(), St
     if (application, layout) != (APPLICATION_ID, LAYOUT) {
         let context = match application {
             APPLICATION_ID => format!("{} has layout {layout}, expected {LAYOUT}", path.display()),
-            _ => format!("{} is not a database of Millpond", path.display()),
+            _ => format!("{} is not a Millpond database", path.display()),
         };
         return Err(StoreError::new(StoreErrorKind::Corrupt, context));
     }
@@ -254,9 +254,9 @@ pub(crate) fn manifest(directory: &Path) -> Result<Vec<Entry>, StoreError> {
     let value: Value = serde_json::from_str(&text).map_err(|_| corrupt("is not JSON"))?;
     let format = value.get("format").and_then(Value::as_str);
     if format != Some(FORMAT) {
-        return Err(corrupt(&format!("is of another format: {}", format.unwrap_or("none"))));
+        return Err(corrupt(&format!("has an unsupported format: {}", format.unwrap_or("none"))));
     }
     let environments = value.get("environments").and_then(Value::as_array);
     let entries = environments.and_then(|all| all.iter().map(Entry::from_json).collect::<Option<Vec<_>>>());
-    entries.ok_or_else(|| corrupt("does not say what it holds"))
+    entries.ok_or_else(|| corrupt("has no valid list of environments"))
 }

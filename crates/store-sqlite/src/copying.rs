@@ -35,7 +35,7 @@ impl Copying {
         // SQLite would write over what it finds.
         let made = OpenOptions::new().write(true).create_new(true).open(to);
         made.map_err(|error| {
-            let text = format!("making {}: {error}", to.display());
+            let text = format!("creating {}: {error}", to.display());
             Error::SqliteFailure(ffi::Error::new(ffi::SQLITE_CANTOPEN), Some(text))
         })?;
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;

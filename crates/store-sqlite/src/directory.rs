@@ -31,19 +31,19 @@ pub(crate) fn make_private(path: &Path) -> std::io::Result<()> {
 /// Takes a data directory for this process, making it if need be. It is released when the file is dropped.
 pub(crate) fn take(path: &Path) -> Result<File, StoreError> {
     let context = |what: &str| format!("{what} {}", path.display());
-    make_private(path).map_err(of_file(context("making the data directory")))?;
+    make_private(path).map_err(of_file(context("creating the data directory")))?;
     let is_new = !path.join("format").exists();
     if is_new {
         refuse_foreign(path)?;
     }
     let lock = lock(path)?;
     if is_new {
-        create(path).map_err(of_file(context("making the data directory")))?;
+        create(path).map_err(of_file(context("creating the data directory")))?;
     }
     let format =
         fs::read_to_string(path.join("format")).map_err(of_file(context("reading the format of")))?;
     if format != FORMAT {
-        let context = format!("{} is of another format: {:?}", path.display(), format.trim_end());
+        let context = format!("{} has an unsupported format: {:?}", path.display(), format.trim_end());
         return Err(StoreError::new(StoreErrorKind::Corrupt, context));
     }
     Ok(lock)
@@ -54,7 +54,7 @@ pub(crate) fn take_existing(path: &Path) -> Result<File, StoreError> {
     if path.join("format").exists() {
         return take(path);
     }
-    let context = format!("{} is not a data directory of Millpond", path.display());
+    let context = format!("{} is not a Millpond data directory", path.display());
     Err(StoreError::new(StoreErrorKind::Unavailable, context))
 }
 
@@ -67,7 +67,7 @@ fn refuse_foreign(path: &Path) -> Result<(), StoreError> {
         let is_unfinished = FOLDERS.iter().any(|folder| name == *folder) && is_empty();
         if !is_unfinished && !HARMLESS.iter().any(|harmless| name == *harmless) {
             let context = format!(
-                "{} is not a data directory of Millpond and not empty: it holds {}",
+                "{} is not a Millpond data directory and not empty: it contains {}",
                 path.display(),
                 name.to_string_lossy()
             );
@@ -124,13 +124,13 @@ mod tests {
     fn foreign_and_later_directories_are_refused_and_left_alone() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         fs::write(directory.path().join("thesis.doc"), "").expect("it is written");
-        assert!(refused(directory.path()).contains("not empty: it holds thesis.doc"));
+        assert!(refused(directory.path()).contains("not empty: it contains thesis.doc"));
         assert_eq!(fs::read_dir(directory.path()).expect("it is read").count(), 1, "nothing was made");
 
         let directory = tempfile::tempdir().expect("a directory can be made");
         fs::write(directory.path().join("format"), "millpond data directory, sqlite, layout 2\n")
             .expect("ok");
-        assert!(refused(directory.path()).contains("is of another format"));
+        assert!(refused(directory.path()).contains("has an unsupported format"));
     }
 
     #[test]
@@ -162,10 +162,10 @@ mod tests {
             let directory = tempfile::tempdir().expect("a directory can be made");
             fs::create_dir(directory.path().join(folder)).expect("it is made");
             fs::write(directory.path().join(folder).join("thesis.doc"), "").expect("it is written");
-            assert!(refused(directory.path()).contains(&format!("not empty: it holds {folder}")));
+            assert!(refused(directory.path()).contains(&format!("not empty: it contains {folder}")));
         }
         let directory = tempfile::tempdir().expect("a directory can be made");
         fs::write(directory.path().join("lineage"), "").expect("it is written");
-        assert!(refused(directory.path()).contains("not empty: it holds lineage"));
+        assert!(refused(directory.path()).contains("not empty: it contains lineage"));
     }
 }

@@ -29,12 +29,12 @@ use crate::{directory, schema, segment, trigger};
 /// A [`StoreFactory`] backed by SQLite files in one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct SqliteFactory {
-    place: Arc<Place>,
+    shared: Arc<FactoryState>,
 }
 
 /// State shared by all open stores. The directory stays locked until the last of them is dropped.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct FactoryState {
     pub(crate) settings: SqliteSettings,
     pub(crate) witnesses: Box<dyn Witnesses>,
     pub(crate) space: Box<dyn Space>,
@@ -60,7 +60,7 @@ pub(crate) struct OpenStores {
 /// One open store in [`OpenStores`], until it is dropped.
 #[derive(Debug)]
 pub(crate) struct OpenStore {
-    pub(crate) place: Arc<Place>,
+    pub(crate) shared: Arc<FactoryState>,
     pub(crate) cache_kib: u32,
     name: String,
     has_first_cache: bool,
@@ -78,7 +78,7 @@ impl SqliteFactory {
             Database { path: path.join("catalogue.sqlite"), vfs: None, synchronous: settings.synchronous };
         let environments = path.join("environments");
         let missing = catalogue_missing(&catalogue.path, &environments)?;
-        let place = Place {
+        let shared = FactoryState {
             witnesses: Box::new(WitnessFiles::new(path.join("lineage"))),
             space: Box::new(FileSpace::new(path.to_owned(), &settings)),
             checkpointer: Checkpointer::start(&settings)
@@ -91,11 +91,11 @@ impl SqliteFactory {
             _lock: Some(lock),
             settings,
         };
-        Ok(Self::over(place))
+        Ok(Self::over(shared))
     }
 
-    pub(crate) fn over(place: Place) -> Self {
-        Self { place: Arc::new(place) }
+    pub(crate) fn over(shared: FactoryState) -> Self {
+        Self { shared: Arc::new(shared) }
     }
 
     /// Opens and locks an existing data directory.
@@ -110,60 +110,60 @@ impl SqliteFactory {
 
     /// Where the data is.
     pub(crate) fn data_directory(&self) -> &Path {
-        self.place.environments.parent().unwrap_or(&self.place.environments)
+        self.shared.environments.parent().unwrap_or(&self.shared.environments)
     }
 
     /// What is shared.
-    pub(crate) fn place(&self) -> &Place {
-        &self.place
+    pub(crate) fn place(&self) -> &FactoryState {
+        &self.shared
     }
 
     fn entry(&self, name: &str) -> Result<Entry, StoreError> {
-        let known = self.place.catalogue.find(name)?;
+        let known = self.shared.catalogue.find(name)?;
         if let Some(entry) = known {
             return Ok(entry);
         }
-        self.place.catalogue.create(name)?;
-        let created = self.place.catalogue.find(name)?;
+        self.shared.catalogue.create(name)?;
+        let created = self.shared.catalogue.find(name)?;
         created
-            .ok_or_else(|| StoreError::new(StoreErrorKind::Corrupt, "an environment just made is not there"))
+            .ok_or_else(|| StoreError::new(StoreErrorKind::Corrupt, "a newly created environment is missing"))
     }
 
     fn try_open(&self, name: &str) -> Result<(Box<dyn Store>, Opened), StoreError> {
-        let place = &self.place;
+        let shared = &self.shared;
         let entry = self.entry(name)?;
-        let open = OpenStore::new(place, name);
+        let open = OpenStore::new(shared, name);
         let database = Database {
-            path: place.environments.join(format!("{}.sqlite", entry.file)),
-            vfs: place.vfs.clone(),
-            synchronous: place.settings.synchronous,
+            path: shared.environments.join(format!("{}.sqlite", entry.file)),
+            vfs: shared.vfs.clone(),
+            synchronous: shared.settings.synchronous,
         };
         let connection = database.connect_writer(entry.missing)?;
-        let mark = place.witnesses.load(&entry.file);
+        let mark = shared.witnesses.load(&entry.file);
         let taken = database
             .prepare_writer(&connection, entry.missing, open.cache_kib, schema::ENVIRONMENT)
-            .and_then(|_| take_over(&connection, mark.as_ref(), place.settings.assume_restart));
+            .and_then(|_| take_over(&connection, mark.as_ref(), shared.settings.assume_restart));
         let taken = match taken {
             Ok(taken) => taken,
             Err(error) => {
-                place.keep_until_reopened(&entry.file, connection);
+                shared.keep_until_reopened(&entry.file, connection);
                 return Err(error);
             }
         };
         let mark = Mark { lineage: taken.lineage, commit: taken.opened.commit };
-        place.witnesses.begin(&entry.file, &mark)?;
-        if entry.missing == Missing::Create && place.vfs.is_none() {
-            sync_directory(&place.environments).map_err(of_file("flushing the directory"))?;
+        shared.witnesses.begin(&entry.file, &mark)?;
+        if entry.missing == Missing::Create && shared.vfs.is_none() {
+            sync_directory(&shared.environments).map_err(of_file("flushing the directory"))?;
         }
-        place.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(&entry.file);
-        place.catalogue.note_open(name)?;
+        shared.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(&entry.file);
+        shared.catalogue.note_open(name)?;
         let store = SqliteStore::new(open, database, connection, taken.epoch, entry.file, mark)?;
         Ok((Box::new(store), taken.opened))
     }
 
     fn after_full<T>(&self, attempt: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
         match attempt() {
-            Err(error) if error.kind == StoreErrorKind::Full && self.place.space.give_up_reserve() => {
+            Err(error) if error.kind == StoreErrorKind::Full && self.shared.space.give_up_reserve() => {
                 attempt()
             }
             // The outcome of an opening or of a note in the catalogue binds nobody: it can simply be done again.
@@ -181,31 +181,31 @@ impl StoreFactory for SqliteFactory {
     }
 
     fn create_environment(&self, environment: &str) -> Result<bool, StoreError> {
-        self.after_full(|| self.place.catalogue.create(environment))
+        self.after_full(|| self.shared.catalogue.create(environment))
     }
 
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError> {
-        self.place.catalogue.find(environment).map(|entry| entry.is_some())
+        self.shared.catalogue.find(environment).map(|entry| entry.is_some())
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {
-        self.after_full(|| self.place.catalogue.set_next_due(environment, next_due))
+        self.after_full(|| self.shared.catalogue.set_next_due(environment, next_due))
     }
 
     fn due_environments(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError> {
-        let open = self.place.open();
-        let mut due = self.place.catalogue.due(now, limit.saturating_add(open.counts.len()))?;
+        let open = self.shared.open();
+        let mut due = self.shared.catalogue.due(now, limit.saturating_add(open.counts.len()))?;
         due.retain(|name| !open.counts.contains_key(name));
         due.truncate(limit);
         Ok(due)
     }
 
     fn begin_backup(&self, to: &Path) -> Result<Box<dyn Backup>, StoreError> {
-        Ok(Box::new(NewBackup::begin(Arc::clone(&self.place), to)?))
+        Ok(Box::new(NewBackup::begin(Arc::clone(&self.shared), to)?))
     }
 }
 
-impl Place {
+impl FactoryState {
     /// The database of an environment; none if it was never opened.
     pub(crate) fn database_of(&self, name: &str) -> Result<Option<Database>, StoreError> {
         let Some(entry) = self.catalogue.find(name)? else {
@@ -230,19 +230,19 @@ impl Place {
 }
 
 impl OpenStore {
-    fn new(place: &Arc<Place>, name: &str) -> Self {
-        let mut open = place.open();
+    fn new(shared: &Arc<FactoryState>, name: &str) -> Self {
+        let mut open = shared.open();
         *open.counts.entry(name.to_owned()).or_default() += 1;
         let has_first_cache = !std::mem::replace(&mut open.first_cache_is_taken, true);
-        let settings = &place.settings;
+        let settings = &shared.settings;
         let cache_kib = if has_first_cache { settings.cache_first_kib } else { settings.cache_other_kib };
-        Self { place: Arc::clone(place), cache_kib, name: name.to_owned(), has_first_cache }
+        Self { shared: Arc::clone(shared), cache_kib, name: name.to_owned(), has_first_cache }
     }
 }
 
 impl Drop for OpenStore {
     fn drop(&mut self) {
-        let mut open = self.place.open();
+        let mut open = self.shared.open();
         if self.has_first_cache {
             open.first_cache_is_taken = false;
         }
@@ -272,7 +272,7 @@ fn catalogue_missing(catalogue: &Path, environments: &Path) -> Result<Missing, S
     };
     if bytes == 0 {
         let context = format!(
-            "the catalogue {} is missing or empty, but {} holds databases that it has to name: was it lost?",
+            "the catalogue {} is missing or empty, but {} contains databases: was it lost?",
             catalogue.display(),
             environments.display()
         );
@@ -299,7 +299,7 @@ fn take_over(
         // The error that counts is the one that led here.
         let _: Result<(), rusqlite::Error> = connection.execute_batch("rollback");
     }
-    result.map_err(before_commit("taking an environment over"))
+    result.map_err(before_commit("taking ownership of an environment"))
 }
 
 fn take_over_in_transaction(

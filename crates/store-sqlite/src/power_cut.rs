@@ -28,7 +28,7 @@ use millpond_store::{StoreError, StoreErrorKind};
 use crate::catalogue::Catalogue;
 use crate::checkpoint::Checkpointer;
 use crate::connection::{Database, Missing};
-use crate::factory::{Place, SqliteFactory};
+use crate::factory::{FactoryState, SqliteFactory};
 use crate::lineage::{Mark, Witnesses};
 use crate::settings::SqliteSettings;
 use crate::space::{Known, Space};
@@ -70,7 +70,7 @@ impl Disk {
             vfs: Some(vfs::NAME.to_owned()),
             synchronous: settings.synchronous,
         };
-        Ok(SqliteFactory::over(Place {
+        Ok(SqliteFactory::over(FactoryState {
             witnesses: Box::new(self.clone()),
             space: Box::new(self.clone()),
             checkpointer: Checkpointer::inline(&settings),

@@ -86,7 +86,7 @@ impl Snapshots for SqliteSnapshots {
                 connection
             }
         };
-        connection.execute_batch("begin").map_err(before_commit("beginning to read"))?;
+        connection.execute_batch("begin").map_err(before_commit("starting a read transaction"))?;
         let head = head(&connection)?;
         Ok(Box::new(SqliteSnapshot { connection, head, at: Some((RowKind::Queue, Vec::new())) }))
     }

@@ -102,14 +102,14 @@ impl SqliteStore {
 
     fn after_commit(&mut self, commit: CommitSequence) {
         self.mark.commit = commit;
-        let place = &self.open.place;
-        if self.marked_at.elapsed() >= place.witnesses.interval() {
-            place.witnesses.note(&self.file, &self.mark);
+        let shared = &self.open.shared;
+        if self.marked_at.elapsed() >= shared.witnesses.interval() {
+            shared.witnesses.note(&self.file, &self.mark);
             self.marked_at = Instant::now();
         }
         if let Some(connection) = &self.connection {
             // The commit is durable whatever becomes of a checkpoint, and one that fails is tried again after the next.
-            let _: Result<(), Error> = place.checkpointer.after_commit(&self.log, connection);
+            let _: Result<(), Error> = shared.checkpointer.after_commit(&self.log, connection);
         }
     }
 
@@ -121,14 +121,15 @@ impl SqliteStore {
         Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
         begin(&connection)?;
         let claimed =
-            claim_number(&connection, self.epoch, commit).map_err(before_commit("claiming a number"));
+            claim_number(&connection, self.epoch, commit).map_err(before_commit("resolving a commit"));
         let result = match claimed {
             Ok(Some(resolution)) => {
                 let end = connection.execute_batch("commit");
-                end.map(|()| resolution).map_err(at_commit("claiming a number"))
+                end.map(|()| resolution).map_err(at_commit("resolving a commit"))
             }
             Ok(None) => {
-                let context = format!("commit {commit} of epoch {} is not what is stored", self.epoch);
+                let context =
+                    format!("commit {commit} of epoch {} does not match the stored state", self.epoch);
                 Err(StoreError::new(StoreErrorKind::Fenced, context))
             }
             Err(error) => Err(error),
@@ -145,7 +146,7 @@ impl SqliteStore {
         mut attempt: impl FnMut(&mut Self) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         match attempt(self) {
-            Err(error) if error.kind == StoreErrorKind::Full && self.open.place.space.give_up_reserve() => {
+            Err(error) if error.kind == StoreErrorKind::Full && self.open.shared.space.give_up_reserve() => {
                 attempt(self)
             }
             other => other,
@@ -198,7 +199,7 @@ impl Store for SqliteStore {
                 reusable_bytes,
             }
         };
-        let space = &self.open.place.space;
+        let space = &self.open.shared.space;
         if self.log.bytes() > 0 && space.is_tight(&known()) {
             // If somebody uses the log right now, it is asked for again at the next look.
             let _: Result<(), Error> = self.log.give_back(connection);
@@ -216,7 +217,7 @@ impl Store for SqliteStore {
 
     fn copy_on(&mut self, pages: u32) -> Result<CopyProgress, StoreError> {
         let Some(mut copying) = self.copying.take() else {
-            return Err(StoreError::new(StoreErrorKind::Unavailable, "there is no copy under way"));
+            return Err(StoreError::new(StoreErrorKind::Unavailable, "no copy is in progress"));
         };
         let progress = copying.step(pages).map_err(before_commit("copying"))?;
         if progress.pages_left > 0 {
@@ -231,7 +232,7 @@ impl Store for SqliteStore {
 
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {
         self.copying = None;
-        self.open.place.witnesses.note(&self.file, &self.mark);
+        self.open.shared.witnesses.note(&self.file, &self.mark);
         self.log.close();
         let Some(connection) = self.connection.take() else { return Ok(()) };
         let context = "closing a database";
@@ -249,7 +250,7 @@ impl Drop for SqliteStore {
         if self.unresolved.is_some()
             && let Some(connection) = self.connection.take()
         {
-            self.open.place.keep_until_reopened(&self.file, connection);
+            self.open.shared.keep_until_reopened(&self.file, connection);
         }
     }
 }

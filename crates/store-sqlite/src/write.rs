@@ -25,15 +25,16 @@ use crate::{chunk, segment, trigger};
 /// Moves the fence and writes everything.
 pub(crate) fn write(connection: &Connection, epoch: i64, changes: &ChangeSet) -> Result<(), StoreError> {
     let moved = fence(connection, epoch, changes.commit, &changes.environment);
-    if !moved.map_err(before_commit("moving the fence"))? {
-        let context = format!("commit {} of epoch {epoch} does not follow what is stored", changes.commit);
+    if !moved.map_err(before_commit("advancing the fence"))? {
+        let context =
+            format!("commit {} of epoch {epoch} does not follow the last stored commit", changes.commit);
         return Err(StoreError::new(StoreErrorKind::Fenced, context));
     }
     let fits = write_rows(connection, changes).map_err(before_commit("writing rows"))?;
     if fits {
         return Ok(());
     }
-    Err(StoreError::new(StoreErrorKind::Corrupt, "a row to change, copy or remove is not there"))
+    Err(StoreError::new(StoreErrorKind::Corrupt, "a row to update, copy or delete is missing"))
 }
 
 fn fence(

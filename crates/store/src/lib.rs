@@ -309,5 +309,5 @@ pub trait StoreFactory: Send + Sync {
 }
 
 fn no_copies() -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, "this store makes no copies of itself")
+    StoreError::new(StoreErrorKind::Unavailable, "this store does not support backups")
 }

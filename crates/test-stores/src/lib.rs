@@ -15,7 +15,7 @@
 
 mod apart;
 mod directory;
-mod place;
+mod storage;
 mod stored;
 mod watch;
 
@@ -27,7 +27,7 @@ pub use millpond_test_postgres::Kind;
 pub use stored::Stored;
 
 use apart::apart;
-use place::Place;
+use storage::TempStorage;
 use watch::{Watch, WatchedStore};
 
 /// A store that is empty, of the kind that tests run on.
@@ -37,13 +37,13 @@ use watch::{Watch, WatchedStore};
 pub fn new_store() -> TestStore {
     let kind = Kind::of_tests();
     kind.announce();
-    TestStore { place: Arc::new(apart(|| Place::new(kind))), watch: Arc::default() }
+    TestStore { storage: Arc::new(apart(|| TempStorage::new(kind))), watch: Arc::default() }
 }
 
 /// A store of a test. Clones are the same store, whose rows go with the last of them.
 #[derive(Clone)]
 pub struct TestStore {
-    place: Arc<Place>,
+    storage: Arc<TempStorage>,
     watch: Arc<Watch>,
 }
 
@@ -58,7 +58,7 @@ impl TestStore {
     }
 
     fn factory(&self) -> &dyn StoreFactory {
-        self.place.factory()
+        self.storage.factory()
     }
 }
 

@@ -255,7 +255,7 @@ impl Run<'_> {
         let lease = message.lease.clone();
         let lost = self.holds.add(lease.clone(), Instant::now());
         if self.stop.is_cancelled() {
-            let result = Err(Nack::new("the worker stops").after(Duration::ZERO));
+            let result = Err(Nack::new("the worker is stopping").after(Duration::ZERO));
             self.ended.push_back(Ended { lease, result, begun: false });
             return;
         }
@@ -281,7 +281,7 @@ impl Run<'_> {
     fn finished(&mut self, finished: Result<(Id, Result<(), Nack>), JoinError>) {
         let (id, result) = match finished {
             Ok(finished) => finished,
-            Err(error) => (error.id(), Err(Nack::new("its function panicked"))),
+            Err(error) => (error.id(), Err(Nack::new("the handler panicked"))),
         };
         // A function whose lease is known to be lost has been told of already.
         if let Some(lease) = self.leases.remove(&id)

@@ -24,7 +24,7 @@ impl Core {
         let (length, most) = (append.data.len(), self.settings.chunk_bytes);
         let whole = u64::from(chunks) * u64::try_from(most).unwrap_or(u64::MAX);
         if length == 0 || length > most || upload.bytes != whole {
-            let limit = format!("1 to {most} bytes, and only the last chunk below that");
+            let limit = format!("1 to {most} bytes; only the last chunk may be shorter than the maximum");
             return Err(Rejection::out_of_range("data", format!("{length} bytes"), limit).into());
         }
         let bytes = whole + u64::try_from(length).unwrap_or(u64::MAX);

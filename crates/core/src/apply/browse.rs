@@ -48,6 +48,6 @@ fn check_browse(browse: &Browse) -> Result<(), Rejection> {
     if fits {
         return Ok(());
     }
-    let limit = format!("a place among messages that are {:?}", browse.state).to_lowercase();
-    Err(Rejection::out_of_range("page_token", "a place in another order", limit))
+    let limit = format!("a cursor for messages in state {:?}", browse.state).to_lowercase();
+    Err(Rejection::out_of_range("page_token", "a cursor for another state", limit))
 }

@@ -173,11 +173,11 @@ pub(super) fn check_topic_id(field: &'static str, id: &str) -> Result<(), Reject
 /// What topics and groups do not have yet.
 fn check_topic_spec(spec: &QueueSpec) -> Result<(), Rejection> {
     if spec.at_limit != AtLimit::Drop {
-        let limit = "drop: a group has no dead letters, a message out of attempts leaves it";
+        let limit = "drop: groups have no dead-letter set";
         return Err(Rejection::out_of_range("at_limit", "another", limit));
     }
     if !spec.finished_retention.is_zero() {
-        let limit = "0s: what a group has settled stays in its topic";
+        let limit = "0s: settled messages stay in their topic";
         return Err(Rejection::out_of_range(
             "finished_retention",
             show_duration(spec.finished_retention),
@@ -188,7 +188,7 @@ fn check_topic_spec(spec: &QueueSpec) -> Result<(), Rejection> {
         return Err(Rejection::out_of_range(
             "retention",
             "none",
-            "a retention: messages of a topic leave by it",
+            "a duration: topic messages are removed only by expiry",
         ));
     }
     Ok(())
@@ -203,7 +203,7 @@ fn check_name(name: &str) -> Result<(), Rejection> {
     if good {
         return Ok(());
     }
-    let limit = "1 to 63 of a-z, 0-9 and -, neither first nor last a -";
+    let limit = "1 to 63 of a-z, 0-9 and -, not starting or ending with -";
     Err(Rejection::out_of_range("queue_id", name, limit))
 }
 

@@ -28,7 +28,7 @@ impl Core {
         let number = self.existing(&lease.queue)?;
         let role = self.queues.get(&number).map(|queue| queue.row.role).unwrap_or_default();
         if role.is_log() || role == Role::Queue && lease.reading != Reading::default() {
-            let wanted = "a queue or a group, the latter if it is read in a way that only groups have";
+            let wanted = "a queue or a group (only a group accepts group options)";
             return Err(Rejection::Unsuited { name: lease.queue.clone(), wanted }.into());
         }
         check_lease(lease)?;

@@ -21,7 +21,7 @@ impl Core {
         let number = find(&moves.queue)?;
         let to = moves.to.as_deref().map(find).transpose()?;
         if to == Some(number) {
-            let limit = "another queue than the one that is redriven";
+            let limit = "a queue other than the one being redriven";
             return Err(Rejection::out_of_range("destination", &moves.queue, limit).into());
         }
         check_messages(&moves.messages)?;

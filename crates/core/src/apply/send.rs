@@ -233,7 +233,7 @@ pub(super) fn check_message(
         && (delay > life || delay == life && !is_log)
         && !delay.is_zero()
     {
-        let limit = format!("below {}, how long the message lives", show_duration(life));
+        let limit = format!("below {}, the message's time to live", show_duration(life));
         return Err(Rejection::out_of_range("delay", show_duration(delay), limit));
     }
     Ok(())
@@ -255,7 +255,7 @@ fn check_data(data: &Data, settings: &CoreSettings, form: Form) -> Result<(), Re
         return Ok(());
     }
     let limit = match form {
-        Form::Whole => format!("{chunk} bytes, given whole"),
+        Form::Whole => format!("{chunk} bytes without an upload"),
         Form::Announced | Form::Uploaded => {
             format!("{} to {} bytes in chunks", chunk + 1, limits::DATA_BYTES_MAX)
         }

@@ -42,7 +42,7 @@ impl Core {
         }
         let messages: usize = settle.sends.iter().map(|send| send.messages.len()).sum();
         if messages > limits::SEND_MESSAGES_MAX {
-            let limit = format!("{} in all", limits::SEND_MESSAGES_MAX);
+            let limit = format!("{} in total", limits::SEND_MESSAGES_MAX);
             return Err(Rejection::out_of_range("sends", messages, limit).into());
         }
         for settlement in &settle.settlements {
@@ -232,7 +232,7 @@ impl Core {
         if row.is_progress() {
             return Err(Rejection::BeyondExpiry { expires_at: row.expires_at, requested });
         }
-        let limit = format!("{} in all from the grant of the lease", show_duration(limits::LEASE_MAX));
+        let limit = format!("{} in total since the lease was granted", show_duration(limits::LEASE_MAX));
         Err(Rejection::out_of_range("visibility_timeout", show_duration(timeout), limit))
     }
 

@@ -198,8 +198,7 @@ fn check_trigger(trigger: &NewTrigger) -> Result<(), Rejection> {
     check_topic_id("trigger_id", &trigger.id)?;
     let prefix = trigger.topic.strip_suffix('*').unwrap_or(&trigger.topic);
     if *trigger.topic != *"*" && check_topic_id("topic", prefix).is_err() {
-        let limit =
-            "a topic, 1 to 255 of A-Z, a-z, 0-9, _ and -, or its first characters and a * behind them";
+        let limit = "a topic ID (1 to 255 of A-Z, a-z, 0-9, _ and -), or a prefix followed by *";
         return Err(Rejection::out_of_range("topic", &trigger.topic, limit));
     }
     check_topic_id("group", &trigger.group)?;

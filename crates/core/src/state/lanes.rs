@@ -54,7 +54,7 @@ pub(crate) struct Picks {
 }
 
 /// The key for merging lanes. An undone delivery sorts before messages that became visible at the same time.
-type Place = (bool, Timestamp, bool, u64);
+type MergeKey = (bool, Timestamp, bool, u64);
 
 /// Messages of one log behind a position.
 struct Fresh<'a> {
@@ -284,8 +284,8 @@ impl Heads<'_> {
         self.unread && self.fresh.peek().is_none()
     }
 
-    /// The place of its first message, and whether that was never handed out.
-    fn first(&mut self, order: Order) -> Option<(Place, bool)> {
+    /// Returns the merge key of the first message, and whether it has never been delivered.
+    fn first(&mut self, order: Order) -> Option<(MergeKey, bool)> {
         let again = self.again.peek().map(|key| ((key.retried, key.order_at, false, key.sequence.0), false));
         let fresh = self.fresh.peek().map(|row| {
             let at = if order == Order::Sent { row.sent_at } else { row.due_at };

@@ -63,7 +63,7 @@ impl CopyJob {
     pub(crate) fn step(mut self, store: Option<&mut (dyn Store + 'static)>) -> Option<Self> {
         let Some(store) = store else {
             let error =
-                StoreError::new(StoreErrorKind::Closed, "the environment was closed while it was copied");
+                StoreError::new(StoreErrorKind::Closed, "the environment was closed during the backup");
             let _ = self.told.send(Err(error));
             return None;
         };
@@ -132,7 +132,7 @@ impl Shared {
                 progress(BackupProgress { environment: name.clone(), done, total, copy });
             }
             if !is_whole {
-                return Err(EngineError::Unavailable(format!("{name} was closed while it was copied")));
+                return Err(EngineError::Unavailable(format!("{name} was closed during the backup")));
             }
             let added = apart(backup, move |backup| backup.add(&name)).await?;
             backed_up.push(added.1);
@@ -185,6 +185,6 @@ async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
         // Who asked may have left.
         let _ = sender.send(work());
     });
-    started.map_err(|error| EngineError::Unavailable(format!("no thread for a backup: {error}")))?;
-    receiver.await.map_err(|_| EngineError::Unavailable("a backup ended in a panic".to_owned()))
+    started.map_err(|error| EngineError::Unavailable(format!("cannot start the backup thread: {error}")))?;
+    receiver.await.map_err(|_| EngineError::Unavailable("the backup thread panicked".to_owned()))
 }

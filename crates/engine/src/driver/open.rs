@@ -38,7 +38,7 @@ impl Slot {
             Ok((mut store, opened)) => {
                 let restored = opened.lineage == Lineage::Restored;
                 if restored {
-                    tracing::warn!(environment = %self.name, "opened a restored copy: leases found in it have ended");
+                    tracing::warn!(environment = %self.name, "opened a restored copy; its leases are void");
                 }
                 let left = failed.as_ref().map(|failed| failed.left.incarnation()).unwrap_or_default();
                 let reading = await_incarnation(shared, opened.environment.incarnation.max(left), restored);
@@ -52,7 +52,7 @@ impl Slot {
                 if let Some(mut failed) = failed {
                     environment.resume(failed.left);
                     let lasted = failed.outage.over(reading.monotonic).unwrap_or_default();
-                    tracing::info!(environment = %self.name, ?lasted, "opened again");
+                    tracing::info!(environment = %self.name, ?lasted, "environment reopened");
                 }
                 *lock(&self.store) = Some((state.opening, store));
                 state.space_low = low;
@@ -93,7 +93,7 @@ impl Slot {
         failed.error = unavailable(error);
         if let Some(lasted) = failed.outage.failed(now) {
             let attempts = failed.attempts;
-            tracing::error!(environment = %self.name, %error, attempts, ?lasted, "store not opened");
+            tracing::error!(environment = %self.name, %error, attempts, ?lasted, "cannot open the store");
         }
         state.phase = Phase::Failed(Box::new(failed));
         self.set_failed(true);
@@ -116,10 +116,10 @@ impl Slot {
             Failure::Panic => (
                 Doubt::All,
                 true,
-                StoreError::new(StoreErrorKind::Unavailable, "a rule of the engine was broken"),
+                StoreError::new(StoreErrorKind::Unavailable, "an engine invariant was violated"),
             ),
         };
-        tracing::error!(environment = %self.name, %error, unknown, "store failed; environment is opened again");
+        tracing::error!(environment = %self.name, %error, unknown, "store failed; reopening the environment");
         // That was told: attempts to open it that fail go on with it.
         let mut outage = Outage::default();
         let _: Option<Duration> = outage.failed(now);
@@ -144,7 +144,7 @@ impl Slot {
         self.fail(shared, state, Failure::Panic);
         if !matches!(state.phase, Phase::Failed(_)) {
             shared.counters.failed(&Failure::Panic);
-            let error = StoreError::new(StoreErrorKind::Unavailable, "a rule of the engine was broken");
+            let error = StoreError::new(StoreErrorKind::Unavailable, "an engine invariant was violated");
             self.note_failure(shared, state, None, &error);
         }
         let Phase::Failed(failed) = &mut state.phase else { return };
@@ -152,7 +152,7 @@ impl Slot {
         failed.left.forget_all();
         let waiting: Vec<_> = state.callers.keys().copied().collect();
         for ticket in waiting {
-            let error = EngineError::Unknown("a rule of the engine was broken".to_owned());
+            let error = EngineError::Unknown("an engine invariant was violated".to_owned());
             self.reply(shared, state, ticket, Err(error));
         }
         self.queue();
@@ -184,12 +184,12 @@ impl Slot {
         let next_due = open.environment.next_due_when_closed().map(Timestamp::as_millis);
         // Before it closes: one that is closed and was not given a time counts as due at once.
         if let Err(error) = shared.factory.set_next_due(&self.name, next_due) {
-            tracing::warn!(environment = %self.name, %error, "due time of a closed environment not stored");
+            tracing::warn!(environment = %self.name, %error, "cannot save the due time of a closed environment");
         }
         if let Some((_, store)) = lock(&self.store).take()
             && let Err(error) = store.close()
         {
-            tracing::warn!(environment = %self.name, %error, "store not closed in order");
+            tracing::warn!(environment = %self.name, %error, "cannot close the store cleanly");
         }
     }
 }
@@ -200,7 +200,7 @@ fn finished((store, opened): (Box<dyn Store>, Opened)) -> Result<(Box<dyn Store>
         return Ok((store, opened));
     }
     store.close()?;
-    let context = "an import into it was broken off; `millpond import` of the same file goes on with it";
+    let context = "an import was interrupted; run `millpond import` with the same file to resume it";
     Err(StoreError::new(StoreErrorKind::Corrupt, context))
 }
 

@@ -115,7 +115,7 @@ fn read_all(jobs: &Receiver<ReadJob>) {
 pub(crate) fn start(name: &str, body: impl FnOnce() + Send + 'static) {
     let started = thread::Builder::new().name(format!("millpond-{name}")).spawn(body);
     if let Err(error) = started {
-        tracing::error!(%error, name, "thread not started");
+        tracing::error!(%error, name, "cannot start a thread");
     }
 }
 
@@ -201,13 +201,13 @@ fn measure(slot: &Slot, store: &mut dyn Store) -> Option<Event> {
     match store.stats() {
         Ok(stats) => {
             if let Some(lasted) = outage.over(now) {
-                tracing::info!(environment = %slot.name, ?lasted, "room known again");
+                tracing::info!(environment = %slot.name, ?lasted, "free space check recovered");
             }
             Some(Event::Space(stats.space_low))
         }
         Err(error) => {
             if let Some(lasted) = outage.failed(now) {
-                tracing::warn!(environment = %slot.name, %error, ?lasted, "room not known");
+                tracing::warn!(environment = %slot.name, %error, ?lasted, "cannot check free space");
             }
             None
         }

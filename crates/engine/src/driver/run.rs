@@ -329,7 +329,7 @@ fn open_hold(state: &State) -> Option<u64> {
 }
 
 fn not_held() -> StoreError {
-    let what = "the store could not be reached in time: another server may own it now";
+    let what = "the ownership lease was not renewed in time; another server may own the store";
     StoreError::new(StoreErrorKind::Unavailable, what)
 }
 

@@ -120,7 +120,7 @@ pub(crate) enum Phase {
 pub(crate) struct OpenEnvironment {
     pub(crate) environment: Environment,
     pub(crate) clock: StampClock,
-    /// The hold of the place under which it was opened.
+    /// The acquisition of the ownership lease under which it was opened.
     pub(crate) hold: Option<u64>,
     /// Looks whose commit is not durable yet.
     pub(crate) seen: Vec<Seen>,

@@ -104,7 +104,7 @@ pub(super) fn spawn(shared: &Arc<Shared>) {
     let weak = Arc::downgrade(shared);
     let started = thread::Builder::new().name("millpond-timer".into()).spawn(move || keep_time(&weak));
     if let Err(error) = started {
-        tracing::error!(%error, "timer not started");
+        tracing::error!(%error, "cannot start the timer thread");
     }
 }
 
@@ -173,7 +173,7 @@ fn open_due(shared: &Arc<Shared>, now: Reading) {
     match due {
         Ok(due) => {
             if let Some(lasted) = outage.over(now.monotonic) {
-                tracing::info!(?lasted, "due environments known again");
+                tracing::info!(?lasted, "listing due environments recovered");
             }
             for environment in due {
                 if let Ok(slot) = shared.slot_blocking(&environment)
@@ -185,7 +185,7 @@ fn open_due(shared: &Arc<Shared>, now: Reading) {
         }
         Err(error) => {
             if let Some(lasted) = outage.failed(now.monotonic) {
-                tracing::warn!(%error, ?lasted, "due environments not known");
+                tracing::warn!(%error, ?lasted, "cannot list due environments");
             }
         }
     }

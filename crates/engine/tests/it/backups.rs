@@ -93,7 +93,7 @@ async fn a_store_that_makes_no_copies_says_so_and_an_environment_that_is_not_the
     let world = World::over(Arc::new(MemoryDisk::new())).await;
     let refused = world.engine.back_up(&to, &[], &mut |_| {}).await.expect_err("it cannot");
     assert!(
-        matches!(&refused, EngineError::Unavailable(why) if why.contains("makes no copies")),
+        matches!(&refused, EngineError::Unavailable(why) if why.contains("does not support backups")),
         "{refused}"
     );
 

@@ -35,7 +35,7 @@ fn a_file_that_ends_anywhere_early_is_refused_and_the_whole_one_goes_on_from_the
                 MoveError::EndsEarly(at) => assert_eq!(at, line),
                 MoveError::Line { line: at, what } => {
                     assert_eq!(at, line, "{what}");
-                    assert!(what.starts_with("it is torn"), "{what}");
+                    assert!(what.starts_with("the line is truncated"), "{what}");
                 }
                 other => panic!("cut at {cut}: {other}"),
             }
@@ -98,10 +98,7 @@ fn rows_without_end_before_a_checksum_are_refused() {
     let endless = [lines[0], &row.repeat(20_000)].concat();
     let target = MemoryDisk::new();
     let error = import_of(&endless, &target).expect_err("it is refused");
-    assert_eq!(
-        error.to_string(),
-        "line 10002: more rows than one page has stand before it without a checksum"
-    );
+    assert_eq!(error.to_string(), "line 10002: too many rows without a checksum");
     assert!(target.environments().expect("names").is_empty());
 }
 
@@ -125,7 +122,7 @@ fn lines_that_are_missing_doubled_or_too_many_are_noticed() {
     }
     let twice = [file.as_slice(), &file].concat();
     let error = import_of(&twice, &MemoryDisk::new()).expect_err("there is more");
-    assert!(error.to_string().contains("it stands behind the end"), "{error}");
+    assert!(error.to_string().contains("unexpected data after the end"), "{error}");
 }
 
 #[test]
@@ -133,7 +130,7 @@ fn another_version_is_refused_by_its_number() {
     let file = String::from_utf8(export_of(&memory(14, 1))).expect("text");
     let later = file.replacen("\"version\":1", "\"version\":2", 1);
     let error = import_of(later.as_bytes(), &MemoryDisk::new()).expect_err("it is refused");
-    assert_eq!(error.to_string(), "line 1: version 2 of the format, expected 1");
+    assert_eq!(error.to_string(), "line 1: format version 2, expected 1");
 }
 
 /// Reads so many bytes, then fails.

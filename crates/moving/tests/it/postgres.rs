@@ -144,7 +144,7 @@ fn a_place_that_is_not_there_is_told_apart_from_one_that_is_empty() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let missing = PostgresSnapshots::open(&url, schema("nothing")).expect_err("nobody made it");
-    assert_eq!(missing.context, "the database has no schema nothing of Millpond");
+    assert_eq!(missing.context, "the database has no Millpond schema nothing");
     let factory = PostgresFactory::open(&url, schema("millpond")).expect("it is made");
     factory.create_environment(NAME).expect("it is made");
     let snapshots = PostgresSnapshots::open(&url, schema("millpond")).expect("it is there");

@@ -19,7 +19,7 @@ async fn an_address_that_is_not_allowed_is_not_connected_to_whatever_it_is_calle
     let port = listener.address().port();
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "0.0.0.0", "2130706433", "0x7f.1"] {
         let error = unreachable(&caller, &format!("http://{host}:{port}/")).await;
-        assert!(error.contains("may not push to it, only to 127.0.0.2/32"), "{host}: {error}");
+        assert!(error.contains("may push only to 127.0.0.2/32"), "{host}: {error}");
     }
     listener.assert_untouched().await;
 }
@@ -71,7 +71,7 @@ async fn a_name_without_addresses_is_unreachable() {
     let mut settings = settings(&["127.0.0.0/8"]);
     resolving(&mut settings, |_, _| Vec::new());
     let error = unreachable(&Caller::new(settings), "http://shop.example/").await;
-    assert_eq!(error, "the name has no address");
+    assert_eq!(error, "the host name resolved to no addresses");
     let mut settings = crate::target::settings(&["127.0.0.0/8"]);
     settings.look_up_by(Arc::new(|_, _| -> Looking {
         Box::pin(async { Err(std::io::Error::other("no such name")) })

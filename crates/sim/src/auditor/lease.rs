@@ -10,7 +10,7 @@ use millpond_core::spec::{AttemptLimit, Counted, QueueSpec};
 use millpond_core::time::Timestamp;
 
 use crate::auditor::group_lease::Asked;
-use crate::auditor::order::{Handed, Place};
+use crate::auditor::order::{Handed, ReadyPosition};
 use crate::auditor::queue::within;
 use crate::auditor::{Answered, Auditor, Breach, Ended, Grant, Hold, Life, Message, Reader, Verdict, demand};
 use crate::names::{Kind, kind_of};
@@ -361,7 +361,7 @@ impl Auditor {
             if message.sent_index <= queue.order_changed {
                 continue;
             }
-            let place = Some(Place::of(message, queue, grant.delivery_count > 1));
+            let place = Some(ReadyPosition::of(message, queue, grant.delivery_count > 1));
             handed.push(Handed { at: grant.leased_at, asked, place });
         }
         if let Some(queue) = self.queues.get_mut(&number) {

@@ -15,19 +15,19 @@ pub(super) struct Handed {
     /// When the call was submitted.
     pub(super) asked: u64,
     /// `None`: nothing.
-    pub(super) place: Option<Place>,
+    pub(super) place: Option<ReadyPosition>,
 }
 
 /// A position in the ready order, as far as clients can observe it.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct ReadyPosition {
     pub(super) priority: i32,
     pub(super) retried: bool,
     /// Time in the order and sequence; unknown for a retried message in visible order.
     pub(super) key: Option<(Timestamp, Sequence)>,
 }
 
-impl Place {
+impl ReadyPosition {
     pub(super) fn of(message: &Message, queue: &QueueModel, retried: bool) -> Self {
         let sent_at = message.id.sent_at;
         let at = match queue.spec.order {
@@ -58,7 +58,7 @@ impl Auditor {
         if !known || message.moved || message.revived || !message.was_ready_at_once() {
             return Ok(());
         }
-        let own = Place::of(message, queue, false);
+        let own = ReadyPosition::of(message, queue, false);
         for handed in &queue.handed {
             if handed.asked <= message.sent_index || handed.at >= at {
                 continue;

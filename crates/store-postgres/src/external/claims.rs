@@ -137,7 +137,7 @@ impl Call<'_> {
                 return Err(crate::error::before_commit(context)(error));
             }
             None => {
-                return Err(StoreError::new(StoreErrorKind::Unavailable, "claiming leases: no answer"));
+                return Err(StoreError::new(StoreErrorKind::Unavailable, "claiming leases: no response"));
             }
         }
         self.ask(keys)?;
@@ -168,10 +168,7 @@ impl Call<'_> {
             [&self.environment, &deliveries, &generations];
         for row in self.session.query(CLAIMED, &values, "claiming leases")? {
             if get::<i64>(&row, 3)? != self.epoch {
-                return Err(StoreError::new(
-                    StoreErrorKind::Fenced,
-                    "leases are claimed by their owner alone",
-                ));
+                return Err(StoreError::new(StoreErrorKind::Fenced, "only the owner can claim leases"));
             }
             let key = LeaseKey {
                 delivery: Sequence(unsigned(&row, 0)?),

@@ -29,7 +29,7 @@ impl Horizon {
     pub(crate) fn of(answer: &[Row]) -> Result<Self, StoreError> {
         let text: String = answer.first().map_or_else(|| Ok(String::new()), |row| get(row, 0))?;
         let parsed = Self::parse(&text);
-        parsed.ok_or_else(|| StoreError::new(StoreErrorKind::Corrupt, format!("{text:?} is no snapshot")))
+        parsed.ok_or_else(|| StoreError::new(StoreErrorKind::Corrupt, format!("invalid snapshot {text:?}")))
     }
 
     /// As far as it holds for good. `durable`: a transaction that is. After a crash the database gives numbers again that are higher than all

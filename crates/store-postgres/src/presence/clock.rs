@@ -31,7 +31,7 @@ impl ClockSamples {
         let begun = Instant::now();
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let sql = "select (extract(epoch from clock_timestamp()) * 1000)::bigint";
-        let rows = session.query(sql, &[], "looking at the clock")?;
+        let rows = session.query(sql, &[], "reading the database's clock")?;
         let round_trip = begun.elapsed();
         let own = i64::try_from((wall + round_trip / 2).as_millis()).unwrap_or(i64::MAX);
         let database: i64 = rows.first().map_or(Ok(own), |row| get(row, 0))?;
@@ -42,7 +42,7 @@ impl ClockSamples {
         let (error, offset) = self.samples.iter().min().copied().unwrap_or_default();
         let is_skewed = u128::from(offset.unsigned_abs()) > u128::from(SKEW_MILLIS_MAX) + error.as_millis();
         if is_skewed && !self.is_skewed {
-            tracing::warn!(database_ahead_ms = offset, "this machine's clock is off: the database's counts");
+            tracing::warn!(database_ahead_ms = offset, "clock skew detected; using the database's clock");
         }
         self.is_skewed = is_skewed;
         Ok(offset)

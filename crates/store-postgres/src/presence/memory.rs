@@ -44,7 +44,7 @@ impl Memory {
         let sql = "select e.name, h.epoch, h.commit_seq from environment e cross join lateral (select n.* from head n \
                    where n.environment = e.number order by n.commit_seq desc limit 1) h where e.name = any($1)";
         let mut there = HashMap::new();
-        for row in &session.query(sql, &[&names], "looking for what was there")? {
+        for row in &session.query(sql, &[&names], "checking for lost commits")? {
             let stored = Seen { epoch: get(row, 1)?, commit: CommitSequence(unsigned(row, 2)?) };
             there.insert(String::from(row::text(row, 0)?), stored);
         }

@@ -40,7 +40,7 @@ pub(super) fn copy_messages(
     }
     let new: BTreeSet<Sequence> = copies.iter().map(|copy| copy.to).collect();
     if copies.iter().any(|copy| new.contains(&copy.from)) {
-        return Err(StoreError::new(StoreErrorKind::Corrupt, "a message to copy is not there yet"));
+        return Err(StoreError::new(StoreErrorKind::Corrupt, "a message to copy does not exist yet"));
     }
     let from = column(copies, |copy| copy.from.0.cast_signed());
     let to = column(copies, |copy| copy.to.0.cast_signed());

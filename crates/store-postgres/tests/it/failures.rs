@@ -136,7 +136,7 @@ fn a_schema_of_a_later_version_and_a_database_that_is_read_only_are_refused() {
         assert!(refused.to_string().contains(text), "{refused}");
     };
     sql(&cluster, "insert into millpond.migration (number, name) values (9999, 'later')");
-    let later = "the schema millpond was brought to step 9999 by a later version of Millpond";
+    let later = "the schema millpond was migrated to step 9999 by a later version of Millpond";
     refused(StoreErrorKind::Corrupt, later);
     sql(&cluster, "delete from millpond.migration where number = 9999");
     sql(&cluster, "alter database postgres set default_transaction_read_only = on");

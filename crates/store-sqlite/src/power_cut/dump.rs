@@ -23,14 +23,14 @@ impl SqliteFactory {
     /// # Errors
     /// `Unavailable`: there is no such environment. Otherwise those of reading.
     pub fn dump(&self, environment: &str) -> Result<MemoryDump, StoreError> {
-        let place = self.place();
-        let Some(entry) = place.catalogue.find(environment)? else {
+        let shared = self.place();
+        let Some(entry) = shared.catalogue.find(environment)? else {
             return Err(StoreError::new(StoreErrorKind::Unavailable, "environment is not known"));
         };
         let database = Database {
-            path: place.environments.join(format!("{}.sqlite", entry.file)),
-            vfs: place.vfs.clone(),
-            synchronous: place.settings.synchronous,
+            path: shared.environments.join(format!("{}.sqlite", entry.file)),
+            vfs: shared.vfs.clone(),
+            synchronous: shared.settings.synchronous,
         };
         let connection = database.open_reader(CACHE_KIB)?;
         let dump = || {

@@ -14,12 +14,12 @@ use crate::directory;
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// A factory and the directory or schema that it uses.
-pub(crate) struct Place {
+pub(crate) struct TempStorage {
     // Until it is dropped; in this order, in which they go.
     parts: Option<(Box<dyn StoreFactory>, Box<dyn Any + Send + Sync>)>,
 }
 
-impl Place {
+impl TempStorage {
     pub(crate) fn new(kind: Kind) -> Self {
         match kind {
             Kind::Memory => Self::of(MemoryDisk::new(), ()),
@@ -49,7 +49,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for TempStorage {
     fn drop(&mut self) {
         let parts = self.parts.take();
         apart(|| drop(parts));
