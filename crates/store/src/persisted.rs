@@ -1,8 +1,13 @@
-//! Values as stores that keep columns write them: codes, and JSON text.
+//! Column encodings that the stores and the export format share: integer codes and JSON text.
+//!
+//! The JSON formats are serde definitions that mirror the types of the core, so a change in the core cannot silently change
+//! what is stored.
 
+mod adapters;
 mod answer;
 mod codes;
 mod live;
+mod queue_view;
 mod spec;
 
 pub use answer::{answer_from_text, answer_to_text};

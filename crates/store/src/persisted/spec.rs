@@ -1,213 +1,148 @@
-//! Policies of queues and triggers as JSON text. Persisted: fields are never renamed, and one that is missing has its default.
-//!
-//! Durations are decimal seconds with an `s`, exact to the nanosecond. Written by hand, because the core knows
-//! nothing of serialization and a rename there must not change what is stored.
+//! Stored JSON of queue and trigger policies. Fields are never renamed. A missing field takes its default, and an unknown
+//! one is refused, because ignoring a newer version's policy would change how messages are delivered.
 
 use std::time::Duration;
 
 use millpond_core::spec::{
     AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec, TriggerSpec,
 };
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::value::{Map, Serializer, Value};
+use serde_with::As;
 
-/// A queue's policies as text.
+use super::adapters::{Seconds, nestable};
+
+/// Encodes a queue's policies.
 #[must_use]
 pub fn queue_spec_to_text(spec: &QueueSpec) -> String {
-    to_json(spec).to_string()
+    StoredQueueSpec::serialize(spec, Serializer).expect("all keys are strings").to_string()
 }
 
-/// Policies as a part of other JSON.
-pub(super) fn to_json(spec: &QueueSpec) -> Value {
-    json!({
-        "at_limit": at_limit_json(&spec.at_limit),
-        "attempt_limit": spec.attempt_limit.map(|limit| json!({
-            "counts": match limit.counts {
-                Counted::Deliveries => "deliveries",
-                Counted::Failures => "failures",
-            },
-            "max": limit.max,
-        })),
-        "backoff": spec.backoff.map(|backoff| json!({
-            "factor_permille": backoff.factor_permille,
-            "initial": duration_text(backoff.initial),
-            "jitter_permille": [backoff.jitter_permille.0, backoff.jitter_permille.1],
-            "max": duration_text(backoff.max),
-        })),
-        "concurrency_max": spec.concurrency_max,
-        "delay": duration_text(spec.delay),
-        "finished_retention": duration_text(spec.finished_retention),
-        "fresh_first": spec.fresh_first,
-        "leased_max": spec.leased_max,
-        "lost_lease": {
-            "backs_off": spec.lost_lease.backs_off,
-            "in_a_row_max": spec.lost_lease.in_a_row_max,
-            "spends_attempt": spec.lost_lease.spends_attempt,
-        },
-        "order": match spec.order {
-            Order::Visible => "visible",
-            Order::Sent => "sent",
-        },
-        "retention": spec.retention.map(duration_text),
-        "visibility_timeout": duration_text(spec.visibility_timeout),
-    })
-}
-
-/// A queue's policies from text; `None`: the text is damaged, or from a later version.
+/// Decodes a queue's policies. Returns `None` if the text is damaged or from a newer version.
 #[must_use]
 pub fn queue_spec_from_text(text: &str) -> Option<QueueSpec> {
-    from_json(&serde_json::from_str(text).ok()?)
+    StoredQueueSpec::deserialize(object(text)?).ok()
 }
 
-/// Policies from a part of other JSON.
-pub(super) fn from_json(json: &Value) -> Option<QueueSpec> {
-    let mut spec = QueueSpec::default();
-    for (key, value) in json.as_object()? {
-        match key.as_str() {
-            "at_limit" => spec.at_limit = at_limit(value)?,
-            "attempt_limit" => spec.attempt_limit = optional(value, attempt_limit)?,
-            "backoff" => spec.backoff = optional(value, backoff)?,
-            "concurrency_max" => spec.concurrency_max = optional(value, number)?,
-            "delay" => spec.delay = duration(value)?,
-            "finished_retention" => spec.finished_retention = duration(value)?,
-            "fresh_first" => spec.fresh_first = value.as_bool()?,
-            "leased_max" => spec.leased_max = number(value)?,
-            "lost_lease" => spec.lost_lease = lost_lease(value)?,
-            "order" => spec.order = order(value)?,
-            "retention" => spec.retention = optional(value, duration)?,
-            "visibility_timeout" => spec.visibility_timeout = duration(value)?,
-            _ => return None,
-        }
-    }
-    Some(spec)
-}
-
-fn at_limit_json(at_limit: &AtLimit) -> Value {
-    match at_limit {
-        AtLimit::Drop => json!("drop"),
-        AtLimit::DeadLetterSet => json!("dead_letter_set"),
-        AtLimit::MoveTo { queue, otherwise } => {
-            let otherwise = match otherwise {
-                Gone::Drop => "drop",
-                Gone::DeadLetterSet => "dead_letter_set",
-            };
-            json!({ "move_to": &**queue, "otherwise": otherwise })
-        }
-    }
-}
-
-fn at_limit(value: &Value) -> Option<AtLimit> {
-    match value.as_str() {
-        Some("drop") => Some(AtLimit::Drop),
-        Some("dead_letter_set") => Some(AtLimit::DeadLetterSet),
-        Some(_) => None,
-        None => {
-            let otherwise = match value.get("otherwise")?.as_str()? {
-                "drop" => Gone::Drop,
-                "dead_letter_set" => Gone::DeadLetterSet,
-                _ => return None,
-            };
-            Some(AtLimit::MoveTo { queue: value.get("move_to")?.as_str()?.into(), otherwise })
-        }
-    }
-}
-
-fn attempt_limit(value: &Value) -> Option<AttemptLimit> {
-    let counts = match value.get("counts")?.as_str()? {
-        "deliveries" => Counted::Deliveries,
-        "failures" => Counted::Failures,
-        _ => return None,
-    };
-    Some(AttemptLimit { max: number(value.get("max")?)?, counts })
-}
-
-fn backoff(value: &Value) -> Option<Backoff> {
-    let jitter = value.get("jitter_permille")?;
-    Some(Backoff {
-        initial: duration(value.get("initial")?)?,
-        factor_permille: number(value.get("factor_permille")?)?,
-        max: duration(value.get("max")?)?,
-        jitter_permille: (number(jitter.get(0)?)?, number(jitter.get(1)?)?),
-    })
-}
-
-fn lost_lease(value: &Value) -> Option<LostLease> {
-    Some(LostLease {
-        backs_off: value.get("backs_off")?.as_bool()?,
-        in_a_row_max: optional(value.get("in_a_row_max")?, number)?,
-        spends_attempt: value.get("spends_attempt")?.as_bool()?,
-    })
-}
-
-fn order(value: &Value) -> Option<Order> {
-    match value.as_str()? {
-        "visible" => Some(Order::Visible),
-        "sent" => Some(Order::Sent),
-        _ => None,
-    }
-}
-
-/// `null` is a value that is not set; anything else has to be what `read` reads.
-#[expect(clippy::option_option, reason = "the outer one says that the text is damaged")]
-fn optional<T>(value: &Value, read: impl Fn(&Value) -> Option<T>) -> Option<Option<T>> {
-    if value.is_null() { Some(None) } else { read(value).map(Some) }
-}
-
-fn number(value: &Value) -> Option<u32> {
-    u32::try_from(value.as_u64()?).ok()
-}
-
-fn duration_text(duration: Duration) -> String {
-    let (seconds, nanos) = (duration.as_secs(), duration.subsec_nanos());
-    if nanos == 0 {
-        return format!("{seconds}s");
-    }
-    let digits = format!("{nanos:09}");
-    format!("{seconds}.{}s", digits.trim_end_matches('0'))
-}
-
-fn duration(value: &Value) -> Option<Duration> {
-    let text = value.as_str()?.strip_suffix('s')?;
-    let (seconds, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let nanos = format!("{fraction:0<9}");
-    if nanos.len() != 9 {
-        return None;
-    }
-    Some(Duration::new(seconds.parse().ok()?, nanos.parse().ok()?))
-}
-
-/// A trigger's policies as text.
+/// Encodes a trigger's policies.
 #[must_use]
 pub fn trigger_spec_to_text(spec: &TriggerSpec) -> String {
-    let json = json!({
-        "dead_letter_queue": spec.dead_letter_queue,
-        "initial_delay": duration_text(spec.initial_delay),
-        "lease": duration_text(spec.lease),
-        "max_concurrency": spec.max_concurrency,
-        "max_deliveries": spec.max_deliveries,
-        "retry_after": duration_text(spec.retry_after),
-    });
-    json.to_string()
+    StoredTriggerSpec::serialize(spec, Serializer).expect("all keys are strings").to_string()
 }
 
-/// A trigger's policies from text; `None`: the text is damaged, or from a later version.
+/// Decodes a trigger's policies. Returns `None` if the text is damaged or from a newer version.
 #[must_use]
 pub fn trigger_spec_from_text(text: &str) -> Option<TriggerSpec> {
-    let json: Value = serde_json::from_str(text).ok()?;
-    let mut spec = TriggerSpec::default();
-    for (key, value) in json.as_object()? {
-        match key.as_str() {
-            "dead_letter_queue" => {
-                spec.dead_letter_queue = optional(value, |name| name.as_str().map(Into::into))?;
-            }
-            "initial_delay" => spec.initial_delay = duration(value)?,
-            "lease" => spec.lease = duration(value)?,
-            "max_concurrency" => spec.max_concurrency = optional(value, number)?,
-            "max_deliveries" => spec.max_deliveries = optional(value, number)?,
-            "retry_after" => spec.retry_after = duration(value)?,
-            _ => return None,
-        }
-    }
-    Some(spec)
+    StoredTriggerSpec::deserialize(object(text)?).ok()
+}
+
+/// Serde alone would also read `[]` as a struct of defaults.
+fn object(text: &str) -> Option<Map<String, Value>> {
+    serde_json::from_str(text).ok()
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "QueueSpec", default = "QueueSpec::default", deny_unknown_fields)]
+pub(super) struct StoredQueueSpec {
+    #[serde(with = "StoredAtLimit")]
+    at_limit: AtLimit,
+    #[serde(with = "As::<Option<StoredAttemptLimit>>")]
+    attempt_limit: Option<AttemptLimit>,
+    #[serde(with = "As::<Option<StoredBackoff>>")]
+    backoff: Option<Backoff>,
+    concurrency_max: Option<u32>,
+    #[serde(with = "Seconds")]
+    delay: Duration,
+    #[serde(with = "Seconds")]
+    finished_retention: Duration,
+    fresh_first: bool,
+    leased_max: u32,
+    #[serde(with = "StoredLostLease")]
+    lost_lease: LostLease,
+    #[serde(with = "StoredOrder")]
+    order: Order,
+    #[serde(with = "As::<Option<Seconds>>")]
+    retention: Option<Duration>,
+    #[serde(with = "Seconds")]
+    visibility_timeout: Duration,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "AtLimit", rename_all = "snake_case")]
+enum StoredAtLimit {
+    Drop,
+    DeadLetterSet,
+    #[serde(untagged)]
+    MoveTo {
+        #[serde(rename = "move_to")]
+        queue: Box<str>,
+        #[serde(with = "StoredGone")]
+        otherwise: Gone,
+    },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Gone", rename_all = "snake_case")]
+enum StoredGone {
+    Drop,
+    DeadLetterSet,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "AttemptLimit")]
+struct StoredAttemptLimit {
+    #[serde(with = "StoredCounted")]
+    counts: Counted,
+    max: u32,
+}
+nestable!(StoredAttemptLimit, AttemptLimit);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Counted", rename_all = "snake_case")]
+enum StoredCounted {
+    Deliveries,
+    Failures,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Backoff")]
+struct StoredBackoff {
+    factor_permille: u32,
+    #[serde(with = "Seconds")]
+    initial: Duration,
+    jitter_permille: (u32, u32),
+    #[serde(with = "Seconds")]
+    max: Duration,
+}
+nestable!(StoredBackoff, Backoff);
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "LostLease")]
+struct StoredLostLease {
+    backs_off: bool,
+    in_a_row_max: Option<u32>,
+    spends_attempt: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Order", rename_all = "snake_case")]
+enum StoredOrder {
+    Visible,
+    Sent,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "TriggerSpec", default = "TriggerSpec::default", deny_unknown_fields)]
+struct StoredTriggerSpec {
+    dead_letter_queue: Option<Box<str>>,
+    #[serde(with = "Seconds")]
+    initial_delay: Duration,
+    #[serde(with = "Seconds")]
+    lease: Duration,
+    max_concurrency: Option<u32>,
+    max_deliveries: Option<u32>,
+    #[serde(with = "Seconds")]
+    retry_after: Duration,
 }
 
 #[cfg(test)]
