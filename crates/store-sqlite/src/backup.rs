@@ -12,16 +12,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use millpond_core::id::CommitSequence;
 use millpond_store::{BackedUp, Backup, CopyProgress, RowCounts, RowKind, StoreError, StoreErrorKind};
-use rusqlite::{Connection, Error, OpenFlags};
+use rusqlite::{Connection, OpenFlags};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::connection::{Database, get, set, sync_directory};
+use crate::connection::{Database, set, sync_directory};
 use crate::copying::Copying;
 use crate::directory::make_private;
-use crate::error::{before_commit, of_file};
+use crate::error::{before_commit, of_file, opening};
 use crate::factory::FactoryState;
-use crate::schema::{APPLICATION_ID, LAYOUT};
+use crate::migrate::{self, LAYOUT, Schema};
 use crate::snapshot;
 
 /// What `backup.json` says it is. The number rises when its form changes.
@@ -109,8 +109,7 @@ impl Backup for NewBackup {
         let Some(from) = self.shared.database_of(environment)? else {
             // Known and never opened: its database is still to be made.
             let empty = Database { path: to, vfs: None, synchronous: self.shared.settings.synchronous };
-            let (connection, _) =
-                empty.open(crate::connection::Missing::Create, 0, crate::schema::ENVIRONMENT)?;
+            let connection = empty.open(crate::connection::Missing::Create, 0, Schema::Environment)?;
             return set(&connection, "journal_mode", "delete").map_err(before_commit(context));
         };
         let connection = from.open_reader(self.shared.settings.cache_other_kib)?;
@@ -154,30 +153,15 @@ impl Drop for NewBackup {
     }
 }
 
-/// Opens the database of a backup and looks whether it is one of ours, of this layout.
+/// Opens a copy of an environment in the current layout. A writable copy is migrated in place.
 pub(crate) fn open_copy(path: &Path, flags: OpenFlags) -> Result<Connection, StoreError> {
     let connection = Connection::open_with_flags(path, flags | OpenFlags::SQLITE_OPEN_NO_MUTEX);
-    let connection = connection.map_err(|error| opening(path, error))?;
-    check_marks(&connection, path)?;
-    Ok(connection)
-}
-
-fn opening(path: &Path, error: Error) -> StoreError {
-    StoreError { context: format!("opening {}", path.display()), ..before_commit("opening")(error) }
-}
-
-/// Whether it is a database of ours, of this layout.
-pub(crate) fn check_marks(connection: &Connection, path: &Path) -> Result<(), StoreError> {
-    let mark = |pragma| get(connection, pragma).map_err(|error| opening(path, error));
-    let (application, layout) = (mark("application_id")?, mark("user_version")?);
-    if (application, layout) != (APPLICATION_ID, LAYOUT) {
-        let context = match application {
-            APPLICATION_ID => format!("{} has layout {layout}, expected {LAYOUT}", path.display()),
-            _ => format!("{} is not a Millpond database", path.display()),
-        };
-        return Err(StoreError::new(StoreErrorKind::Corrupt, context));
+    let connection = connection.map_err(opening(path))?;
+    if flags.contains(OpenFlags::SQLITE_OPEN_READ_ONLY) {
+        return migrate::for_reading(connection, path);
     }
-    Ok(())
+    Schema::Environment.migrate(&connection, Some(migrate::layout(&connection, path)?))?;
+    Ok(connection)
 }
 
 /// Has SQLite check every page, and counts rows.
@@ -255,6 +239,9 @@ pub(crate) fn manifest(directory: &Path) -> Result<Vec<Entry>, StoreError> {
     let format = value.get("format").and_then(Value::as_str);
     if format != Some(FORMAT) {
         return Err(corrupt(&format!("has an unsupported format: {}", format.unwrap_or("none"))));
+    }
+    if let Some(layout) = value.get("layout").and_then(Value::as_i64) {
+        migrate::check_supported(layout, directory)?;
     }
     let environments = value.get("environments").and_then(Value::as_array);
     let entries = environments.and_then(|all| all.iter().map(Entry::from_json).collect::<Option<Vec<_>>>());

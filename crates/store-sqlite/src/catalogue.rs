@@ -1,7 +1,7 @@
-//! The environments of a data directory: their files, and when closed ones are due (design-holes B8).
+//! The catalogue of a data directory: each environment's file, and when a closed environment next has work due.
 //!
-//! Invariant: `opened` is set before an environment is handed to its owner, so a file that is missing afterwards was
-//! lost, and is never made again in silence.
+//! `opened` is set before an environment is first served. A file that is missing after that is reported as lost instead of
+//! being silently created again.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -11,7 +11,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::connection::{Database, Missing, set};
 use crate::error::before_commit;
-use crate::schema;
+use crate::migrate::Schema;
 
 /// Page cache of the catalogue.
 const CACHE_KIB: u32 = 512;
@@ -36,7 +36,7 @@ pub(crate) struct Entry {
 
 impl Catalogue {
     pub(crate) fn open(database: &Database, missing: Missing) -> Result<Self, StoreError> {
-        let (connection, _) = database.open(missing, CACHE_KIB, schema::CATALOGUE)?;
+        let connection = database.open(missing, CACHE_KIB, Schema::Catalogue)?;
         // It is written seldom and by whoever needs it, so it may checkpoint as SQLite does by itself.
         let context = "opening the catalogue";
         set(&connection, "wal_autocheckpoint", CHECKPOINT_PAGES).map_err(before_commit(context))?;

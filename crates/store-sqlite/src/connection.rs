@@ -1,7 +1,7 @@
-//! Opening databases: flags and pragmas, the same for every connection of a kind.
+//! Opens SQLite connections with the right flags and pragmas.
 //!
-//! Invariant: no connection checkpoints by itself, neither after a commit nor when it is dropped, so that a dropped
-//! store is a crash and a writer never waits for a checkpoint it did not ask for.
+//! No connection checkpoints automatically, either after a commit or on close. Dropping a store therefore behaves like a
+//! crash, and a writer never waits for a checkpoint that it did not request.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use rusqlite::config::DbConfig;
 use rusqlite::{Connection, Error, OpenFlags};
 
 use crate::error::before_commit;
-use crate::schema::{APPLICATION_ID, LAYOUT};
+use crate::migrate::{self, Schema};
 use crate::settings::Synchronous;
 
 /// How long a connection waits for another one's write lock; only a take-over ever meets one.
@@ -36,16 +36,16 @@ pub(crate) enum Missing {
 }
 
 impl Database {
-    /// A connection that writes. A new database gets `schema`; `true`: it was new.
+    /// Opens a writer, creating or migrating the tables.
     pub(crate) fn open(
         &self,
         missing: Missing,
         cache_kib: u32,
-        schema: &str,
-    ) -> Result<(Connection, bool), StoreError> {
+        schema: Schema,
+    ) -> Result<Connection, StoreError> {
         let connection = self.connect_writer(missing)?;
-        let is_new = self.prepare_writer(&connection, missing, cache_kib, schema)?;
-        Ok((connection, is_new))
+        self.prepare_writer(&connection, missing, cache_kib, schema)?;
+        Ok(connection)
     }
 
     /// The first half of [`Self::open`], which writes nothing.
@@ -92,20 +92,24 @@ impl Database {
         connection.set_prepared_statement_cache_capacity(STATEMENTS);
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
         set(&connection, "wal_autocheckpoint", 0)?;
+        // On macOS, fsync leaves data in the drive's cache. This covers checkpoints too, and does nothing elsewhere.
+        set(&connection, "fullfsync", true)?;
         Ok(connection)
     }
 
-    /// The second half: pragmas, and the schema of a new database.
+    /// The second half: pragmas and migrations.
     pub(crate) fn prepare_writer(
         &self,
         connection: &Connection,
         missing: Missing,
         cache_kib: u32,
-        schema: &str,
-    ) -> Result<bool, StoreError> {
+        schema: Schema,
+    ) -> Result<(), StoreError> {
         let failed = |error| before_commit("preparing a database")(error);
-        let version: i64 = get(connection, "user_version").map_err(failed)?;
-        let application: i64 = get(connection, "application_id").map_err(failed)?;
+        let layout = match missing {
+            Missing::Create => migrate::layout_if_any(connection, &self.path)?,
+            Missing::IsLost => Some(migrate::layout(connection, &self.path)?),
+        };
         // A new database turns to WAL by a rollback journal. Only `extra` makes its deletion durable: one that comes back
         // after a loss of power undoes the turn, and with it every commit in the log.
         let while_turning = if self.synchronous == Synchronous::Full { "extra" } else { "off" };
@@ -113,24 +117,7 @@ impl Database {
         set(connection, "journal_mode", "wal").map_err(failed)?;
         set(connection, "synchronous", self.synchronous_text()).map_err(failed)?;
         set(connection, "cache_size", -i64::from(cache_kib)).map_err(failed)?;
-        match (application, version) {
-            (APPLICATION_ID, LAYOUT) => Ok(false),
-            (0, 0) if missing == Missing::Create => {
-                create(connection, schema).map_err(failed)?;
-                Ok(true)
-            }
-            _ => Err(self.refused(application, version)),
-        }
-    }
-
-    fn refused(&self, application: i64, version: i64) -> StoreError {
-        let path = self.path.display();
-        let context = if application == APPLICATION_ID {
-            format!("{path} has layout {version}, this server reads layout {LAYOUT}")
-        } else {
-            format!("{path} is not a database of Millpond")
-        };
-        StoreError::new(StoreErrorKind::Corrupt, context)
+        schema.migrate(connection, layout)
     }
 
     fn synchronous_text(&self) -> &'static str {
@@ -139,16 +126,6 @@ impl Database {
             Synchronous::Off => "off",
         }
     }
-}
-
-/// Makes the whole schema or nothing.
-fn create(connection: &Connection, schema: &str) -> Result<(), Error> {
-    let marks = format!("pragma application_id = {APPLICATION_ID}; pragma user_version = {LAYOUT};");
-    let result = connection.execute_batch(&format!("begin immediate; {schema}; {marks} commit;"));
-    if result.is_err() && !connection.is_autocommit() {
-        connection.execute_batch("rollback")?;
-    }
-    result
 }
 
 /// Flushes a directory, so that files made in it stay.
@@ -164,4 +141,26 @@ pub(crate) fn get(connection: &Connection, pragma: &str) -> Result<i64, Error> {
 /// Sets a pragma.
 pub(crate) fn set(connection: &Connection, pragma: &str, value: impl rusqlite::ToSql) -> Result<(), Error> {
     connection.pragma_update(None, pragma, value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Before 3.51.3, a checkpoint on a second connection could race with a WAL reset and corrupt the database.
+    #[test]
+    fn sqlite_has_the_wal_reset_fix() {
+        assert!(rusqlite::version_number() >= 3_051_003, "{}", rusqlite::version());
+    }
+
+    #[test]
+    fn writers_and_checkpointers_use_fullfsync() {
+        let directory = tempfile::tempdir().unwrap();
+        let database =
+            Database { path: directory.path().join("db"), vfs: None, synchronous: Synchronous::Full };
+        let writer = database.open(Missing::Create, 0, Schema::Environment).unwrap();
+        for connection in [writer, database.open_checkpointer().unwrap()] {
+            assert_eq!(get(&connection, "fullfsync"), Ok(1));
+        }
+    }
 }

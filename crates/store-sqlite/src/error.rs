@@ -36,6 +36,14 @@ pub(crate) fn of_file(context: impl Into<String>) -> impl FnOnce(std::io::Error)
     }
 }
 
+/// Like [`before_commit`], naming the file that could not be opened.
+pub(crate) fn opening(path: &std::path::Path) -> impl FnOnce(Error) -> StoreError {
+    move |error| StoreError {
+        context: format!("opening {}", path.display()),
+        ..before_commit("opening")(error)
+    }
+}
+
 fn kind_of(code: ErrorCode) -> StoreErrorKind {
     match code {
         ErrorCode::DiskFull => StoreErrorKind::Full,

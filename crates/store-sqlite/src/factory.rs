@@ -20,11 +20,12 @@ use crate::checkpoint::Checkpointer;
 use crate::connection::{Database, Missing, sync_directory};
 use crate::error::{before_commit, of_file};
 use crate::lineage::{Mark, WitnessFiles, Witnesses, judge};
+use crate::migrate::Schema;
 use crate::row::{QUEUE_COLUMNS, queue_with_counters};
 use crate::settings::SqliteSettings;
 use crate::space::{FileSpace, Space};
 use crate::store::SqliteStore;
-use crate::{directory, schema, segment, trigger};
+use crate::{directory, segment, trigger};
 
 /// A [`StoreFactory`] backed by SQLite files in one data directory. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -141,8 +142,8 @@ impl SqliteFactory {
         let connection = database.connect_writer(entry.missing)?;
         let mark = shared.witnesses.load(&entry.file);
         let taken = database
-            .prepare_writer(&connection, entry.missing, open.cache_kib, schema::ENVIRONMENT)
-            .and_then(|_| take_over(&connection, mark.as_ref(), shared.settings.assume_restart));
+            .prepare_writer(&connection, entry.missing, open.cache_kib, Schema::Environment)
+            .and_then(|()| take_over(&connection, mark.as_ref(), shared.settings.assume_restart));
         let taken = match taken {
             Ok(taken) => taken,
             Err(error) => {

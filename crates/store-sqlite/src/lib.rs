@@ -29,6 +29,7 @@ mod directory;
 mod error;
 mod factory;
 mod lineage;
+mod migrate;
 #[cfg(feature = "power-cut")]
 pub mod power_cut;
 mod reader;

@@ -146,6 +146,21 @@ impl Disk {
         self.medium().restore(&backup.0);
     }
 
+    /// Reads the databases of a real data directory, for [`Disk::restore`].
+    #[cfg(test)]
+    pub(crate) fn read_directory(&self, data: &std::path::Path) -> std::io::Result<Backup> {
+        let mut files = BTreeMap::new();
+        for folder in ["", "environments/"] {
+            for entry in std::fs::read_dir(data.join(folder))? {
+                let name = format!("{folder}{}", entry?.file_name().display());
+                if name.ends_with(".sqlite") || name.ends_with("-wal") {
+                    files.insert(format!("/{}/{name}", self.number), std::fs::read(data.join(name))?);
+                }
+            }
+        }
+        Ok(Backup(files))
+    }
+
     fn medium(&self) -> MutexGuard<'_, Medium> {
         lock(&self.medium)
     }

@@ -1,8 +1,8 @@
-//! Puts environments of a backup into a data directory (design-holes A2, A3).
+//! Restores environments from a backup into a data directory.
 //!
-//! Each gets a database of a new name, and the catalogue names all of them at once: until then nothing that was there has
-//! changed. No mark tells of the new names, so they open as restored copies; that leases found in them are void is written
-//! all the same, for a server that is told to assume a restart.
+//! Each database is copied to a new file name, verified and migrated. One catalogue commit then switches all of them, so a
+//! failed restore changes nothing. Leases in the copies are marked void even though the new files have no lineage marks,
+//! because a server may be configured to assume a restart.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

@@ -169,12 +169,12 @@ fn signed(sequence: Sequence) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::migrate::Schema;
     use crate::reader::progress_sql;
-    use crate::schema;
 
     fn plan(sql: &str) -> String {
         let connection = Connection::open_in_memory().expect("memory opens");
-        connection.execute_batch(schema::ENVIRONMENT).expect("the schema is valid");
+        Schema::Environment.migrate(&connection, None).expect("the schema is valid");
         let mut statement = connection.prepare(&format!("explain query plan {sql}")).expect("it is valid");
         let steps = statement.raw_query().mapped(|row| row.get::<_, String>(3));
         steps.collect::<Result<Vec<_>, _>>().expect("steps are text").join("\n")

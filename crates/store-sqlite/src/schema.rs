@@ -1,14 +1,7 @@
-//! Tables of the two kinds of database. Persisted: a change needs a new [`LAYOUT`]; those of other layouts are refused.
-//! Once a version is released, a change needs a step that leads to it as well.
+//! The tables of layout 5, the first step of `migrate.rs`. This SQL is released: change tables by adding a step there.
 //!
-//! Times are milliseconds since the Unix epoch. Sequences are rowids, so indexes end in them without naming them.
-//! The indexes hold what the scans of `scan.rs` need: no scan may walk over rows that it does not answer.
-
-/// `application_id` of Millpond's databases: "mpnd".
-pub(crate) const APPLICATION_ID: i64 = 0x6d70_6e64;
-
-/// `user_version` of both kinds of database.
-pub(crate) const LAYOUT: i64 = 5;
+//! Times are milliseconds since the Unix epoch. Sequences are rowids, so every index implicitly ends in them.
+//! The indexes cover the scans of `scan.rs`, so that no scan visits a row that it does not return.
 
 /// The rows of one environment.
 pub(crate) const ENVIRONMENT: &str = "

@@ -81,9 +81,7 @@ impl Snapshots for SqliteSnapshots {
                     return Ok(Box::new(Empty(SnapshotHead::default())));
                 }
                 let database = Database { path: path.clone(), vfs: None, synchronous: Synchronous::Full };
-                let connection = database.open_reader(CACHE_KIB)?;
-                crate::backup::check_marks(&connection, &path)?;
-                connection
+                crate::migrate::for_reading(database.open_reader(CACHE_KIB)?, &path)?
             }
         };
         connection.execute_batch("begin").map_err(before_commit("starting a read transaction"))?;
@@ -272,12 +270,12 @@ fn message(connection: &Connection, sequence: Sequence) -> Result<Option<Message
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema;
+    use crate::migrate::Schema;
 
     #[test]
     fn each_page_begins_behind_its_key_and_sorts_nothing() {
         let connection = Connection::open_in_memory().expect("memory opens");
-        connection.execute_batch(schema::ENVIRONMENT).expect("the schema is valid");
+        Schema::Environment.migrate(&connection, None).expect("the schema is valid");
         for kind in RowKind::ALL {
             let sql = format!("explain query plan {}", page_sql(kind, false));
             let mut statement = connection.prepare(&sql).expect("it is valid");

@@ -18,9 +18,10 @@ use crate::copying::Copying;
 use crate::error::{at_commit, before_commit};
 use crate::factory::OpenStore;
 use crate::lineage::Mark;
+use crate::migrate::Schema;
 use crate::reader::SqliteReader;
 use crate::space::Known;
-use crate::{schema, write};
+use crate::write;
 
 /// The owner of one environment.
 #[derive(Debug)]
@@ -116,8 +117,7 @@ impl SqliteStore {
     /// Claims the number of a lost commit on a new connection. The old one stays until that is done: it keeps the log's
     /// index, in which the lost commit is not, so that its half-flushed frames are written over and never read.
     fn claim(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
-        let (mut connection, _) =
-            self.database.open(Missing::IsLost, self.open.cache_kib, schema::ENVIRONMENT)?;
+        let mut connection = self.database.open(Missing::IsLost, self.open.cache_kib, Schema::Environment)?;
         Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
         begin(&connection)?;
         let claimed =

@@ -352,12 +352,12 @@ fn remove_dedup(connection: &Connection, keys: &[DedupKey]) -> Result<(), Error>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::schema;
+    use crate::migrate::Schema;
 
     /// B-trees that a statement may write: the table and indexes.
     fn written(sql: &str) -> usize {
         let connection = Connection::open_in_memory().expect("memory opens");
-        connection.execute_batch(schema::ENVIRONMENT).expect("the schema is valid");
+        Schema::Environment.migrate(&connection, None).expect("the schema is valid");
         let mut statement = connection.prepare(&format!("explain {sql}")).expect("it is valid");
         let steps = statement.raw_query().mapped(|row| row.get::<_, String>(1));
         steps.filter(|step| step.as_ref().is_ok_and(|step| step == "OpenWrite")).count()

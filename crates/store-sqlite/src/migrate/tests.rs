@@ -1,0 +1,195 @@
+//! Migrates files written by a release. Unit-test builds append two steps that move every payload out of its table and back,
+//! so that a step which is skipped, repeated or half applied loses rows or fails.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use millpond_core::id::Incarnation;
+use millpond_store::{Snapshots as _, StoreFactory as _};
+use rusqlite::config::DbConfig;
+use rusqlite::types::Value;
+use sha2::{Digest as _, Sha256};
+use tempfile::TempDir;
+
+use super::*;
+use crate::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
+
+pub(super) const MOVE_ROWS_OUT: Step = Step {
+    catalogue: "create table moved as select * from environment; delete from environment",
+    environment: "create table moved_message as select * from message; delete from message;
+                  create table moved_chunk as select * from chunk; delete from chunk",
+};
+pub(super) const MOVE_ROWS_BACK: Step = Step {
+    catalogue: "insert into environment select * from moved; drop table moved",
+    environment: "insert into message select * from moved_message; drop table moved_message;
+                  insert into chunk select * from moved_chunk; drop table moved_chunk",
+};
+
+const NAME: &str = "orgs/default/projects/default/envs/default";
+
+/// A data directory and its backup, in layout 5.
+struct Released {
+    root: TempDir,
+    data: PathBuf,
+    backup: PathBuf,
+}
+
+impl Released {
+    fn unpack() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/fixtures/09e60e5/stored.tar.gz");
+        assert!(Command::new("tar").args(["-xzf", archive]).current_dir(&root).status().unwrap().success());
+        Self { data: root.path().join("data"), backup: root.path().join("backup"), root }
+    }
+
+    fn payloads(&self) -> Vec<Value> {
+        let payloads = payloads(&connect(&self.backup.join("1.sqlite")));
+        assert!(payloads.len() > 10);
+        payloads
+    }
+
+    #[track_caller]
+    fn assert_migrated(&self, connection: &Connection) {
+        assert_eq!(get(connection, "user_version"), Ok(LAYOUT));
+        assert!(payloads(connection) == self.payloads(), "the payloads differ");
+    }
+}
+
+fn connect(path: &Path) -> Connection {
+    let connection = Connection::open(path).unwrap();
+    connection.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true).unwrap();
+    connection
+}
+
+fn payloads(connection: &Connection) -> Vec<Value> {
+    let sql = "select data from message union all select data from chunk order by 1";
+    connection.prepare(sql).unwrap().query_map([], |row| row.get(0)).unwrap().map(Result::unwrap).collect()
+}
+
+fn open(data: &Path) -> Result<SqliteFactory, StoreError> {
+    SqliteFactory::open(data, SqliteSettings::default())
+}
+
+fn database(factory: &SqliteFactory) -> crate::connection::Database {
+    factory.place().database_of(NAME).unwrap().unwrap()
+}
+
+/// The bytes of a database and of its write-ahead log.
+fn contents(path: &Path) -> [Vec<u8>; 2] {
+    [fs::read(path).unwrap(), fs::read(path.with_extension("sqlite-wal")).unwrap_or_default()]
+}
+
+#[test]
+fn released_steps_are_unchanged() {
+    let released = ["f4530e8227d081b91bb4e4723edbf86031111ce15c10022699015a2310794477"];
+    for (step, expected) in STEPS.iter().zip(released) {
+        assert_eq!(format!("{:x}", Sha256::digest([step.catalogue, step.environment].concat())), expected);
+    }
+}
+
+#[test]
+fn the_catalogue_migrates_at_startup_and_an_environment_when_it_opens() {
+    let released = Released::unpack();
+    let factory = open(&released.data).unwrap();
+    assert_eq!(get(&connect(&released.data.join("catalogue.sqlite")), "user_version"), Ok(LAYOUT));
+    assert_eq!(factory.place().catalogue.names().unwrap().len(), 2);
+    factory.open(NAME).unwrap();
+    released.assert_migrated(&connect(&database(&factory).path));
+}
+
+#[test]
+fn restore_and_export_migrate_a_copy_of_the_backup() {
+    let released = Released::unpack();
+    let before = contents(&released.backup.join("1.sqlite"));
+    let backup = SqliteBackup::open(&released.backup).unwrap();
+    let factory = open(&released.root.path().join("restored")).unwrap();
+    factory.restore(&backup, &[NAME.to_owned()], Incarnation(0), |_| {}).unwrap();
+    released.assert_migrated(&connect(&database(&factory).path));
+    released.assert_migrated(&backup.open_checked(NAME).unwrap());
+    assert!(contents(&released.backup.join("1.sqlite")) == before, "the backup changed");
+}
+
+#[test]
+fn an_environment_that_has_not_migrated_yet_can_be_exported_and_backed_up() {
+    let released = Released::unpack();
+    let head = |path| SqliteSnapshots::open(path).unwrap().snapshot(NAME).unwrap().head().counts;
+    assert_eq!(head(&released.data), head(&released.backup));
+
+    let to = released.root.path().join("new-backup");
+    let mut backup = open(&released.data).unwrap().begin_backup(&to).unwrap();
+    backup.copy_closed(NAME, &mut |_| {}).unwrap();
+    backup.add(NAME).unwrap();
+    backup.finish().unwrap();
+    released.assert_migrated(&connect(&to.join("1.sqlite")));
+}
+
+#[test]
+fn a_failed_step_is_rolled_back() {
+    let released = Released::unpack();
+    let factory = open(&released.data).unwrap();
+    let connection = connect(&database(&factory).path);
+    connection.execute_batch("create table moved_chunk (obstacle)").unwrap();
+    assert!(factory.open(NAME).is_err());
+    assert!(payloads(&connection) == released.payloads(), "the payloads differ");
+    connection.execute_batch("drop table moved_chunk").unwrap();
+    factory.open(NAME).unwrap();
+    released.assert_migrated(&connection);
+}
+
+#[test]
+fn data_from_a_newer_version_is_refused_untouched() {
+    let released = Released::unpack();
+    let assert_newer = |error: StoreError| assert!(error.to_string().contains("newer version"), "{error}");
+    let environment = database(&open(&released.data).unwrap()).path;
+    for path in [environment, released.data.join("catalogue.sqlite")] {
+        // In another journal mode, merely configuring the connection would rewrite the header.
+        let newer = format!("pragma journal_mode = delete; pragma user_version = {}", LAYOUT + 1);
+        Connection::open(&path).unwrap().execute_batch(&newer).unwrap();
+        let before = contents(&path);
+        assert_newer(open(&released.data).and_then(|factory| factory.open(NAME).map(drop)).unwrap_err());
+        assert_newer(
+            SqliteSnapshots::open(&released.data).and_then(|all| all.snapshot(NAME).map(drop)).unwrap_err(),
+        );
+        assert!(contents(&path) == before, "{} changed", path.display());
+    }
+    let manifest = released.backup.join("backup.json");
+    fs::write(&manifest, fs::read_to_string(&manifest).unwrap().replace("\"layout\": 5", "\"layout\": 999"))
+        .unwrap();
+    assert_newer(SqliteBackup::open(&released.backup).unwrap_err());
+}
+
+#[cfg(feature = "power-cut")]
+#[test]
+fn a_power_cut_at_any_write_of_a_migration_loses_nothing() {
+    use std::collections::BTreeSet;
+
+    use crate::power_cut::Disk;
+
+    let released = Released::unpack();
+    let disk = Disk::new().unwrap();
+    let files = disk.read_directory(&released.data).unwrap();
+    let start = || {
+        let factory = disk.factory(SqliteSettings { assume_restart: true, ..SqliteSettings::default() })?;
+        factory.open(NAME).map(|_| factory)
+    };
+    disk.restore(&files);
+    let expected = start().unwrap().dump(NAME).unwrap();
+    let mut layouts_after_cuts = BTreeSet::new();
+    let mut random = 0;
+    for cut in 0..disk.operations() {
+        disk.restore(&files);
+        disk.fail_after(cut);
+        drop(start());
+        disk.power_cut(&mut || {
+            random += 1;
+            millpond_core::mix(random)
+        });
+        let survivor = database(&disk.factory(SqliteSettings::default()).unwrap());
+        layouts_after_cuts.insert(get(&survivor.open_reader(0).unwrap(), "user_version").unwrap());
+        let factory = start().unwrap();
+        released.assert_migrated(&survivor.open_reader(0).unwrap());
+        assert!(factory.dump(NAME).unwrap() == expected, "rows differ after a cut at operation {cut}");
+    }
+    assert_eq!(layouts_after_cuts, (FIRST_LAYOUT..=LAYOUT).collect());
+}
