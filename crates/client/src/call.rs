@@ -11,11 +11,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
-use crate::retry::RetryPolicy;
+use crate::retry::{RETRY_AFTER_MAX, RetryPolicy};
 use crate::transport::{Reply, Transport};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The server keeps keys with this prefix for [`RETRY_KEY_WINDOW`] instead of a day.
+const RETRY_KEY_PREFIX: &str = "millpond-retry-";
+const RETRY_KEY_WINDOW: Duration = Duration::from_secs(600);
 
 /// What RFC 3986 leaves unreserved stays as it is.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -32,6 +36,8 @@ pub(crate) struct Call {
     /// Path and query.
     target: String,
     has_query: bool,
+    /// Whether an idempotency key is generated when the call is made.
+    needs_key: bool,
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Bytes,
     answer_max: Duration,
@@ -55,11 +61,7 @@ impl Call {
 
     /// A call that changes something, under an idempotency key of its own.
     pub(crate) fn change(method: Method, path: &str) -> Self {
-        let key = uuid::Uuid::now_v7().to_string();
-        let key = HeaderValue::from_str(&key).expect("a UUID is made of letters, digits and hyphens");
-        let mut call = Self::new(method, path);
-        call.headers.push((IDEMPOTENCY_KEY, key));
-        call
+        Self { needs_key: true, ..Self::new(method, path) }
     }
 
     fn new(method: Method, path: &str) -> Self {
@@ -67,6 +69,7 @@ impl Call {
             method,
             target: path.to_owned(),
             has_query: false,
+            needs_key: false,
             headers: Vec::new(),
             body: Bytes::new(),
             answer_max: ANSWER_MAX,
@@ -75,7 +78,7 @@ impl Call {
 
     /// Takes another idempotency key.
     pub(crate) fn key(self, key: &str) -> Result<Self, Error> {
-        self.header(IDEMPOTENCY_KEY, "idempotency_key", key)
+        Self { needs_key: false, ..self }.header(IDEMPOTENCY_KEY, "idempotency_key", key)
     }
 
     /// A header in place of the one of that name; `field` names it in a refusal.
@@ -151,9 +154,12 @@ impl Call {
 
     /// Makes the call, several times if that may help.
     pub(crate) async fn reply(&self, transport: &Transport, retry: &RetryPolicy) -> Result<Reply, Error> {
+        let key = self.generated_key(retry);
         let mut made = 0;
         loop {
-            let error = match transport.exchange(self.request(transport)?, self.answer_max).await {
+            let mut request = self.request(transport)?;
+            request.headers_mut().extend(key.clone().map(|key| (IDEMPOTENCY_KEY, key)));
+            let error = match transport.exchange(request, self.answer_max).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
@@ -161,6 +167,17 @@ impl Call {
             let Some(wait) = retry.wait(made, &error, fastrand::f64()) else { return Err(error) };
             tokio::time::sleep(wait).await;
         }
+    }
+
+    /// Generates a short-lived key, or an ordinary one if the retries could outlast that.
+    fn generated_key(&self, retry: &RetryPolicy) -> Option<HeaderValue> {
+        self.needs_key.then(|| {
+            let one_try = self.answer_max.saturating_add(RETRY_AFTER_MAX).saturating_add(retry.cap);
+            let prefix =
+                if one_try.saturating_mul(retry.tries) < RETRY_KEY_WINDOW { RETRY_KEY_PREFIX } else { "" };
+            HeaderValue::try_from(format!("{prefix}{}", uuid::Uuid::now_v7()))
+                .expect("the key is printable ASCII")
+        })
     }
 
     fn request(&self, transport: &Transport) -> Result<Request<Full<Bytes>>, Error> {
@@ -195,10 +212,23 @@ mod tests {
     #[test]
     fn a_change_has_one_key_and_a_given_one_takes_its_place() {
         let call = Call::change(Method::POST, "/");
-        assert_eq!(call.headers.len(), 1);
+        assert!(call.generated_key(&RetryPolicy::default()).is_some());
         let keyed = call.clone().key("mine").expect("a key");
+        assert!(keyed.generated_key(&RetryPolicy::default()).is_none());
         assert_eq!(keyed.headers, [(IDEMPOTENCY_KEY, HeaderValue::from_static("mine"))]);
         assert!(call.key("a\nb").is_err());
         assert!(Call::harmless("/").headers.is_empty());
+    }
+
+    #[test]
+    fn a_generated_key_outlives_every_retry() {
+        let is_short = |call: &Call, retry| {
+            call.generated_key(&retry)
+                .is_some_and(|key| key.as_bytes().starts_with(RETRY_KEY_PREFIX.as_bytes()))
+        };
+        let (call, default) = (Call::change(Method::POST, "/"), RetryPolicy::default());
+        assert!(is_short(&call, default));
+        assert!(!is_short(&call, RetryPolicy { tries: u32::MAX, ..default }));
+        assert!(!is_short(&call.within(BULK_ANSWER_MAX), default));
     }
 }

@@ -36,6 +36,10 @@ pub const TOPIC_RETENTION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600)
 pub const RETENTION_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 /// The maximum time for which an idempotency key is kept.
 pub const IDEMPOTENCY_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
+/// The prefix of idempotency keys that a client generates only to make its own retries safe.
+pub const RETRY_KEY_PREFIX: &str = "millpond-retry-";
+/// How long a key with [`RETRY_KEY_PREFIX`] is kept. Clients key every send, so a day of these would outweigh the messages.
+pub const RETRY_KEY_WINDOW: Duration = Duration::from_secs(600);
 /// The maximum length of an idempotency key, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// The maximum backoff, before jitter.
@@ -101,7 +105,8 @@ pub struct CoreSettings {
     pub due_per_batch: usize,
     /// The same limit while commands are waiting, so that background work adds little latency. Default: 25.
     pub due_per_busy_batch: usize,
-    /// Live remembered calls, sends among them; beyond it calls with a new key are refused.
+    /// The maximum number of stored idempotency keys; beyond it, calls with a new key are refused. Keys live on disk, so by
+    /// default only storage limits them.
     pub dedup_keys: u64,
     /// The quota on messages in any state. Sends beyond it are rejected. Default: unlimited.
     pub messages: u64,
@@ -149,7 +154,7 @@ impl Default for CoreSettings {
             cached_rows: 200_000,
             due_per_batch: 1_000,
             due_per_busy_batch: 25,
-            dedup_keys: 10_000_000,
+            dedup_keys: u64::MAX,
             messages: u64::MAX,
             bytes: u64::MAX,
             browse_bytes: 8 * 1024 * 1024,

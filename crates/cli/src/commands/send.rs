@@ -228,7 +228,11 @@ impl Send {
     }
 
     fn options(&self, key: String) -> SendOptions {
-        SendOptions { delay: self.delay, priority: self.priority, ttl: self.ttl, idempotency_key: Some(key) }
+        // Only a send of a file, or under the user's key, can be resumed. Any other takes the client's short-lived key.
+        let is_resumable =
+            self.idempotency_key.is_some() || self.file.as_ref().is_some_and(|file| file != "-");
+        let idempotency_key = is_resumable.then_some(key);
+        SendOptions { delay: self.delay, priority: self.priority, ttl: self.ttl, idempotency_key }
     }
 
     fn tell(&self, ids: &[String]) -> Outcome<()> {

@@ -9,6 +9,7 @@ use millpond_client::{
     RetryPolicy, SendOptions, Tally, Worker, WorkerEvent,
 };
 use millpond_test_stores::new_store;
+use millpond_test_wait::eventually_async;
 use tokio::sync::{Semaphore, watch};
 
 use crate::server::Server;
@@ -238,9 +239,7 @@ async fn a_worker_that_waits_is_stopped_at_once() {
         async move { worker.run(stop, async |_| Ok(())).await }
     });
     send(&server, 1).await;
-    while unfinished(&server).await > 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the queue drains", async || unfinished(&server).await == 0).await;
     stop.cancel();
     assert_eq!(run.await.expect("no panic").expect("it works").acked, 1);
     server.stop().await;

@@ -1,6 +1,7 @@
-//! Does a call once: the same key again gets the first answer, as long as it is remembered. Checks in order: key, a
-//! call that waits, key seen before, number of keys, then those of the call. What is remembered is part of the commit of
-//! the work.
+//! Idempotent calls: a repeated key returns the first response until the key expires. The response is stored in the same
+//! commit as the call's effects.
+
+use std::time::Duration;
 
 use crate::apply::Stop;
 use crate::change::RowKey;
@@ -16,6 +17,15 @@ use crate::state::Core;
 /// Under what a call is remembered that is no send.
 pub(super) fn call_key(idempotency: &Idempotency) -> DedupKey {
     DedupKey { queue: None, key: idempotency.key.clone() }
+}
+
+/// Returns the longest time for which a key is kept.
+pub(super) fn window_max(key: &str) -> Duration {
+    if key.starts_with(limits::RETRY_KEY_PREFIX) {
+        limits::RETRY_KEY_WINDOW
+    } else {
+        limits::IDEMPOTENCY_WINDOW_MAX
+    }
 }
 
 impl Core {
@@ -35,7 +45,7 @@ impl Core {
         }
         let outcome = self.dispatch(command, stamp)?;
         if let Some(answer) = Remembered::of(command, &outcome) {
-            let expires_at = stamp.now.plus(limits::IDEMPOTENCY_WINDOW_MAX);
+            let expires_at = stamp.now.plus(window_max(&key.key));
             self.remember(DedupRow { key, digest: idempotency.digest, answer, expires_at });
         }
         Ok(outcome)

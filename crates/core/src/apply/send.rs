@@ -178,7 +178,7 @@ impl Core {
     ) {
         let Some(idempotency) = &send.idempotency else { return };
         let own = send.messages.iter().filter_map(|message| message.time_to_live).min();
-        let window = self.idempotency_window(number, own);
+        let window = self.idempotency_window(number, &idempotency.key, own);
         let sent = SentIds {
             sent_at: now,
             first_sequence: first,
@@ -193,14 +193,18 @@ impl Core {
         });
     }
 
-    /// How long a send is remembered whose messages live so long, if they say so.
-    pub(super) fn idempotency_window(&self, number: QueueNumber, own: Option<Duration>) -> Duration {
+    /// Returns how long a send's key is kept. `own` is the shortest time to live among its messages.
+    pub(super) fn idempotency_window(
+        &self,
+        number: QueueNumber,
+        key: &str,
+        own: Option<Duration>,
+    ) -> Duration {
         let queue = self.queues.get(&number);
         let retention = queue.and_then(|queue| queue.row.spec.retention);
         // On a topic each message may have a retention of its own.
         let own = own.filter(|_| queue.is_some_and(|queue| queue.row.role.is_log()));
-        let shortest = [retention, own, Some(limits::IDEMPOTENCY_WINDOW_MAX)];
-        shortest.into_iter().flatten().min().unwrap_or(limits::IDEMPOTENCY_WINDOW_MAX)
+        [retention, own].into_iter().flatten().fold(super::idempotency::window_max(key), Duration::min)
     }
 }
 

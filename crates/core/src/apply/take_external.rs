@@ -156,7 +156,7 @@ impl Core {
 
     fn remember_external(&mut self, number: QueueNumber, send: &ExternalSend, now: Timestamp) {
         let Some(key) = &send.key else { return };
-        let window = self.idempotency_window(number, send.content.time_to_live);
+        let window = self.idempotency_window(number, key, send.content.time_to_live);
         self.remember(DedupRow {
             key: DedupKey { queue: Some(number), key: key.clone() },
             digest: 0,

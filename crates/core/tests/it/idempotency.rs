@@ -106,3 +106,18 @@ fn a_queue_made_again_knows_no_keys() {
         -> sent",
     );
 }
+
+#[test]
+fn a_retry_key_is_kept_for_ten_minutes() {
+    check(
+        "create jobs
+        send a key=millpond-retry-1
+        -> sent
+        after 599
+        send b key=millpond-retry-1
+        -> repeated a
+        after 1
+        send c key=millpond-retry-1
+        -> sent",
+    );
+}

@@ -3,7 +3,6 @@
 use millpond_core::Outcome;
 use millpond_core::command::{Command, Idempotency, Once};
 use millpond_core::id::MessageId;
-use millpond_core::limits::IDEMPOTENCY_WINDOW_MAX;
 use millpond_core::outcome::{Stale, Tally, WhyStale};
 use millpond_core::row::DedupRow;
 use millpond_core::time::Timestamp;
@@ -114,7 +113,7 @@ impl Auditor {
         if !is_remembered(&once.command, answered.outcome) {
             return;
         }
-        let until = |stamp: Timestamp| stamp.plus(IDEMPOTENCY_WINDOW_MAX);
+        let until = |stamp: Timestamp| stamp.plus(super::dedup::window_of(&once.idempotency.key));
         let call = RememberedCall {
             digest: once.idempotency.digest,
             answer: remembered(&once.command, answered.outcome),

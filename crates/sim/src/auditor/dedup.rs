@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millpond_core::command::Send;
 use millpond_core::id::MessageId;
-use millpond_core::limits::IDEMPOTENCY_WINDOW_MAX;
+use millpond_core::limits::{IDEMPOTENCY_WINDOW_MAX, RETRY_KEY_PREFIX, RETRY_KEY_WINDOW};
 use millpond_core::outcome::Sent;
 use millpond_core::spec::QueueSpec;
 use millpond_core::time::Timestamp;
@@ -22,10 +22,14 @@ pub struct Remembered {
     pub expires_at: Timestamp,
 }
 
-/// How long a queue remembers a key.
-pub(super) fn remembered_until(spec: &QueueSpec, sent_at: Timestamp) -> Timestamp {
-    let window = spec.retention.unwrap_or(IDEMPOTENCY_WINDOW_MAX).min(IDEMPOTENCY_WINDOW_MAX);
-    sent_at.plus(window)
+/// Returns the longest time for which a key is kept.
+pub(super) fn window_of(key: &str) -> Duration {
+    if key.starts_with(RETRY_KEY_PREFIX) { RETRY_KEY_WINDOW } else { IDEMPOTENCY_WINDOW_MAX }
+}
+
+/// Returns when a queue forgets a key.
+pub(super) fn remembered_until(spec: &QueueSpec, key: &str, sent_at: Timestamp) -> Timestamp {
+    sent_at.plus(spec.retention.unwrap_or(Duration::MAX).min(window_of(key)))
 }
 
 /// How long a topic remembers the key of a send at most: no longer than its messages live.
@@ -72,7 +76,7 @@ impl Auditor {
             send.queue
         );
         let sent_at = sent.ids.first().map_or(Timestamp::ZERO, |id| id.sent_at);
-        let by_queue = remembered_until(&queue.spec, sent_at);
+        let by_queue = remembered_until(&queue.spec, &idempotency.key, sent_at);
         let by_messages = sent_at.plus(shortest_life(send));
         let expires_at = if queue.role.is_log() { by_queue.min(by_messages) } else { by_queue };
         let remembered = Remembered { digest: idempotency.digest, ids: Some(sent.ids.clone()), expires_at };

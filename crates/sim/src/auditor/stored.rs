@@ -294,7 +294,8 @@ impl Auditor {
         for row in &dump.dedup {
             let (Some(number), Remembered::Sent(sent)) = (row.key.queue, &row.answer) else { continue };
             let Some(queue) = self.queues.get(&number) else { continue };
-            let mut windows = queue.specs_since(0).map(|spec| remembered_until(spec, sent.sent_at));
+            let mut windows =
+                queue.specs_since(0).map(|spec| remembered_until(spec, &row.key.key, sent.sent_at));
             // On a topic a message may have had a shorter life of its own.
             let is_log = queue.role.is_log();
             let allowed = windows.any(|window| row.expires_at == window || is_log && row.expires_at < window);

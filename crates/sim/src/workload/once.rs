@@ -55,8 +55,11 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let command = Box::new(scene.generate(kind));
     // No two calls have the same digest, and none the next one's.
     let digest = u128::from(scene.workload.token()) * 2;
-    let key =
-        if scene.random.chance(20) { String::new() } else { format!("call {}", scene.random.below(KEYS)) };
+    let key = if scene.random.chance(20) {
+        String::new()
+    } else {
+        super::send::idempotency_key("call", scene.random.below(KEYS))
+    };
     let once = Once { idempotency: Idempotency { key: key.into(), digest }, command };
     scene.workload.calls.push(once.clone());
     Command::Once(once)

@@ -52,7 +52,7 @@ pub(super) fn draw(scene: &mut Scene<'_>) -> Send {
     let mut messages: Vec<_> = (0..count).map(|_| draw_message(scene, topical)).collect();
     let random = &mut *scene.random;
     let idempotency = random.chance(400).then(|| Idempotency {
-        key: format!("key {}", random.below(12)).into(),
+        key: idempotency_key("key", random.below(12)).into(),
         digest: u128::from(random.below(2)),
     });
     let mut send = Send { queue, messages: Vec::new(), idempotency };
@@ -135,4 +135,10 @@ pub(super) fn may_be_refused(
         Rejection::DedupLimit { limit } => send.idempotency.is_some() && auditor.keys_may_be_full(*limit),
         _ => false,
     }
+}
+
+/// Names an idempotency key. Every fourth is a short-lived retry key.
+pub(super) fn idempotency_key(kind: &str, number: u64) -> String {
+    let prefix = if number % 4 == 3 { millpond_core::limits::RETRY_KEY_PREFIX } else { "" };
+    format!("{prefix}{kind} {number}")
 }
