@@ -31,6 +31,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 /// Looks that found nothing before it sleeps.
 const LOOKS_BEFORE_SLEEP: u32 = 5;
 const LOOK_AT_LEAST_EVERY: Duration = Duration::from_millis(250);
+const _: () =
+    assert!(LOOK_AT_LEAST_EVERY.as_millis() <= 500, "a lost notification may cost at most a second");
 /// Environments in which commands wait for longer are told again.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
 /// Of how many transactions one look asks where they wrote. After more than that all environments are looked at.

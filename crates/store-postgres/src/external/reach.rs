@@ -76,8 +76,10 @@ impl Reach {
     }
 }
 
-/// The database is told how far the intake was read when so many commands were taken in since: an owner that begins walks over no more.
-const STORE_EVERY: usize = 1_000;
+/// Commands ingested between two writes of the reach. The stored reach lags by up to this many plus the page that was being
+/// ingested (about 512), which keeps the total under 1,000. A starting server scans that stretch twice: in the watcher and in its
+/// first read.
+const STORE_EVERY: usize = 250;
 
 /// The reach of one environment, as its readers know it.
 #[derive(Debug, Default)]

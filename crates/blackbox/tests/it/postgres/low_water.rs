@@ -1,5 +1,6 @@
 //! A transaction that is open keeps what is gone from being removed. A server that starts beside one does not walk over it.
 
+use millpond_test_wait::eventually;
 use serde_json::json;
 
 use super::{QUEUE, World, event, number};
@@ -45,7 +46,9 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_is_gone() {
     // What a session has read is counted at its end. The first server knew both orders without reading.
     let mut session = world.session();
     let orders = "from pg_stat_user_indexes where indexrelname in ('delivery_ready', 'delivery_due')";
-    while number(&mut session, &format!("select count(*) {orders} and idx_scan > 0")) < 2 {}
+    eventually("the scans are counted", || {
+        number(&mut session, &format!("select count(*) {orders} and idx_scan > 0")) >= 2
+    });
     let walked = number(&mut session, &format!("select sum(idx_tup_read)::bigint {orders}"));
     println!("{walked} index entries of {READ_WITHOUT} were read");
     assert!(walked < READ_MAX, "{walked} index entries were read");
@@ -54,7 +57,7 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_is_gone() {
 
 /// Messages by SQL that come and go.
 const SENT: i64 = 6_000;
-/// The pace at which the database is told how far the intake was read, and as much again for what the server reads besides.
+/// The stored mark lags by fewer than 1,000 sends. The watcher and the first read each scan from it once.
 const INTAKE_READ_MAX: i64 = 2_000;
 
 #[test]
@@ -66,12 +69,13 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_sql_sent_before()
         .expect("it has a snapshot");
     let mut session = world.session();
     let send = format!("select millpond.send('{QUEUE}', '1') from generate_series(1, 100)");
-    for _ in 0..SENT / 100 {
-        session.batch_execute(&send).expect("they are sent");
-    }
+    let numbered = format!("select pg_current_xact_id()::text::bigint, count(id) from ({send}) sent(id)");
+    let transactions: Vec<_> = (0..SENT / 100).map(|_| number(&mut session, &numbered)).collect();
     let taken = format!("select total_sent - 1 from millpond.stats where queue = '{QUEUE}'");
-    while number(&mut session, &taken) < SENT {}
+    eventually("all sends are ingested", || number(&mut session, &taken) >= SENT);
     server.stop();
+    let mark = number(&mut session, "select max(since) from millpond.intake_reach");
+    let lag = 100 * transactions.iter().filter(|transaction| **transaction >= mark).count();
     let order = "from pg_stat_user_indexes where indexrelname = 'intake_environment'";
     let read = format!("select sum(idx_tup_read)::bigint {order}");
     let scans = format!("select sum(idx_scan)::bigint {order}");
@@ -80,12 +84,12 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_sql_sent_before()
     let server = world.launch.start();
     let mut client = server.client();
     session.batch_execute(&send).expect("they are sent");
-    while number(&mut session, &taken) < SENT + 100 {}
+    eventually("all sends are ingested", || number(&mut session, &taken) >= SENT + 100);
     assert!(!client.lease(QUEUE, 1, 0).expect("they are there").is_empty());
     server.stop();
-    while number(&mut session, &scans) == before.1 {}
+    eventually("the scans are counted", || number(&mut session, &scans) != before.1);
     let walked = settled(&mut session, &read) - before.0;
-    println!("{walked} index entries of {SENT} were read");
+    println!("{walked} index entries of {SENT} were read; the stored mark was {lag} sends behind");
     assert!(walked < INTAKE_READ_MAX, "{walked} index entries were read");
     old.batch_execute("rollback").expect("it was open all the time");
 }
@@ -93,6 +97,6 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_sql_sent_before()
 /// A count of the database once no session of a server is left that could add to it.
 fn settled(session: &mut postgres::Client, count: &str) -> i64 {
     let others = "select count(*) from pg_stat_activity where application_name like 'millpond%'";
-    while number(session, others) > 0 {}
+    eventually("the server has disconnected", || number(session, others) == 0);
     number(session, count)
 }
