@@ -2,6 +2,7 @@
 
 mod recovery;
 mod standby;
+mod template;
 
 use std::ffi::OsStr;
 use std::fs;
@@ -27,6 +28,8 @@ const PORTS: std::ops::Range<u32> = 20_000..30_000;
 /// Somebody else may take a port between the look and the start.
 const TRIES: u32 = 10;
 const TAKEN: &str = "Address already in use";
+const INITDB_OPTIONS: [&str; 8] =
+    ["--username", ROLE, "--auth", "trust", "--encoding", "UTF8", "--locale", "C"];
 
 pub use recovery::{Base, Moment};
 
@@ -254,14 +257,10 @@ impl Cluster {
         self.directory.join("log")
     }
 
-    fn initialize(&self) -> anyhow::Result<()> {
-        self.initialize_with(&[])
-    }
-
     fn initialize_with(&self, further: &[&OsStr]) -> anyhow::Result<()> {
         let mut initdb = self.installation.command("initdb");
         initdb.current_dir(&self.directory).arg("--pgdata").arg(self.data_dir());
-        initdb.args(["--username", ROLE, "--auth", "trust", "--encoding", "UTF8", "--locale", "C"]);
+        initdb.args(INITDB_OPTIONS);
         // No promise has been given yet that a loss of power could break.
         initdb.args(["--no-sync"]).args(further);
         let output = initdb.output().with_context(|| format!("{initdb:?} cannot be run"))?;

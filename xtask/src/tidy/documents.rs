@@ -26,8 +26,7 @@ pub(super) fn check(root: &Path, file: &SourceFile, findings: &mut Vec<Finding>)
             }
         }
     }
-    let change = file.path.starts_with("changes");
-    if titles != 1 && !change {
+    if titles != 1 {
         findings.push(Finding(format!("{path}:1: has {titles} titles, wants one")));
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
         }
         let tests = path.contains("/tests/") || index >= production;
         if tests && (text.contains(&sleeps) || text.contains(&sleeps_async)) {
-            report(index + 1, "a test that sleeps: move a clock or wait for a signal");
+            report(index + 1, "a test that sleeps: move a clock or use eventually()");
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::{Finding, SourceFile};
 
 /// Which of our crates each crate may name under `[dependencies]`. A new entry is a change of architecture.
-const ALLOWED: [(&str, &[&str]); 19] = [
+const ALLOWED: [(&str, &[&str]); 20] = [
     ("api", &[]),
     ("bench", &["core", "engine", "load", "store", "store-sqlite"]),
     ("blackbox", &["api", "core", "store", "store-sqlite", "test-postgres", "test-wait"]),
@@ -23,6 +23,7 @@ const ALLOWED: [(&str, &[&str]); 19] = [
         ],
     ),
     ("client", &[]),
+    ("compat", &[]),
     ("core", &[]),
     ("engine", &["core", "store"]),
     ("load", &[]),

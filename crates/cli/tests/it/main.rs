@@ -11,6 +11,7 @@ mod moving;
 mod process;
 mod quick_starts;
 mod refusals;
+mod released;
 mod schema;
 mod sends;
 mod serving;

@@ -56,16 +56,23 @@ impl Cluster {
     pub fn load_dump(&self, database: &str, into: &Self, name: &str) -> anyhow::Result<()> {
         into.create_database(name)?;
         let dump = self.directory.join(crate::unique_name());
-        for (program, url, file) in
-            [("pg_dump", self.url(database), "--file"), ("psql", into.url(name), "--file")]
-        {
-            let mut command = self.installation.command(program);
-            command.current_dir(&self.directory).arg("--dbname").arg(url).arg(file).arg(&dump);
-            command.args((program == "psql").then_some("--set=ON_ERROR_STOP=1"));
-            let output = command.output().with_context(|| format!("{program} cannot be run"))?;
-            let said = String::from_utf8_lossy(&output.stderr);
-            ensure!(output.status.success(), "{program} has failed: {said}");
-        }
+        self.run_client(self.installation.command("pg_dump").arg("--file").arg(&dump), database)?;
+        into.load_file(name, &dump)
+    }
+
+    /// Runs a plain-text dump in a database.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a statement fails.
+    pub fn load_file(&self, database: &str, dump: &std::path::Path) -> anyhow::Result<()> {
+        let mut psql = self.installation.command("psql");
+        self.run_client(psql.arg("--set=ON_ERROR_STOP=1").stdin(std::fs::File::open(dump)?), database)
+    }
+
+    fn run_client(&self, command: &mut std::process::Command, database: &str) -> anyhow::Result<()> {
+        command.current_dir(&self.directory).arg("--dbname").arg(self.url(database));
+        let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
+        ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
         Ok(())
     }
 
