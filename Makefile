@@ -12,7 +12,7 @@ run:
 	@scripts/first-minute $(LISTEN)
 	@exec target/release/millpond serve --listen $(LISTEN) --data-dir $(DATA_DIR)
 
-# The quick gate before a commit: under five minutes once built.
+# Lints and all tests except those of the real binary.
 check:
 	@scripts/parts check
 
@@ -20,19 +20,19 @@ check:
 test:
 	@scripts/parts test
 
-# The long form: all seeds, hundreds of kills, fuzzers. Writes its report to docs/soak/.
+# The long runs: more seeds, repeats on PostgreSQL, hundreds of kills, fuzzers. Writes its report to target/soak.md.
 soak:
 	@scripts/soak
 
-# The figures of docs/benchmarks/, on an otherwise idle machine.
+# The figures of docs/benchmarks.md, on an otherwise idle machine.
 bench:
 	cargo build --release --package millpond-bench
 	target/release/millpond-bench report > target/bench.json
 
-# Millpond beside other queue servers, which it installs; writes docs/benchmarks/peers.md. OPTIONS="--rounds 1" is shorter.
+# Millpond beside other queue servers, which it installs. OPTIONS="--rounds 1" is shorter.
 bench-peers:
 	@scripts/bench-peers $(OPTIONS)
 
-# Millpond on PostgreSQL beside other queues there; writes docs/benchmarks/postgresql.md. OPTIONS="--rounds 1" is shorter.
+# Millpond on PostgreSQL beside other queues there. OPTIONS="--rounds 1" is shorter.
 bench-postgres:
 	@scripts/bench-postgres $(OPTIONS)

@@ -1,10 +1,7 @@
-//! Where the binaries under test come from.
+//! Locates the binaries under test, next to the test's own: `CARGO_BIN_EXE_…` exists only within one package.
 //!
-//! `CARGO_BIN_EXE_…` is only there for tests of the same package, so they are looked up beside the test itself:
-//! `target/PROFILE/deps/it-…` stands two levels below `target/PROFILE/millpond`. To never test a stale one, `cargo build`
-//! runs once per test process; over the whole workspace and with the example, so that cargo chooses the same features as
-//! in `cargo build --workspace --all-targets` and has nothing to compile after it. `MILLPOND_BIN` names a binary that is
-//! taken as it is.
+//! Each test process runs `cargo build` so that it never tests a stale binary, unless `MILLPOND_TEST_BUILT` says that the caller
+//! has just built them, as `scripts/parts` does. `MILLPOND_BIN` names another server binary to test.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -39,7 +36,9 @@ fn built() -> &'static Path {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(|| {
         let directory = profile();
-        build(directory.file_name().and_then(|name| name.to_str()).expect("the profile's name"));
+        if std::env::var_os("MILLPOND_TEST_BUILT").is_none() {
+            build(directory.file_name().and_then(|name| name.to_str()).expect("the profile's name"));
+        }
         directory
     })
 }
@@ -57,7 +56,7 @@ fn build(profile_directory: &str) {
     let status = command
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .args(["build", "--quiet", "--workspace", "--bin", "millpond", "--example", "unflushed"])
-        .args(["--profile", profile])
+        .args(["--all-features", "--profile", profile])
         .status()
         .expect("cargo can be run");
     assert!(status.success(), "the server cannot be built");

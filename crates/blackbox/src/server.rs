@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::thread::JoinHandle;
 
+use millpond_test_wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::binary;
@@ -185,15 +186,12 @@ impl Server {
     pub fn wait_until_read(&self, connection: &Connection) {
         let client = connection.local_address().expect("it is connected");
         let pair = format!(" {} {} ", hex(self.address), hex(client));
-        loop {
+        eventually("the server has read the request", || {
             let table = std::fs::read_to_string("/proc/net/tcp").expect("/proc/net/tcp can be read");
             let line = table.lines().find(|line| line.contains(&pair)).expect("the connection is there");
             let queues = line.split_ascii_whitespace().nth(4).expect("the queues");
-            if queues.ends_with(":00000000") {
-                return;
-            }
-            std::thread::yield_now();
-        }
+            queues.ends_with(":00000000")
+        });
     }
 
     /// SIGKILL, and waits for the end.

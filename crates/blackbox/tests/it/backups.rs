@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use millpond_blackbox::binary;
 use millpond_blackbox::client::{Client, event};
 use millpond_blackbox::server::Launch;
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 const QUEUE: &str = "work";
@@ -79,9 +80,7 @@ fn a_backup_under_full_load_ends_and_holds_what_was_answered_before() {
         })
         .collect();
     // Full load: every sender has been answered.
-    while sent.load(Ordering::Acquire) < 2 * SENDERS * BATCH {
-        std::thread::yield_now();
-    }
+    eventually("every sender has had a response", || sent.load(Ordering::Acquire) >= 2 * SENDERS * BATCH);
     let url = format!("http://{}", server.address());
     let made = millpond(&["backup", "--server", &url]);
     let meanwhile = sent.load(Ordering::Acquire);

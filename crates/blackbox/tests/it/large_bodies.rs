@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use millpond_blackbox::client::{Client, Counts, Delivery, Lease, event};
 use millpond_blackbox::http::{Connection, Request, Response};
 use millpond_blackbox::server::{Launch, Server};
+use millpond_test_wait::eventually;
 use rusqlite::{Connection as Database, OpenFlags};
 use serde_json::{Value, json};
 
@@ -28,8 +29,6 @@ const CHUNK_BYTES: usize = 256 << 10;
 /// Small sends by which the quiet server is measured.
 const QUIET_SENDS: usize = 1_000;
 const PIECE_BYTES: usize = 64 << 10;
-/// The removal of 400 chunks takes seconds at most; the bound is for one that hangs.
-const SWEPT_WITHIN: Duration = Duration::from_secs(60);
 
 const HEADERS: [(&str, &str); 5] = [
     ("content-type", "video/mp4"),
@@ -142,11 +141,10 @@ fn size(data_dir: &Path) -> [u64; 2] {
 
 /// Waits until so many rows are there; each look is a call that the server answers.
 fn wait_for_rows(client: &mut Client, data_dir: &Path, is_so: impl Fn([u64; 3]) -> bool) {
-    let begun = Instant::now();
-    while !is_so(rows(data_dir)) {
+    eventually("the expected rows are stored", || {
         client.counts(QUEUE).expect("counts");
-        assert!(begun.elapsed() < SWEPT_WITHIN, "messages, chunks, uploads: {:?}", rows(data_dir));
-    }
+        is_so(rows(data_dir))
+    });
 }
 
 fn start(launch: &Launch) -> (Server, Client) {

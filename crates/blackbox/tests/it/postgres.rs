@@ -20,11 +20,12 @@ mod settling;
 mod takeover;
 mod timelines;
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use millpond_blackbox::client::{Called, Client, Delivery, event};
 use millpond_blackbox::server::{Launch, Server};
 use millpond_test_postgres::{Cluster, Relay};
+use millpond_test_wait::eventually;
 use postgres::NoTls;
 use serde_json::{Value, json};
 
@@ -89,18 +90,12 @@ impl World {
     }
 }
 
-/// Asks until the answer is this one. What fails says that it will pass; what does not come in time has failed.
+/// Polls until a call returns `wanted`. Errors on the way must be retryable.
+#[track_caller]
 fn until<T: PartialEq + std::fmt::Debug>(wanted: &T, mut call: impl FnMut() -> Called<T>) {
-    let begun = Instant::now();
-    loop {
-        let answer = call();
-        match &answer {
-            Ok(answer) if answer == wanted => return,
-            Ok(_) => {}
-            Err(error) => ledger::assert_will_pass(error),
-        }
-        assert!(begun.elapsed() < LATEST, "not within {LATEST:?}: {answer:?} in place of {wanted:?}");
-    }
+    eventually(&format!("the result is {wanted:?}"), || {
+        call().inspect_err(ledger::assert_will_pass).is_ok_and(|result| result == *wanted)
+    });
 }
 
 /// Sends a message over HTTP.

@@ -77,6 +77,9 @@ pub(crate) fn check_node() {
 
 /// Installs exactly what the lock file says, unless that is there already.
 pub(crate) fn install_for_node(project: &Path) {
+    // Tests in other processes share the project.
+    let lock = fs::File::open(project.join("package.json")).expect("the project exists");
+    lock.lock().expect("it can be locked");
     let stamp = |path: &str| fs::metadata(project.join(path)).and_then(|found| found.modified()).ok();
     if stamp("node_modules/.package-lock.json") >= stamp("package-lock.json") {
         return;

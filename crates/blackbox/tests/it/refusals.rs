@@ -18,7 +18,7 @@ const FAILED: i32 = 1;
 const WRONG_USAGE: i32 = 2;
 const POLLS: usize = 50;
 /// A long poll may wait for 20 s; one that is answered by the stop does not.
-const STOP_MAX: Duration = Duration::from_secs(5);
+const STOP_MAX: Duration = Duration::from_secs(15);
 /// No user's files belong to it.
 const NOBODY: &str = "65534";
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use millpond_core::spec::QueueSpec;
 use millpond_engine::EngineSettings;
 use millpond_test_stores::new_store;
+use millpond_test_wait::eventually_async;
 
 use crate::support::{ENVIRONMENT, World, lease, leased, send};
 
@@ -31,14 +32,10 @@ async fn a_caller_that_leaves_spends_nothing() {
         let waiting = tokio::spawn(async move {
             engine.submit(ENVIRONMENT, lease("mail", Duration::from_secs(20))).await.map(drop)
         });
-        while world.view("mail").await.waiting == 0 {
-            tokio::task::yield_now().await;
-        }
+        eventually_async("a lease call waits", async || world.view("mail").await.waiting != 0).await;
         waiting.abort();
         assert!(waiting.await.is_err());
-        while world.view("mail").await.waiting > 0 {
-            tokio::task::yield_now().await;
-        }
+        eventually_async("no lease call waits", async || world.view("mail").await.waiting == 0).await;
     }
     world.send("mail", "hello").await;
     assert_eq!(world.lease("mail", 0).await[0].0.delivery_count, 1);
@@ -54,14 +51,10 @@ async fn a_caller_that_leaves_takes_no_room_and_holds_no_end_up() {
         let waiting = tokio::spawn(async move {
             engine.submit(ENVIRONMENT, lease("mail", Duration::from_secs(20))).await.map(drop)
         });
-        while world.view("mail").await.waiting == 0 {
-            tokio::task::yield_now().await;
-        }
+        eventually_async("a lease call waits", async || world.view("mail").await.waiting != 0).await;
         waiting.abort();
         assert!(waiting.await.is_err());
-        while world.view("mail").await.waiting > 0 {
-            tokio::task::yield_now().await;
-        }
+        eventually_async("no lease call waits", async || world.view("mail").await.waiting == 0).await;
     }
     world.engine.shut_down().await;
 }
@@ -73,9 +66,7 @@ async fn going_down_answers_waiting_calls_with_nothing() {
     let engine = world.engine.clone();
     let waiting =
         tokio::spawn(async move { engine.submit(ENVIRONMENT, lease("mail", Duration::from_secs(20))).await });
-    while world.view("mail").await.waiting == 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("a lease call waits", async || world.view("mail").await.waiting != 0).await;
     world.engine.shut_down().await;
     let answer = waiting.await.expect("task").expect("answer");
     assert!(matches!(answer.outcome, millpond_core::Outcome::Leased(grants) if grants.is_empty()));

@@ -15,6 +15,7 @@ use millpond_core::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
 use millpond_core::{Command, Outcome, Rejection};
 use millpond_engine::{BulkDone, BulkStep, BulkWalk, EngineSettings, Which};
 use millpond_test_stores::new_store;
+use millpond_test_wait::eventually_async;
 
 use crate::failures;
 use crate::support::{ENVIRONMENT, World};
@@ -307,9 +308,7 @@ async fn a_replay_whose_caller_leaves_stops_after_the_page_under_way() {
         let engine = world.engine.clone();
         async move { engine.replay(ENVIRONMENT, "jobs", ALL, None).await.map(drop) }
     });
-    while faults.begun.load(Ordering::SeqCst) == before {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("a commit starts", async || faults.begun.load(Ordering::SeqCst) != before).await;
     replay.abort();
     assert!(replay.await.is_err(), "its first page cannot have been answered");
     drop(held);

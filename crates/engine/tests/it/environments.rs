@@ -1,7 +1,7 @@
 //! Environments that open and close by themselves.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use millpond_core::Command;
 use millpond_core::command::{NewMessage, Send};
@@ -9,37 +9,18 @@ use millpond_core::row::{DataKind, MessageContent};
 use millpond_core::spec::QueueSpec;
 use millpond_engine::{EngineSettings, SurveyPage};
 use millpond_test_stores::new_store;
+use millpond_test_wait::eventually_async;
 
 use crate::support::{ENVIRONMENT, World};
 
-/// Enough for threads that have nothing else to do.
-const A_MOMENT: Duration = Duration::from_millis(200);
-/// Enough for a machine that is busy.
-const SOON: Duration = Duration::from_secs(30);
-
 impl World {
-    /// Waits for so many environments to be open, at most so long.
-    async fn are_open(&self, environments: u64, most: Duration) -> bool {
-        let begun = Instant::now();
-        while self.engine.stats().environments_open != environments {
-            if begun.elapsed() > most {
-                return false;
-            }
-            self.engine.nudge();
-            tokio::task::yield_now().await;
-        }
-        true
-    }
-
-    /// Lets the environment become idle and be closed.
+    /// Moves the clock in small steps until the idle environment closes. A pending sweep restarts the idle minute.
     async fn close(&self) {
-        // A sweep that was still owed when the minute was over is work, and another minute begins.
-        let mut minutes = 0;
-        while !self.are_open(0, A_MOMENT).await {
-            assert!(minutes < 30, "it is never idle");
-            minutes += 1;
-            self.pass(Duration::from_secs(61));
-        }
+        eventually_async("the environment closes", async || {
+            self.pass(Duration::from_secs(5));
+            self.engine.stats().environments_open == 0
+        })
+        .await;
     }
 }
 
@@ -54,11 +35,13 @@ async fn an_idle_environment_is_closed_and_opened_again_when_something_in_it_is_
     world.run(Command::Send(Send { queue: "mail".into(), messages: vec![message], idempotency: None })).await;
     world.close().await;
     world.pass(Duration::from_secs(3_600));
-    assert!(world.are_open(1, SOON).await, "what is due does not open it");
+    eventually_async("due work opens the environment", async || {
+        world.engine.nudge();
+        world.engine.stats().environments_open == 1
+    })
+    .await;
     // It is open before the page with what is due has been read.
-    while world.view("mail").await.counters.ready != 1 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the message is ready", async || world.view("mail").await.counters.ready == 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -123,12 +106,11 @@ async fn a_look_opens_nothing_and_closed_environments_are_remembered_while_there
 async fn watching_does_not_keep_an_environment_open() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
-    let mut looks = 0;
-    while !world.are_open(0, A_MOMENT).await {
-        assert!(looks < 120, "it is never idle");
-        looks += 1;
+    eventually_async("the environment closes", async || {
         world.pass(Duration::from_secs(15));
         let page = SurveyPage { after: None, most: 10, read_heads: true };
         world.engine.survey(ENVIRONMENT, page).await;
-    }
+        world.engine.stats().environments_open == 0
+    })
+    .await;
 }

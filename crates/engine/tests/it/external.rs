@@ -13,6 +13,7 @@ use millpond_core::spec::QueueSpec;
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome};
 use millpond_store::MemoryDisk;
+use millpond_test_wait::eventually_async;
 
 use crate::failures;
 use crate::support::{ENVIRONMENT, World, lease, leased};
@@ -53,9 +54,7 @@ async fn world() -> (World, MemoryDisk) {
 
 /// Waits until nothing is left in the intake.
 async fn until_taken(disk: &MemoryDisk) {
-    while !disk.dump(ENVIRONMENT).external.is_empty() {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the intake is empty", async || disk.dump(ENVIRONMENT).external.is_empty()).await;
 }
 
 /// Takes so many messages, waiting for them.
@@ -130,10 +129,11 @@ async fn what_was_committed_while_nobody_owned_it_is_taken_without_a_call() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_idle_environment_that_was_closed_is_opened_again() {
     let (world, disk) = world().await;
-    while !world.engine.environments_open().is_empty() {
+    eventually_async("the environment closes", async || {
         world.pass(Duration::from_secs(3600));
-        tokio::task::yield_now().await;
-    }
+        world.engine.environments_open().is_empty()
+    })
+    .await;
     send(&disk, &["hello"]);
     until_taken(&disk).await;
     assert_eq!(take(&world, 1).await, ["hello"]);
@@ -190,15 +190,12 @@ async fn failures_while_it_is_taken_in_neither_lose_nor_repeat_it() {
         let data = [format!("{round} a"), format!("{round} b")];
         send(&disk, &[&data[0], &data[1]]);
         sent.extend(data);
-        let mut turns = 0u32;
-        while !disk.dump(ENVIRONMENT).external.is_empty() {
-            turns += 1;
+        eventually_async("the intake is empty", async || {
             // A store that could not be opened is tried again in time.
-            if turns.is_multiple_of(5_000) {
-                world.pass(Duration::from_millis(20));
-            }
-            tokio::task::yield_now().await;
-        }
+            world.pass(Duration::from_millis(20));
+            disk.dump(ENVIRONMENT).external.is_empty()
+        })
+        .await;
     }
     assert_eq!(take(&world, sent.len()).await, sent);
     assert_eq!(world.view("mail").await.counters.messages(), 0);

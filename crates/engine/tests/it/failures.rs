@@ -15,6 +15,7 @@ use millpond_store::{
     StoreReader, StoreStats, Wake,
 };
 use millpond_test_stores::TestStore;
+use millpond_test_wait::eventually_async;
 
 use crate::support::{ENVIRONMENT, World, lease, send};
 use crate::uploads;
@@ -239,14 +240,11 @@ async fn commands_wait_while_a_store_cannot_be_opened_and_are_answered_when_it_c
         async move { engine.submit(ENVIRONMENT, send("mail", "kept")).await }
     });
     // Time passes slowly enough for the next try to come before callers are told to give up.
-    let mut turns = 0u32;
-    while !waiting.is_finished() {
-        turns += 1;
-        if turns.is_multiple_of(5_000) {
-            world.pass(Duration::from_millis(20));
-        }
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the call returns", async || {
+        world.pass(Duration::from_millis(20));
+        waiting.is_finished()
+    })
+    .await;
     waiting.await.expect("task").expect("answer");
     assert_eq!(world.lease("mail", 0).await.len(), 1);
 }
@@ -300,9 +298,7 @@ async fn a_read_that_fails_leaves_the_commits_under_way_in_doubt() {
     let before = faults.begun.load(Ordering::SeqCst);
     let mut sent = Box::pin(world.engine.submit(ENVIRONMENT, send("mail", "new")));
     begin(&mut sent).await;
-    while faults.begun.load(Ordering::SeqCst) == before {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("a commit starts", async || faults.begun.load(Ordering::SeqCst) != before).await;
     faults.unreadable.store(1, Ordering::SeqCst);
     // On a thread of its own: whoever finds the store failed waits for the commit.
     let acked = tokio::spawn({
@@ -335,10 +331,11 @@ async fn what_was_refused_while_the_store_was_away_is_not_done_when_it_is_back()
     let refused = world.engine.submit(ENVIRONMENT, send("mail", "refused")).await;
     assert!(matches!(refused, Err(EngineError::Unavailable(_))), "{refused:?}");
     faults.unopenable.store(0, Ordering::SeqCst);
-    while world.engine.stats().reopened == 0 {
+    eventually_async("the environment reopens", async || {
         world.pass(Duration::from_millis(20));
-        tokio::task::yield_now().await;
-    }
+        world.engine.stats().reopened != 0
+    })
+    .await;
     assert_eq!(world.view("mail").await.counters.ready, 0);
 }
 
@@ -349,19 +346,17 @@ async fn a_panic_in_a_store_is_answered_and_survived() {
     faults.open_panics.store(1, Ordering::SeqCst);
     let refused = world.engine.submit(ENVIRONMENT, send("mail", "lost")).await;
     assert!(matches!(refused, Err(EngineError::Unknown(_))), "{refused:?}");
-    let waiting = tokio::spawn({
+    eventually_async("a send succeeds", async || {
         let engine = world.engine.clone();
-        async move {
-            while engine.submit(ENVIRONMENT, send("mail", "kept")).await.is_err() {
-                tokio::task::yield_now().await;
-            }
-        }
-    });
-    while !waiting.is_finished() {
-        world.pass(std::time::Duration::from_millis(200));
-        tokio::task::yield_now().await;
-    }
-    waiting.await.expect("task");
+        let sending = tokio::spawn(async move { engine.submit(ENVIRONMENT, send("mail", "kept")).await });
+        eventually_async("the send returns", async || {
+            world.pass(Duration::from_millis(200));
+            sending.is_finished()
+        })
+        .await;
+        sending.await.expect("task").is_ok()
+    })
+    .await;
     assert_eq!(world.lease("mail", 0).await.len(), 1);
     world.engine.shut_down().await;
 }
@@ -379,10 +374,11 @@ async fn whoever_comes_upon_a_broken_rule_is_answered_each_time() {
         let engine = world.engine.clone();
         let asked =
             tokio::spawn(async move { engine.submit(ENVIRONMENT, lease("mail", Duration::ZERO)).await });
-        while !asked.is_finished() {
+        eventually_async("the call returns", async || {
             world.pass(Duration::from_millis(200));
-            tokio::task::yield_now().await;
-        }
+            asked.is_finished()
+        })
+        .await;
         let refused = asked.await.expect("task");
         assert!(matches!(refused, Err(EngineError::Unknown(_))), "{refused:?}");
     }
@@ -442,9 +438,7 @@ async fn what_is_seen_of_queues_is_durable() {
     let begun = faults.begun.load(Ordering::SeqCst);
     let engine = world.engine.clone();
     let sending = tokio::spawn(async move { engine.submit(ENVIRONMENT, send("mail", "kept")).await });
-    while faults.begun.load(Ordering::SeqCst) == begun {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("a commit starts", async || faults.begun.load(Ordering::SeqCst) != begun).await;
     let mut looking = Box::pin(world.engine.survey(ENVIRONMENT, page()));
     tokio::select! {
         biased;
@@ -465,9 +459,7 @@ async fn who_looks_while_a_commit_fails_sees_nothing_of_it() {
     let begun = faults.begun.load(Ordering::SeqCst);
     let engine = world.engine.clone();
     let sending = tokio::spawn(async move { engine.submit(ENVIRONMENT, send("mail", "lost")).await });
-    while faults.begun.load(Ordering::SeqCst) == begun {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("a commit starts", async || faults.begun.load(Ordering::SeqCst) != begun).await;
     let mut looking = Box::pin(world.engine.survey(ENVIRONMENT, page()));
     tokio::select! {
         biased;
@@ -488,19 +480,18 @@ async fn failures_are_counted_by_what_failed() {
     let refused = world.engine.submit(ENVIRONMENT, send("mail", "lost")).await;
     assert!(matches!(refused, Err(EngineError::Full)), "{refused:?}");
     world.pass(Duration::from_secs(10));
-    while world.engine.metrics().failures.open == 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("opening fails", async || world.engine.metrics().failures.open != 0).await;
     let metrics = world.engine.metrics();
     assert_eq!((metrics.failures.commit, metrics.failures.read, metrics.failures.panic), (1, 0, 0));
     assert_eq!([metrics.environments_open, metrics.environments_failed, metrics.reopened], [0, 1, 0]);
     assert_eq!(world.engine.survey(ENVIRONMENT, page()).await, None);
 
     faults.unopenable.store(0, Ordering::SeqCst);
-    while world.engine.metrics().reopened == 0 {
+    eventually_async("the environment reopens", async || {
         world.pass(Duration::from_secs(10));
-        tokio::task::yield_now().await;
-    }
+        world.engine.metrics().reopened != 0
+    })
+    .await;
     let metrics = world.engine.metrics();
     assert_eq!([metrics.environments_open, metrics.environments_failed], [1, 0]);
     faults.commit_panics.store(1, Ordering::SeqCst);

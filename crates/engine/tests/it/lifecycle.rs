@@ -7,6 +7,7 @@ use millpond_core::outcome::Why;
 use millpond_core::spec::QueueSpec;
 use millpond_engine::EngineError;
 use millpond_test_stores::new_store;
+use millpond_test_wait::eventually_async;
 
 use crate::support::{ENVIRONMENT, World, lease, leased, send};
 
@@ -64,9 +65,7 @@ async fn a_message_that_matures_wakes_a_waiting_call() {
         let engine = world.engine.clone();
         async move { engine.submit(ENVIRONMENT, lease("mail", Duration::from_secs(20))).await }
     });
-    while world.view("mail").await.waiting == 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("a lease call waits", async || world.view("mail").await.waiting != 0).await;
     world.pass(Duration::from_secs(5));
     let taken = leased(waiting.await.expect("task").expect("answer"));
     assert_eq!(taken[0].1, "later");

@@ -16,6 +16,7 @@ use millpond_engine::{Engine, EngineSettings};
 use millpond_push::record::{Ended, Statistics};
 use millpond_push::{PushSettings, Pusher};
 use millpond_test_stores::{TestStore, new_store};
+use millpond_test_wait::eventually_async;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::target::{Listener, OK, Received};
@@ -178,21 +179,14 @@ impl World {
 
     /// Looks at the group until it is as it should be.
     async fn until(&self, is_so: impl Fn(&QueueView) -> bool) -> QueueView {
-        loop {
-            if let Some(view) = self.group().await.filter(&is_so) {
-                return view;
-            }
-            tokio::task::yield_now().await;
-        }
+        eventually_async("the expected view", async || self.group().await.filter(&is_so)).await
     }
 
     async fn statistics(&self, trigger: Uid, is_so: impl Fn(&Statistics) -> bool) -> Statistics {
-        loop {
-            if let Some(statistics) = self.pusher.statistics(ENVIRONMENT, trigger).filter(&is_so) {
-                return statistics;
-            }
-            tokio::task::yield_now().await;
-        }
+        eventually_async("the expected statistics", async || {
+            self.pusher.statistics(ENVIRONMENT, trigger).filter(&is_so)
+        })
+        .await
     }
 
     async fn pushed(&mut self) -> Pushed {

@@ -7,6 +7,7 @@ use axum::http::Method;
 use millpond_engine::{Engine, EngineSettings};
 use millpond_server::CONNECTIONS;
 use millpond_store::MemoryDisk;
+use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 
 use crate::harness::{HOME, Server, refused};
@@ -18,13 +19,11 @@ async fn with_directory(directory: &std::path::Path) -> Server {
 
 /// Asks until it is no longer made.
 async fn ended(server: &Server, name: &str) -> Value {
-    loop {
+    eventually_async("the backup ends", async || {
         let shown = server.get(&format!("/v1/{name}")).await.ok();
-        if shown["state"] != "running" {
-            return shown;
-        }
-        tokio::task::yield_now().await;
-    }
+        (shown["state"] != "running").then_some(shown)
+    })
+    .await
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use millpond_core::ChangeSet;
 use millpond_core::id::CommitSequence;
 use millpond_store::{Opened, Resolution, Store, StoreError, StoreFactory, StoreReader, StoreStats};
 use millpond_test_stores::TestStore;
+use millpond_test_wait::eventually_async;
 
 /// The store that tests run on, behind a gate; a clone is another handle.
 #[derive(Clone, Default)]
@@ -49,9 +50,7 @@ impl GatedDisk {
     /// Waits until a commit waits.
     pub(crate) async fn begun(&self, environment: &str) {
         let gate = self.gate(environment);
-        while !gate.state.lock().expect("no panic").begun {
-            tokio::task::yield_now().await;
-        }
+        eventually_async("a commit starts", async || gate.state.lock().expect("no panic").begun).await;
     }
 
     fn gate(&self, environment: &str) -> Arc<Gate> {

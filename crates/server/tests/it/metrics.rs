@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Method;
 use millpond_engine::{Engine, EngineSettings};
 use millpond_server::{CONNECTIONS, serve_connection};
 use millpond_test_stores::{Kind, new_store};
+use millpond_test_wait::eventually_async;
 use openmetrics_parser::{PrometheusType, PrometheusValue, prometheus::parse_prometheus};
 use serde_json::json;
 use tokio::io::{AsyncWriteExt as _, duplex};
@@ -118,18 +119,16 @@ async fn server_on_a_clock() -> (Server, Arc<ManualClock>) {
 
 /// Lets the open environments become idle and be closed.
 async fn close(server: &Server, clock: &ManualClock) {
-    let mut minutes = 0;
-    while server.engine.stats().environments_open > 0 {
-        assert!(minutes < 30, "they are never idle");
-        minutes += 1;
-        // A sweep that was still owed when the minute was over is work, and another minute begins.
-        clock.advance(Duration::from_secs(61));
-        let begun = Instant::now();
-        while server.engine.stats().environments_open > 0 && begun.elapsed() < Duration::from_millis(200) {
+    // A pending sweep counts as activity and restarts the idle minute.
+    eventually_async("the environments close", async || {
+        let is_closed = server.engine.stats().environments_open == 0;
+        if !is_closed {
+            clock.advance(Duration::from_secs(5));
             server.engine.nudge();
-            tokio::task::yield_now().await;
         }
-    }
+        is_closed
+    })
+    .await;
 }
 
 fn document(name: &str) -> String {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use millpond_engine::{Engine, EngineSettings};
 use millpond_server::{HEAD_READ_MAX, METRICS_QUEUES, bind, serve, serve_connection};
 use millpond_test_stores::new_store;
+use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::net::TcpStream;
@@ -113,7 +114,8 @@ async fn one_connection_too_many_is_told_so() {
 
         drop(first);
         // A place is free as soon as the server has noticed.
-        while !ask().await.1.starts_with("HTTP/1.1 200") {}
+        eventually_async("a connection is accepted", async || ask().await.1.starts_with("HTTP/1.1 200"))
+            .await;
         stop.send(()).expect("it is heard");
     };
     let stopping = async { drop(stopped.await) };

@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::Method;
@@ -16,6 +15,7 @@ use millpond_core::Command;
 use millpond_core::limits::{CHUNK_BYTES, DATA_INLINE_BYTES_MAX};
 use millpond_engine::{Engine, EngineSettings};
 use millpond_test_stores::{Stored, new_store};
+use millpond_test_wait::eventually_async;
 use serde_json::json;
 use tokio::sync::mpsc;
 
@@ -23,8 +23,6 @@ use crate::harness::{HOME, Reply, Server, refused, strings};
 
 const PATH: &str = "/v1/queues/q:send";
 /// Enough for a store that flushes a hundred MiB on a machine that is busy, and half of the time after which an upload is
-/// given up because nothing comes.
-const STORED_WITHIN: Duration = Duration::from_secs(30);
 
 /// A byte of the data that tests send.
 pub(crate) fn byte_at(at: usize) -> u8 {
@@ -105,14 +103,11 @@ pub(crate) async fn send_binary(server: &Server, headers: &[(&str, &str)], body:
 
 /// Waits until what is stored is so; each look is a command that takes its turn.
 pub(crate) async fn until_stored(server: &Server, is_so: impl Fn(&Stored) -> bool) {
-    let begun = Instant::now();
-    while !is_so(&server.stored()) {
-        // Looks block, and a tick can be answered at once: an upload on this thread would hardly get a turn.
-        tokio::task::yield_now().await;
-        server.engine.submit(HOME, Command::Tick).await.expect("an answer");
-        let (chunks, uploads) = (server.stored().chunks.len(), server.stored().uploads);
-        assert!(begun.elapsed() < STORED_WITHIN, "{chunks} chunks, {uploads:?}");
-    }
+    eventually_async("the expected chunks are stored", async || {
+        server.engine.submit(HOME, Command::Tick).await.expect("a response");
+        is_so(&server.stored())
+    })
+    .await;
 }
 
 #[tokio::test]

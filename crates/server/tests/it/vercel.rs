@@ -18,6 +18,7 @@ use millpond_core::limits::CoreSettings;
 use millpond_engine::environment::EnvironmentSettings;
 use millpond_engine::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
+use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 
 use crate::harness::{ManualClock, Reply, Server};
@@ -97,13 +98,8 @@ impl Timed {
 
     /// Receives the one message that there will be: what takes it back may still be on its way.
     async fn receive_one_soon(&self) -> Message {
-        for _ in 0..100_000 {
-            if let Some(message) = self.receive(GROUP, &[]).await.into_iter().next() {
-                return message;
-            }
-            tokio::task::yield_now().await;
-        }
-        panic!("no message comes");
+        eventually_async("a message arrives", async || self.receive(GROUP, &[]).await.into_iter().next())
+            .await
     }
 
     async fn ack(&self, handle: &str) -> Reply {

@@ -9,6 +9,7 @@ use millpond_core::{Claim, LeaseKey, RowKey};
 use millpond_store::StoreFactory as _;
 use millpond_store_conformance::rows::{Owner, delivery, queue};
 use millpond_test_postgres::Cluster;
+use millpond_test_wait::eventually;
 
 use crate::factory;
 
@@ -18,8 +19,8 @@ const GENERATION: u64 = 9 << 20;
 const HELD: u64 = 1_000;
 /// Others that the owner wants to end.
 const FREE: u64 = 40;
-/// Far more than a call takes, and far less than waiting for each key that is held.
-const ONE_CALL: Duration = Duration::from_secs(2);
+/// Half of the lock timeouts, 20 ms for each held key, that a call must not wait out.
+const ONE_CALL: Duration = Duration::from_millis(20 * HELD / 2);
 /// Calls in which every key was come to, on any machine.
 const CALLS_MAX: usize = 40;
 /// What has to happen by itself has happened by then, on any machine; at a thousand keys each ten seconds it has not.
@@ -129,13 +130,11 @@ fn what_a_savepoint_undid_is_free_and_what_a_prepared_transaction_ended_is_held(
 /// Waits until so many keys are left.
 fn await_keys(cluster: &Cluster, left: &str) {
     let begun = Instant::now();
-    loop {
+    eventually("the keys are swept", || {
         let rows = cluster.sql("postgres", "select count(*) from millpond.settlement").expect("it is there");
-        if rows == [[Some(left.to_owned())]] {
-            return;
-        }
         assert!(begun.elapsed() < LATEST, "{rows:?} keys in place of {left} after {LATEST:?}");
-    }
+        rows == [[Some(left.to_owned())]]
+    });
 }
 
 #[test]

@@ -8,6 +8,7 @@ use millpond_store::{Lineage, Resolution, StoreError, StoreErrorKind, StoreFacto
 use millpond_store_conformance::rows::{Owner, assert_fails, delivery, environment, insert};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_postgres::Cluster;
+use millpond_test_wait::eventually;
 
 use crate::factory;
 
@@ -24,7 +25,9 @@ pub(crate) fn sql(cluster: &Cluster, text: &str) -> Vec<Vec<Option<String>>> {
 
 /// Asks until the database says so.
 pub(crate) fn wait_for(cluster: &Cluster, condition: &str) {
-    while sql(cluster, &format!("select {condition}")) != [[Some("t".to_owned())]] {}
+    eventually("the query returns true", || {
+        sql(cluster, &format!("select {condition}")) == [[Some("t".to_owned())]]
+    });
 }
 
 /// Tries again while the database, or the server's place in it, is not there.
@@ -74,7 +77,7 @@ fn a_copy_that_is_put_back_under_an_owner_fences_it_and_opens_as_restored() {
     cluster.stop().expect("it runs");
     cluster.copy_of_data(&copy).expect("it is copied");
     cluster.run().expect("it can be started");
-    while !commit(&mut owner).expect("a restart is nothing to speak of") {}
+    eventually("a commit succeeds", || commit(&mut owner).expect("a restart is nothing to speak of"));
     let last = owner.commit;
     assert!(owner.delivery(last).is_some());
 

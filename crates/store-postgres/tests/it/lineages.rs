@@ -8,6 +8,7 @@ use millpond_store::{Lineage, StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, queue};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_postgres::{Cluster, Relay};
+use millpond_test_wait::eventually;
 
 use crate::factory;
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, sql, until_reached, wait_for};
@@ -93,7 +94,7 @@ fn a_server_that_lives_through_a_failover_takes_all_for_what_it_was() {
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
     assert!(commit(&mut owner).expect("it works"));
     cluster.raise_timeline().expect("it runs");
-    while !commit(&mut owner).expect("a failover is nothing to speak of") {}
+    eventually("a commit succeeds", || commit(&mut owner).expect("a failover is nothing to speak of"));
     assert_eq!(lineage(&factory, ENVIRONMENT), Lineage::Restarted, "which it remembers");
     assert_eq!(lineage(&factory, OTHER), Lineage::Restarted, "which it does not");
 }
@@ -139,12 +140,7 @@ fn a_server_that_finds_an_older_database_holds_its_place_anew() {
     cluster.stop().expect("it runs");
     cluster.restore_data(&copy).expect("it is a copy");
     cluster.run().expect("it can be started");
-    let held = loop {
-        match factory.hold() {
-            Some(hold) if hold != first => break hold,
-            _ => std::thread::yield_now(),
-        }
-    };
+    let held = eventually("the lease is acquired again", || factory.hold().filter(|hold| *hold != first));
     assert_eq!(held, first + 1, "what was opened before is of the past");
 }
 
@@ -210,7 +206,7 @@ fn read_far(factory: &PostgresFactory, cluster: &Cluster, database: &str) {
     sql("do $$ begin for n in 1 .. 3000 loop perform pg_current_xact_id(); commit; end loop; end $$");
     owner.commit(|_| {});
     sql("select millpond.send('q', to_jsonb(n)) from generate_series(1, 1001) n");
-    while !taken(&mut owner, 500).is_empty() {}
+    eventually("the intake is empty", || taken(&mut owner, 500).is_empty());
     assert_eq!(sql("select 1 from millpond.intake_reach where since > 3000").len(), 1);
 }
 

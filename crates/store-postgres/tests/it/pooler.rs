@@ -6,6 +6,7 @@ use millpond_store::StoreErrorKind;
 use millpond_store_conformance::rows::Owner;
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_postgres::{Bouncer, Cluster, Loss, Relay};
+use millpond_test_wait::eventually;
 
 use crate::factory;
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit};
@@ -33,7 +34,7 @@ fn a_store_behind_a_pooler_in_session_mode_goes_on_after_the_pooler_was_killed()
     assert!(commit(&mut owner).expect("it works"));
     bouncer.kill().expect("it runs");
     bouncer.run().expect("it can be started");
-    while !commit(&mut owner).expect("the pooler is back") {}
+    eventually("a commit succeeds", || commit(&mut owner).expect("the pooler is back"));
     assert!(owner.delivery(owner.commit).is_some());
 }
 

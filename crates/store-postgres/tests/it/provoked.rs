@@ -2,6 +2,7 @@
 
 use millpond_store::{StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, assert_fails};
+use millpond_test_wait::eventually;
 
 use crate::factory;
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, sql, wait_for};
@@ -75,6 +76,6 @@ fn a_role_that_may_only_read_is_unavailable_until_it_may_write() {
     let refused = || factory.create_environment("orgs/a/projects/b/envs/c");
     assert_fails(refused(), StoreErrorKind::Unavailable);
     sql(&cluster, "begin read write; alter role postgres reset all; commit");
-    while !commit(&mut owner).expect("it may write again") {}
+    eventually("a commit succeeds", || commit(&mut owner).expect("it may write again"));
     assert!(owner.delivery(owner.commit).is_some());
 }

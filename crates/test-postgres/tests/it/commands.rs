@@ -3,10 +3,8 @@
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
-/// How long a guard may take.
-const GONE_WITHIN: Duration = Duration::from_secs(60);
+use millpond_test_wait::eventually;
 
 fn with_postgres() -> Command {
     Command::new(env!("CARGO_BIN_EXE_with-postgres"))
@@ -53,11 +51,7 @@ fn killed_it_takes_its_cluster_with_it() {
     assert!(directory.exists());
     running.kill().expect("it can be killed");
     running.wait().expect("it can be waited for");
-    let begun = Instant::now();
-    while directory.exists() {
-        assert!(begun.elapsed() < GONE_WITHIN, "{} is still there", directory.display());
-        std::thread::yield_now();
-    }
+    eventually("the directory is removed", || !directory.exists());
 }
 
 fn data_directory(url: &str) -> PathBuf {

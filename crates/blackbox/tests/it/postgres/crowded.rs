@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use millpond_blackbox::client::{Counts, event};
 use millpond_test_postgres::Cluster;
+use millpond_test_wait::eventually;
 use postgres::NoTls;
 
 use super::ledger::assert_will_pass;
@@ -65,15 +66,10 @@ fn a_commit_that_a_deadlock_ended_is_made_again_or_said_to_have_failed() {
         let sent = scope.spawn(move || own.send(QUEUE, &[event("in between", "in between")], None));
         let waits = format!("select count(*) {OWN} and wait_event_type = 'Lock' and query like '%delivery%'");
         let mut other = world.session();
-        let begun = Instant::now();
-        while number(&mut other, &waits) == 0 {
-            assert!(begun.elapsed() < LATEST, "the server does not wait");
-        }
+        eventually("the server waits for the lock", || number(&mut other, &waits) != 0);
         open.batch_execute("lock table millpond.head in share row exclusive mode")
             .expect("the server gives way");
-        while number(&mut other, deadlocks) == 0 {
-            assert!(begun.elapsed() < LATEST, "no deadlock was counted");
-        }
+        eventually("the deadlock is counted", || number(&mut other, deadlocks) != 0);
         open.commit().expect("it commits");
         if let Err(error) = sent.join().expect("it sends") {
             assert_will_pass(&error);

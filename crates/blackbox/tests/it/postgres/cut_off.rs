@@ -4,6 +4,7 @@
 use millpond_blackbox::client::{Counts, event};
 use millpond_blackbox::server::{Launch, Server};
 use millpond_test_postgres::{Cluster, Loss, Relay};
+use millpond_test_wait::eventually;
 use serde_json::json;
 
 use super::takeover::tell_nothing;
@@ -72,10 +73,10 @@ fn a_connection_that_died_silently_does_not_cost_the_place() {
     // Long enough for the renewal of each second to be among what is lost.
     let is_late =
         "select count(*) from millpond.server where clock_timestamp() - seen_at > interval '1500 ms'";
-    while number(&mut session, is_late) == 0 {}
+    eventually("the heartbeat is late", || number(&mut session, is_late) != 0);
     relay.vanish(false);
     let last = number(&mut session, seen);
-    while number(&mut session, seen) == last {}
+    eventually("the next heartbeat", || number(&mut session, seen) != last);
     let gap = number(&mut session, seen) - last;
     println!("the place is renewed after {gap} ms; connections that died: {}", relay.vanished());
     until(&Counts { leased: 1, ..Counts::default() }, || client.counts(QUEUE));

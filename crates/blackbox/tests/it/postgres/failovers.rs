@@ -8,6 +8,7 @@ use millpond_blackbox::client::{Counts, event};
 use millpond_blackbox::journal::Pulse;
 use millpond_blackbox::server::Launch;
 use millpond_test_postgres::{Cluster, Relay};
+use millpond_test_wait::eventually;
 use serde_json::json;
 
 use super::ledger::assert_will_pass;
@@ -22,7 +23,9 @@ const CALLS: u64 = 60;
 /// Asks until the database says so.
 pub(super) fn wait_for(cluster: &Cluster, condition: &str) {
     let sql = format!("select {condition}");
-    while cluster.sql("postgres", &sql).expect("it runs") != [[Some("t".to_owned())]] {}
+    eventually("the query returns true", || {
+        cluster.sql("postgres", &sql).expect("it runs") == [[Some("t".to_owned())]]
+    });
 }
 
 /// How far the log is written.

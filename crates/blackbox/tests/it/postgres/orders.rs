@@ -1,11 +1,9 @@
 //! What ends a lease, and the transaction that completes it, in both orders: exactly one of them counts, and nobody waits.
 
-use std::time::Instant;
-
 use millpond_blackbox::client::{Client, Counts, Delivery};
 use serde_json::json;
 
-use super::settling::{AT_ONCE, LEASED};
+use super::settling::LEASED;
 use super::{LONG, PATIENCE, QUEUE, World, complete, event, number, send, state, take, until};
 
 /// A queue whose messages are delivered once.
@@ -117,10 +115,9 @@ fn a_queue_is_deleted_beside_a_transaction_that_completes_a_message_of_it() {
         let mut open = session.transaction().expect("it begins");
         write(&mut open);
         complete(&mut open, &held).expect("it is held");
-        let begun = Instant::now();
+        // This thread keeps the transaction open, so a call that waited for it would never succeed.
         client.call("DELETE", &format!("/v1/queues/{QUEUE}"), &[], None).expect("it is deleted");
         client.create_queue(QUEUE, json!({})).expect("one of the same name is another queue");
-        assert!(begun.elapsed() < AT_ONCE, "something waited: {:?}", begun.elapsed());
         match is_committed {
             true => open.commit().expect("it commits"),
             false => open.rollback().expect("it is undone"),

@@ -4,20 +4,19 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use millpond_blackbox::client::{Client, Counts, Delivery};
+use millpond_test_wait::eventually;
 
 use millpond_test_postgres::Cluster;
 use serde_json::json;
 
 use super::{LATEST, LONG, QUEUE, World, complete, event, look_up, number, send, state, take, until};
 
-/// Far more than a call takes, and far less than whoever waits for the transaction would wait.
-pub(super) const AT_ONCE: Duration = Duration::from_secs(5);
 pub(super) const LEASED: Counts = Counts { ready: 0, leased: 1, delayed: 0, dead: 0 };
 /// Leases that one transaction ends, and of how many messages a call speaks.
 const MANY: u64 = 1_000;
 const PART: u64 = 100;
-/// More than a lease call takes on any machine, and less than it waited behind all that are held.
-const OTHERS_WAIT: Duration = Duration::from_secs(1);
+/// Half of the lock timeouts, 20 ms for each held lease, that another queue must not wait out.
+const OTHERS_WAIT: Duration = Duration::from_millis(20 * MANY / 2);
 
 #[test]
 fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
@@ -34,7 +33,7 @@ fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
         client.pass(4);
         assert!(client.lease_one(QUEUE, LONG, 0).is_none(), "it is not handed out");
         assert_eq!(client.counts(QUEUE).expect("counts"), LEASED);
-        let begun = Instant::now();
+        // This thread keeps the transaction open, so a call that waited for it would never succeed.
         let leases = std::slice::from_ref(&held.lease);
         assert_eq!(client.nack(QUEUE, leases).expect("an answer"), leases, "it is being settled");
         assert!(client.extend(QUEUE, leases, 1).expect("an answer").is_empty(), "a heartbeat");
@@ -45,7 +44,6 @@ fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
         let other = take(&mut client, LONG);
         assert_eq!(other.event["data"], "other");
         assert!(client.ack(QUEUE, &[other.lease]).expect("an answer").is_empty());
-        assert!(begun.elapsed() < AT_ONCE, "something waited: {:?}", begun.elapsed());
 
         if is_committed {
             open.commit().expect("it commits");
@@ -151,9 +149,10 @@ fn a_transaction_that_ends_very_many_leases_keeps_no_other_queue_waiting() {
         let held = take_many(&mut client, 5);
         let mut session = world.session();
         let mut open = session.transaction().expect("it begins");
-        for held in &held {
-            complete(&mut open, held).expect("it is held");
-        }
+        let (ids, generations): (Vec<_>, Vec<_>) =
+            held.iter().map(|held| (&held.lease.message_id, held.lease.generation.cast_signed())).unzip();
+        let all = "select millpond.complete(id, generation) from unnest($1::text[], $2::bigint[]) lease(id, generation)";
+        open.execute(all, &[&ids, &generations]).expect("the leases are held");
 
         // Over by the server's clock, and looked at again by the server, more than once.
         let mut longest = Duration::ZERO;
@@ -196,10 +195,9 @@ fn a_purge_beside_an_open_transaction_leaves_what_that_ends() {
         let mut open = session.transaction().expect("it begins");
         complete(&mut open, &held).expect("it is held");
 
-        let begun = Instant::now();
+        // This thread keeps the transaction open, so a call that waited for it would never succeed.
         let purged = client.call("POST", &format!("/v1/queues/{QUEUE}:purge"), &[], None).expect("an answer");
         assert_eq!(purged["purged_count"], "3", "{purged}");
-        assert!(begun.elapsed() < AT_ONCE, "something waited: {:?}", begun.elapsed());
         assert_eq!(client.counts(QUEUE).expect("counts"), LEASED);
         client.pass(5);
         assert_eq!(client.counts(QUEUE).expect("counts"), LEASED, "also after its end");
@@ -228,7 +226,9 @@ fn why_tells_of_a_prepared_transaction_that_holds_a_lease() {
         "begin; set local millpond.notify = off; select millpond.complete('{id}', {generation}); \
          prepare transaction 'forgotten'"
     );
-    while number(&mut session, "select count(*) from millpond.watcher where asleep") == 0 {}
+    eventually("the watcher sleeps", || {
+        number(&mut session, "select count(*) from millpond.watcher where asleep") != 0
+    });
     session.batch_execute(&sql).expect("it is held");
     let target = format!("/v1/queues/{QUEUE}:why");
     let mut why = || client.call("GET", &target, &[], None).map(|shown| shown["why"]["reason"].clone());
