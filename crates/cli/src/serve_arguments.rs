@@ -77,6 +77,10 @@ pub(crate) struct ServeArguments {
     #[arg(long, env = "MILLPOND_MAX_BYTES", value_name = "BYTES")]
     max_bytes: Option<u64>,
 
+    /// Maximum stored idempotency keys per environment; exceeding it fails with dedup_limit [default: no limit]
+    #[arg(long, env = "MILLPOND_MAX_IDEMPOTENCY_KEYS", value_name = "COUNT")]
+    max_idempotency_keys: Option<u64>,
+
     /// Size of the in-memory Vercel runtime cache at /v1/cache, 8388608 to 1073741824 [default: disabled]
     #[arg(long, env = "MILLPOND_RUNTIME_CACHE", value_name = "BYTES")]
     runtime_cache: Option<usize>,
@@ -185,7 +189,12 @@ impl ServeArguments {
             max_connections: self.max_connections,
             metrics_queues: self.metrics_queues,
             max_data_bytes: self.max_data_bytes,
-            quotas: Quotas { queues: self.max_queues, messages: self.max_messages, bytes: self.max_bytes },
+            quotas: Quotas {
+                queues: self.max_queues,
+                messages: self.max_messages,
+                bytes: self.max_bytes,
+                idempotency_keys: self.max_idempotency_keys,
+            },
             runtime_cache: self.runtime_cache,
             vercel_regions: self.vercel_region,
             push_allow: self.push_allow,

@@ -181,7 +181,7 @@ pub struct SendOptions {
     /// The time to live, capped by the queue's retention. Range: 1 s to 14 days. Default: the retention.
     pub ttl: Option<Duration>,
     /// A key of 1 to 255 bytes that makes the send safe to repeat. A repeat returns the first response for up
-    /// to 24 hours. Default: a generated key, kept for ten minutes.
+    /// to 24 hours. Default: a generated key, kept for ten minutes unless the retries could take longer.
     pub idempotency_key: Option<String>,
 }
 

@@ -72,7 +72,7 @@ pub struct RawSettings {
 }
 
 /// What an environment can hold. Beyond it calls that would add to it are refused: `queue_limit`, `message_limit`,
-/// `byte_limit`.
+/// `byte_limit`, `dedup_limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quotas {
     /// Queues: 1 to [`QUEUES_MAX`].
@@ -81,18 +81,24 @@ pub struct Quotas {
     pub messages: Option<u64>,
     /// Bytes of attributes and data of all messages: 1 or more; none is as many as there is room for.
     pub bytes: Option<u64>,
+    /// Stored idempotency keys: 1 or more. `None` leaves storage as the only limit.
+    pub idempotency_keys: Option<u64>,
 }
 
 impl Default for Quotas {
     fn default() -> Self {
-        Self { queues: QUEUES, messages: None, bytes: None }
+        Self { queues: QUEUES, messages: None, bytes: None, idempotency_keys: None }
     }
 }
 
 impl Quotas {
     fn check(self) -> Result<Self, SettingsError> {
         check_range("max-queues", self.queues, 1, QUEUES_MAX)?;
-        for (name, value) in [("max-messages", self.messages), ("max-bytes", self.bytes)] {
+        for (name, value) in [
+            ("max-messages", self.messages),
+            ("max-bytes", self.bytes),
+            ("max-idempotency-keys", self.idempotency_keys),
+        ] {
             if value == Some(0) {
                 return Err(SettingsError::OutOfRange { name, value: 0, least: 1, most: usize::MAX });
             }
@@ -107,6 +113,7 @@ impl Quotas {
         core.queues = self.queues;
         core.messages = self.messages.unwrap_or(core.messages);
         core.bytes = self.bytes.unwrap_or(core.bytes);
+        core.dedup_keys = self.idempotency_keys.unwrap_or(core.dedup_keys);
         settings
     }
 }
@@ -419,14 +426,15 @@ mod tests {
     #[test]
     fn quotas_have_their_range_and_reach_the_engine() {
         let resolve = |quotas| RawSettings { quotas, ..RawSettings::default() }.resolve();
-        let few = Quotas { queues: 1, messages: Some(1), bytes: Some(1) };
+        let few = Quotas { queues: 1, messages: Some(1), bytes: Some(1), idempotency_keys: Some(1) };
         let core = resolve(few).expect("valid").quotas.lay_over(EngineSettings::default()).environment.core;
-        assert_eq!((core.queues, core.messages, core.bytes), (1, 1, 1));
+        assert_eq!((core.queues, core.messages, core.bytes, core.dedup_keys), (1, 1, 1, 1));
         for (quotas, name) in [
             (Quotas { queues: 0, ..few }, "max-queues"),
             (Quotas { queues: QUEUES_MAX + 1, ..few }, "max-queues"),
             (Quotas { messages: Some(0), ..few }, "max-messages"),
             (Quotas { bytes: Some(0), ..few }, "max-bytes"),
+            (Quotas { idempotency_keys: Some(0), ..few }, "max-idempotency-keys"),
         ] {
             let refused = resolve(quotas).map(drop).expect_err(name);
             assert!(refused.to_string().starts_with(name), "{refused}");
@@ -434,5 +442,6 @@ mod tests {
         let unlimited = Quotas::default().lay_over(EngineSettings::default()).environment.core;
         let core = EngineSettings::default().environment.core;
         assert_eq!((unlimited.queues, unlimited.messages), (core.queues, core.messages));
+        assert_eq!(unlimited.dedup_keys, u64::MAX);
     }
 }

@@ -123,7 +123,7 @@ fn an_address_that_others_can_reach() {
     let directory = directory();
     for address in ["0.0.0.0:0", "[::]:0"] {
         let output = Launch::of(directory.path()).listen(address).run();
-        assert_refused(&output, WRONG_USAGE, &[address, "others can reach"]);
+        assert_refused(&output, WRONG_USAGE, &[address, "not a loopback address"]);
     }
     assert_refused(&Launch::of(directory.path()).listen("nonsense").run(), WRONG_USAGE, &["nonsense"]);
     assert_eq!(fs::read_dir(directory.path()).expect("it can be read").count(), 0, "nothing was made");

@@ -32,7 +32,7 @@ fn first_minute(readme: &str) -> (String, Vec<String>) {
     let blocks: Vec<&str> = start.split("```").skip(1).step_by(2).collect();
     let find = |has: &str| *blocks.iter().find(|block| block.contains(has)).expect("the block");
     let pasted = find("millpond work").strip_prefix("sh\n").expect("it is for a shell");
-    let shown = find("made queue").trim().lines().map(str::to_owned).collect();
+    let shown = find("created queue").trim().lines().map(str::to_owned).collect();
     (pasted.to_owned(), shown)
 }
 
@@ -206,7 +206,7 @@ fn ctrl_c_lets_the_command_of_a_worker_finish() {
     terminal.line(&format!("millpond work mail --exec '{exec}'; echo \"code:\"\" $?\"\".\""));
     terminal.wait_for("begun");
     terminal.key("C-c");
-    terminal.wait_for("finishing what runs; a second signal ends it");
+    terminal.wait_for("waiting for running commands; a second signal terminates them");
     std::fs::write(&gate, "the gate is open\n").expect("it can be written");
     terminal.wait_for("the gate is open");
     let shown = terminal.wait_for("code: 0.");

@@ -262,3 +262,15 @@ fn what_is_beyond_the_limits_of_an_environment_is_refused() {
     assert!(stderr.contains("(message_limit)") && stderr.contains("0 messages sent so far"), "{stderr}");
     assert_eq!(server.json_one("queue-show", &["mail"])["status"]["ready_count"], "1");
 }
+
+#[test]
+fn idempotency_keys_can_be_limited_by_count() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut command = millpond();
+    command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path());
+    let server = Server::start_by(command.args(["--max-idempotency-keys", "2"]));
+    server.run(&["queue", "create", "mail"]).done();
+    server.run(&["send", "mail", "1"]).done();
+    let stderr = server.run(&["send", "mail", "2"]).failed(1);
+    assert!(stderr.contains("(dedup_limit)"), "{stderr}");
+}

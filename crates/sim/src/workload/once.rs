@@ -57,6 +57,9 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let digest = u128::from(scene.workload.token()) * 2;
     let key = if scene.random.chance(20) {
         String::new()
+    } else if matches!(&*command, Command::Settle(settle) if !settle.sends.is_empty()) {
+        // Repeated after a retry key has expired, this would rightly send again, but the model needs unique payloads.
+        format!("call {}", scene.random.below(KEYS))
     } else {
         super::send::idempotency_key("call", scene.random.below(KEYS))
     };
