@@ -148,8 +148,8 @@ fn begin(session: &Session, name: &str) -> Result<(), StoreError> {
         }
         if begun.elapsed() > TAKEN_IN_WITHIN {
             let what = format!(
-                "{waiting} of what SQL has sent to {name} is not taken in yet: a server has to serve the schema until it is, \
-                 and whoever sends all the time has to pause"
+                "{waiting} pending SQL command(s) in {name}: run a server on the schema until they are applied, \
+                 and pause continuous senders"
             );
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }

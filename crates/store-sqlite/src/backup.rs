@@ -59,7 +59,7 @@ impl NewBackup {
         let unfinished = PathBuf::from(unfinished);
         for path in [to, &unfinished] {
             if path.exists() {
-                let context = format!("{} is there already", path.display());
+                let context = format!("{} already exists", path.display());
                 return Err(StoreError::new(StoreErrorKind::Unavailable, context));
             }
         }

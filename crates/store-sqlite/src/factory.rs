@@ -115,7 +115,7 @@ impl SqliteFactory {
     }
 
     /// What is shared.
-    pub(crate) fn place(&self) -> &FactoryState {
+    pub(crate) fn shared(&self) -> &FactoryState {
         &self.shared
     }
 

@@ -114,5 +114,5 @@ pub(crate) fn for_reading(connection: Connection, path: &Path) -> Result<Connect
 }
 
 fn foreign(path: &Path) -> StoreError {
-    StoreError::new(StoreErrorKind::Corrupt, format!("{} is not a database of Millpond", path.display()))
+    StoreError::new(StoreErrorKind::Corrupt, format!("{} is not a Millpond database", path.display()))
 }

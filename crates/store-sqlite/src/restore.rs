@@ -3,6 +3,8 @@
 //! Each database is copied to a new file name, verified and migrated. One catalogue commit then switches all of them, so a
 //! failed restore changes nothing. Leases in the copies are marked void even though the new files have no lineage marks,
 //! because a server may be configured to assume a restart.
+//!
+//! An interrupted restore can leave unreferenced files in `environments`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -65,10 +67,10 @@ impl SqliteFactory {
         after: Incarnation,
         mut done: impl FnMut(&BackedUp),
     ) -> Result<(), StoreError> {
-        let mut new = NewFiles { directory: self.place().environments.clone(), files: Vec::new() };
+        let mut new = NewFiles { directory: self.shared().environments.clone(), files: Vec::new() };
         for name in environments {
             let entry = backup.entry(name)?;
-            let file = self.place().catalogue.draw_file()?;
+            let file = self.shared().catalogue.draw_file()?;
             let path = new.add(&file);
             put(&backup.directory.join(&entry.file), &path, entry, after)?;
             done(&entry.of);
@@ -77,7 +79,7 @@ impl SqliteFactory {
         let files = std::mem::take(&mut new.files);
         let named: Vec<(&str, &str)> =
             environments.iter().map(String::as_str).zip(files.iter().map(String::as_str)).collect();
-        let replaced = self.place().catalogue.replace(&named)?;
+        let replaced = self.shared().catalogue.replace(&named)?;
         let lineages = self.data_directory().join("lineage");
         for file in replaced {
             // What stays behind is in nobody's way: nothing names it.

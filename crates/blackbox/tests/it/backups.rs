@@ -1,5 +1,5 @@
-//! A backup taken under full load ends, opens, and holds everything that was answered before it began (B15); what is leased after a
-//! restore is above what a lost future may have given (A2).
+//! A backup taken under full load ends, opens, and holds everything that was answered before it began; what is leased after a
+//! restore is above what a lost future may have given.
 
 use std::path::Path;
 use std::process::Command;

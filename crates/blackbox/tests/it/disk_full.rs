@@ -1,4 +1,4 @@
-//! A full disk (B15): sends are refused with `storage_full`, what was taken is handed out and acked all the same, and
+//! A full disk: sends are refused with `storage_full`, what was taken is handed out and acked all the same, and
 //! once that made room sends are taken again.
 //!
 //! The server gets a small file system of its own: a tmpfs in a mount namespace that nobody else sees and that ends with

@@ -1,4 +1,4 @@
-//! Leases granted to nobody (B13): long polls hang up at random while messages arrive. Every delivery that a message has
+//! Leases granted to nobody: long polls hang up at random while messages arrive. Every delivery that a message has
 //! spent belongs to an answer that a client has in full; whatever was granted to a poll that was gone is undone.
 //!
 //! A client that only stops sending still receives, so it knows for each of its polls whether the whole answer was

@@ -1,4 +1,4 @@
-//! Large bodies (B12): they are taken in bounded memory while small calls go on, and whatever happens to one, what
+//! Large bodies: they are taken in bounded memory while small calls go on, and whatever happens to one, what
 //! was answered is there byte for byte and what was not leaves nothing behind.
 //!
 //! A body has 24 MiB, or as many as `MILLPOND_LARGE_BODY_MIB` says, up to 100. What is stored is looked at in the database

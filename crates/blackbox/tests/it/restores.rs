@@ -1,4 +1,4 @@
-//! An older copy of the data is put back (A2, A3), in every way in which that is done: the leases in it are over, and
+//! An older copy of the data is put back, in every way in which that is done: the leases in it are over, and
 //! whoever still holds one of the future that was lost can do nothing with it.
 //!
 //! Lease generations rise with the clock, so a copy starts above its lost future; a server that is started again and
@@ -23,9 +23,9 @@ const HEALED: &str = "opened a restored copy";
 /// How a copy is taken and put back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Way {
-    /// The whole directory of a stopped server; the copy takes its place.
+    /// The whole directory of a stopped server; the copy takes its scenario.
     Whole,
-    /// The whole directory of a running server; the copy takes its place.
+    /// The whole directory of a running server; the copy takes its scenario.
     WholeOfRunning,
     /// The databases of a stopped server, put back beside what else there is.
     Databases,
@@ -41,26 +41,26 @@ const EACH: [Way; 5] =
 #[test]
 fn a_lease_granted_after_the_copy_is_stale() {
     for way in EACH {
-        let mut place = Place::new(5);
-        place.copy(way);
-        let lost = place.take(LONG);
-        place.put_back(way);
-        let next = place.take(LONG);
+        let mut scenario = Scenario::new(5);
+        scenario.copy(way);
+        let lost = scenario.take(LONG);
+        scenario.put_back(way);
+        let next = scenario.take(LONG);
         assert_eq!(next.delivery_count, 1, "{way:?}: the lost future counts for nothing");
-        place.assert_fenced(way, &[lost], &next);
+        scenario.assert_fenced(way, &[lost], &next);
     }
 }
 
 #[test]
 fn two_leases_granted_after_the_copy_are_stale() {
     for way in EACH {
-        let mut place = Place::new(5);
-        place.copy(way);
-        let first = place.take(1);
-        let second = place.client.lease_one(QUEUE, LONG, 10).expect("it comes back");
-        place.put_back(way);
-        let next = place.take(LONG);
-        place.assert_fenced(way, &[first, second], &next);
+        let mut scenario = Scenario::new(5);
+        scenario.copy(way);
+        let first = scenario.take(1);
+        let second = scenario.client.lease_one(QUEUE, LONG, 10).expect("it comes back");
+        scenario.put_back(way);
+        let next = scenario.take(LONG);
+        scenario.assert_fenced(way, &[first, second], &next);
     }
 }
 
@@ -68,45 +68,45 @@ fn two_leases_granted_after_the_copy_are_stale() {
 fn a_lease_held_when_the_copy_was_taken_is_over_and_spends_nothing() {
     for way in EACH {
         // With one delivery allowed, a lease that counted would make a dead letter of the message.
-        let mut place = Place::new(1);
-        let held = place.take(LONG);
-        place.copy(way);
+        let mut scenario = Scenario::new(1);
+        let held = scenario.take(LONG);
+        scenario.copy(way);
         // Without a future that is lost the copy is what there is.
-        place.client.pass(1);
-        place.put_back(way);
-        let next = place.take(LONG);
+        scenario.client.pass(1);
+        scenario.put_back(way);
+        let next = scenario.take(LONG);
         assert_eq!(next.delivery_count, 1, "{way:?}");
-        place.assert_fenced(way, &[held], &next);
+        scenario.assert_fenced(way, &[held], &next);
     }
 }
 
 #[test]
 fn a_lease_granted_after_a_crash_loop_is_stale() {
     for way in [Way::Whole, Way::InPlace] {
-        let mut place = Place::new(5);
-        place.copy(way);
+        let mut scenario = Scenario::new(5);
+        scenario.copy(way);
         for _ in 0..CRASHES {
-            place.server.take().expect("it runs").kill();
-            place.start();
+            scenario.server.take().expect("it runs").kill();
+            scenario.start();
             // An environment is opened by the first call.
-            assert_eq!(place.client.counts(QUEUE).expect("counts").ready, 1);
+            assert_eq!(scenario.client.counts(QUEUE).expect("counts").ready, 1);
         }
-        let lost = place.take(LONG);
-        place.put_back(way);
-        let next = place.take(LONG);
-        place.assert_fenced(way, &[lost], &next);
+        let lost = scenario.take(LONG);
+        scenario.put_back(way);
+        let next = scenario.take(LONG);
+        scenario.assert_fenced(way, &[lost], &next);
     }
 }
 
 /// A server with one message in one queue, and a copy of its data.
-struct Place {
+struct Scenario {
     directory: tempfile::TempDir,
     launch: Launch,
     server: Option<Server>,
     client: Client,
 }
 
-impl Place {
+impl Scenario {
     fn new(max_deliveries: u64) -> Self {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let launch = Launch::on_files(&directory.path().join("data"));

@@ -119,10 +119,10 @@ fn the_lines_by_curl_send_lease_and_ack() {
 }
 
 #[test]
-fn a_queue_says_why_as_the_readme_shows() {
+fn a_queue_says_why_as_the_guide_shows() {
     let (_directory, server, mut terminal) = open();
-    let readme = readme();
-    let sessions: Vec<&str> = readme.split("```console\n").skip(1).collect();
+    let guide = include_str!("../../../../docs/guides/diagnose-a-stuck-queue.md");
+    let sessions: Vec<&str> = guide.split("```console\n").skip(1).collect();
     let mut asked = 0;
     for session in sessions {
         let session = session.split("```").next().unwrap_or_default();

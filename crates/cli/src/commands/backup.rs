@@ -77,7 +77,7 @@ impl Backup {
         let directory = wiring::open_directory(from).map_err(failed)?;
         let mut backup = wiring::begin_backup(&directory, to).map_err(|error| {
             let failure = store_failure(WHAT, &error);
-            match error.context.strip_suffix(" is there already") {
+            match error.context.strip_suffix(" already exists") {
                 Some(there) if there == to.display().to_string() => {
                     failure.advise("choose another directory with --to")
                 }

@@ -80,7 +80,7 @@ impl DataLocation {
         let failure =
             Failure::new(Exit::Refused, format!("cannot {what}"), format!("{self}: {}", told(error)));
         failure.advise(match error.kind {
-            StoreErrorKind::Unavailable if error.context.contains("is not taken in yet") => {
+            StoreErrorKind::Unavailable if error.context.contains("pending SQL command") => {
                 "run `millpond serve` on it until the pending SQL commands are applied, then retry"
             }
             StoreErrorKind::Full => "free disk space on the database server",

@@ -94,6 +94,6 @@ fn a_socket_needs_no_tls_and_a_password_may_stand_where_psql_finds_it() {
     }
     fs::set_permissions(&passwords, Permissions::from_mode(0o644)).expect("it is ours");
     let refused = export(&guarded.url("keeper", "pond"), "PGPASSFILE", &passwords).failed(1);
-    assert!(refused.contains("which others may read: `chmod 600 "), "{refused}");
+    assert!(refused.contains("is readable by other users: run `chmod 600 "), "{refused}");
     assert!(!refused.contains("fish"), "{refused}");
 }

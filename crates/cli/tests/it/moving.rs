@@ -133,7 +133,10 @@ fn an_import_that_was_broken_off_is_served_by_nobody_and_goes_on() {
     let whole = fs::read(&file).expect("it is there");
     fs::write(&torn, &whole[..whole.len() - 20]).expect("it is written");
     let refused = local(&["import", "--from", &torn, "--data-dir", &target]).failed(1);
-    assert!(refused.contains("it is torn") && refused.contains("resumes where it stopped"), "{refused}");
+    assert!(
+        refused.contains("the line is truncated") && refused.contains("resumes where it stopped"),
+        "{refused}"
+    );
 
     let server = Server::start(Path::new(&target));
     let refused = server.run(&["queue", "show", "mail"]).failed(1);
@@ -152,7 +155,7 @@ fn an_import_that_was_broken_off_is_served_by_nobody_and_goes_on() {
     altered[at + 10] ^= 1;
     fs::write(&torn, altered).expect("it is written");
     let refused = local(&["import", "--from", &torn, "--data-dir", &path("third")]).failed(1);
-    assert!(refused.contains("their checksum is another"), "{refused}");
+    assert!(refused.contains("checksum mismatch"), "{refused}");
 }
 
 #[test]
@@ -218,14 +221,11 @@ fn what_cannot_be_moved_is_said_with_what_to_do() {
     assert_eq!(fs::read(path("other.part")).expect("it is left alone"), b"of somebody else");
     local(&["backup", "--data-dir", &data, "--to", &path("backup")]).done();
     let refused = local(&["backup", "--data-dir", &data, "--to", &path("backup")]).failed(1);
-    assert!(
-        refused.contains("is there already") && refused.contains("choose another directory"),
-        "{refused}"
-    );
+    assert!(refused.contains("already exists") && refused.contains("choose another directory"), "{refused}");
     fs::create_dir(path("killed.part")).expect("it is made");
     let refused = local(&["backup", "--data-dir", &data, "--to", &path("killed")]).failed(1);
     assert!(
-        refused.contains("killed.part is there already") && refused.contains("remove the directory"),
+        refused.contains("killed.part already exists") && refused.contains("remove the directory"),
         "{refused}"
     );
     let served = Server::start(Path::new(&data));

@@ -31,7 +31,7 @@ fn a_foreign_directory_is_refused_and_left_alone() {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("thesis.doc"), "").expect("written");
     let stderr = refused(directory.path());
-    assert!(stderr.contains("not a data directory") && stderr.contains("thesis.doc"), "{stderr}");
+    assert!(stderr.contains("not a Millpond data directory") && stderr.contains("thesis.doc"), "{stderr}");
     assert_eq!(std::fs::read_dir(directory.path()).expect("read").count(), 1);
 }
 
@@ -41,7 +41,7 @@ fn a_directory_that_cannot_be_made_is_refused() {
     let file = directory.path().join("file");
     std::fs::write(&file, "").expect("written");
     let stderr = refused(&file.join("data"));
-    assert!(stderr.contains("making the data directory"), "{stderr}");
+    assert!(stderr.contains("creating the data directory"), "{stderr}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Limits on leases held at once are exact (rule 7).
+//! Limits on leases held at once are exact.
 
 use crate::check::check;
 

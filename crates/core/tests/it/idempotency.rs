@@ -1,4 +1,4 @@
-//! Idempotency keys (rule 9).
+//! Idempotency keys.
 
 use crate::check::check;
 

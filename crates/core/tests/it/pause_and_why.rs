@@ -1,4 +1,4 @@
-//! Pauses, and why nothing is handed out (rule 12).
+//! Pauses, and why nothing is handed out.
 
 use crate::check::check;
 

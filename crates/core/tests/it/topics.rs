@@ -1,4 +1,4 @@
-//! Topics and their groups (rule 6): every group has every message, and goes its own way.
+//! Topics and their groups: every group has every message, and goes its own way.
 
 use crate::check::check;
 

@@ -108,10 +108,7 @@ async fn a_store_that_makes_no_copies_says_so_and_an_environment_that_is_not_the
     assert_eq!(std::fs::read_dir(directory.path()).expect("it is read").count(), 1, "nothing is left");
     world.engine.back_up(&to, &[], &mut |_| {}).await.expect("it is made");
     let refused = world.engine.back_up(&to, &[], &mut |_| {}).await.expect_err("it is there");
-    assert!(
-        matches!(&refused, EngineError::Unavailable(why) if why.contains("is there already")),
-        "{refused}"
-    );
+    assert!(matches!(&refused, EngineError::Unavailable(why) if why.contains("already exists")), "{refused}");
 }
 
 /// Copy, a lease that the copy knows nothing of, restore with clocks that stand behind it.

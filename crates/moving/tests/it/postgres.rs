@@ -84,7 +84,7 @@ fn what_sql_sent_and_nobody_has_taken_in_is_not_left_behind() {
     let refused = export(&snapshots, NAME, ORIGIN, &mut Vec::new(), &mut |_| {}).expect_err("one waits");
     let MoveError::Store(error) = refused else { panic!("{refused}") };
     assert_eq!(error.kind, StoreErrorKind::Unavailable);
-    assert!(error.context.contains("1 of what SQL has sent to"), "{error}");
+    assert!(error.context.contains("1 pending SQL command(s) in"), "{error}");
     let page = owner.reader.external(10).expect("it is read");
     owner.commit(|changes| changes.external_taken = vec![page.commands[0].id]);
     assert_eq!(export_of(&snapshots).iter().filter(|byte| **byte == b'\n').count(), 4);

@@ -79,7 +79,8 @@ impl Operation {
 
     /// Adds the `Idempotency-Key` header and its errors.
     pub(crate) fn keyed(self) -> Self {
-        let description = "Makes retries safe: for 24 hours, the same request with the same key returns the \
+        let description = "Makes retries safe: for 24 hours (ten minutes if it starts with `millpond-retry-`), \
+            the same request with the same key returns the \
             original response.";
         let this = self.response_header("Millpond-Idempotent-Replay").codes(errors::KEYED);
         this.header("Idempotency-Key", text(1..=IDEMPOTENCY_KEY_BYTES_MAX), description)

@@ -36,7 +36,7 @@ async fn a_backup_is_begun_looked_at_and_says_why_it_failed() {
     let name = begun["name"].as_str().expect("a name");
     let shown = ended(&server, name).await;
     assert_eq!((&shown["state"], &shown["directory"]), (&json!("failed"), &begun["directory"]));
-    assert!(shown["error"].as_str().expect("why").contains("makes no copies"), "{shown}");
+    assert!(shown["error"].as_str().expect("why").contains("does not support backups"), "{shown}");
     let left = std::fs::read_dir(directory.path()).expect("it is read").count();
     assert_eq!(left, 0, "what a server that was killed left is removed");
     // One that has ended is in nobody's way.

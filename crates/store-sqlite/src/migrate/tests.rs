@@ -72,7 +72,7 @@ fn open(data: &Path) -> Result<SqliteFactory, StoreError> {
 }
 
 fn database(factory: &SqliteFactory) -> crate::connection::Database {
-    factory.place().database_of(NAME).unwrap().unwrap()
+    factory.shared().database_of(NAME).unwrap().unwrap()
 }
 
 /// The bytes of a database and of its write-ahead log.
@@ -93,7 +93,7 @@ fn the_catalogue_migrates_at_startup_and_an_environment_when_it_opens() {
     let released = Released::unpack();
     let factory = open(&released.data).unwrap();
     assert_eq!(get(&connect(&released.data.join("catalogue.sqlite")), "user_version"), Ok(LAYOUT));
-    assert_eq!(factory.place().catalogue.names().unwrap().len(), 2);
+    assert_eq!(factory.shared().catalogue.names().unwrap().len(), 2);
     factory.open(NAME).unwrap();
     released.assert_migrated(&connect(&database(&factory).path));
 }

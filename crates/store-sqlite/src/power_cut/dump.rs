@@ -23,7 +23,7 @@ impl SqliteFactory {
     /// # Errors
     /// `Unavailable`: there is no such environment. Otherwise those of reading.
     pub fn dump(&self, environment: &str) -> Result<MemoryDump, StoreError> {
-        let shared = self.place();
+        let shared = self.shared();
         let Some(entry) = shared.catalogue.find(environment)? else {
             return Err(StoreError::new(StoreErrorKind::Unavailable, "environment is not known"));
         };

@@ -1,4 +1,6 @@
 //! Stored JSON of the responses kept under idempotency keys. Backups and exports hold them, so the format is permanent.
+//!
+//! Expiry scans decode each response, so an unreadable one stops its environment.
 
 use millpond_core::command::LeaseRef;
 use millpond_core::id::{LeaseGeneration, MessageId, Sequence};

@@ -1,4 +1,4 @@
-//! Time is the database's, whatever the clock of a server's machine says (design-holes A12).
+//! Time is the database's, whatever the clock of a server's machine says.
 
 use std::process::Command;
 
@@ -41,6 +41,6 @@ fn servers_whose_clocks_are_off_take_turns_and_leases_end_by_the_databases() {
         );
         assert!(between.contains(&begun), "{offset}: {begun} is not in {between:?}");
         let log = server.stop().log;
-        assert!(log.contains("this machine's clock is off"), "{log}");
+        assert!(log.contains("clock skew detected"), "{log}");
     }
 }

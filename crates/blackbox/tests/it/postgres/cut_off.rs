@@ -1,4 +1,4 @@
-//! The connection to the database is cut so that nobody hears of it (design-holes A7): a server that cannot know whether another
+//! The connection to the database is cut so that nobody hears of it: a server that cannot know whether another
 //! one has taken its place tells nothing from memory, while clients still reach it.
 
 use millpond_blackbox::client::{Counts, event};
@@ -11,14 +11,14 @@ use super::takeover::tell_nothing;
 use super::{LONG, QUEUE, World, number, send, take, until};
 
 /// Where somebody stands: does the work there.
-pub(super) type Place<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
+pub(super) type InNetwork<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
 
 /// `near` and `far` are where the first and the second server are reached.
 pub(super) fn take_over(
     first: &Server,
     launch: &Launch,
-    near: Place<'_>,
-    far: Place<'_>,
+    near: InNetwork<'_>,
+    far: InNetwork<'_>,
     cut: &dyn Fn(bool),
 ) {
     let mut client = first.client();

@@ -196,12 +196,12 @@ fn an_outage_is_told_when_it_begins_and_when_it_is_over_and_not_with_each_attemp
     let log = server.stop().log;
     let told = |what: &str| log.lines().filter(|line| line.contains(what)).count();
     for (begins, ends) in [
-        ("what SQL sends is not noticed", "what SQL sends is noticed again"),
-        ("store failed; environment is opened again", ": opened again"),
+        ("cannot poll the SQL intake", "SQL intake polling recovered"),
+        ("store failed; reopening the environment", ": environment reopened"),
     ] {
         assert_eq!((told(begins), told(ends)), (1, 1), "{begins}: {log}");
     }
-    for attempt in ["store not opened", "due environments not known", "room not known"] {
+    for attempt in ["cannot open the store", "cannot list due environments", "cannot check free space"] {
         assert!(told(attempt) <= 1, "{attempt}: {log}");
     }
 }

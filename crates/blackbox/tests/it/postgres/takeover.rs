@@ -1,4 +1,4 @@
-//! A server that was stopped while another took its place tells nothing from memory (design-holes A7).
+//! A server that was stopped while another took its place tells nothing from memory.
 
 use std::thread::JoinHandle;
 

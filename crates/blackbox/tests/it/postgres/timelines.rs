@@ -1,4 +1,4 @@
-//! The database goes back in time under a server that lives on (design-holes A2, A4), in every way in which that happens: the
+//! The database goes back in time under a server that lives on, in every way in which that happens: the
 //! server notices by itself, takes what it finds for a restored copy, and works on without a restart.
 
 use millpond_blackbox::client::{Client, Counts, Delivery, Lease};
