@@ -21,7 +21,7 @@ const LOOK: Duration = Duration::from_millis(200);
 
 const WHAT: &str = "create a backup";
 
-/// How a server says that there are no files to copy.
+/// The error text by which a PostgreSQL-backed server declines a backup. Must match the store's wording.
 const IN_DATABASE: &str = "the data is in PostgreSQL, whose own backups hold it";
 
 #[derive(Debug, Args)]

@@ -104,8 +104,8 @@ fn what_is_passed_over_is_told() {
     assert_eq!(ran.code, Some(0), "{ran:?}");
     assert_eq!(
         ran.stderr,
-        "functions[\"pages/api/[id].ts\"].experimentalTriggers[1] is passed over: its type cron is not for \
-         queues\npages/api/[id].ts is a dynamic route: messages are pushed to /api/%5Bid%5D\n"
+        "functions[\"pages/api/[id].ts\"].experimentalTriggers[1] is skipped: cron is not a queue trigger \
+         type\npages/api/[id].ts is a dynamic route: messages are pushed to /api/%5Bid%5D\n"
     );
 }
 

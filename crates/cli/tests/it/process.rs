@@ -4,12 +4,9 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Output, Stdio};
-use std::time::Duration;
 
+use millpond_test_wait::DEADLINE;
 use serde_json::Value;
-
-/// A server that does not answer for so long has failed.
-const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 /// `millpond` without settings of the surroundings.
 pub(crate) fn millpond() -> Command {
@@ -143,7 +140,7 @@ impl Server {
 
     pub(crate) fn connect(&self) -> TcpStream {
         let stream = TcpStream::connect(&self.address).expect("it listens");
-        stream.set_read_timeout(Some(ANSWER_MAX)).expect("it is set");
+        stream.set_read_timeout(Some(DEADLINE)).expect("it is set");
         stream
     }
 

@@ -220,9 +220,7 @@ fn an_interrupt_ends_a_wait_with_its_own_code() {
     let mut command = server.command(&["lease", "mail", "--wait", "20s"]);
     let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let child = child.expect("the binary runs");
-    while !catches(child.id(), libc::SIGINT) {
-        std::thread::yield_now();
-    }
+    millpond_test_wait::eventually("the signal handler is installed", || catches(child.id(), libc::SIGINT));
     let id = i32::try_from(child.id()).expect("a process id");
     // Safety: the process is ours, has not been waited for, and so has its id still.
     #[allow(unsafe_code)]

@@ -2,14 +2,11 @@
 
 use std::fs::File;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use crate::process::{Server, answer, millpond};
-
-/// Far below the longest wait of a long poll, 20 s.
-const SOON: Duration = Duration::from_secs(10);
 
 fn directory() -> tempfile::TempDir {
     tempfile::tempdir().expect("a directory")
@@ -47,16 +44,12 @@ fn both_signals_stop_it_and_end_long_polls() {
         let call = json!({ "max_messages": 2, "min_messages": 2, "wait": "20s" });
         let waiting = server.begin_post("/v1/queues/q:lease", &call);
         let reason = || server.get("/v1/queues/q:why").1["why"]["reason"].clone();
-        let begun = Instant::now();
-        while reason() != "delivering" {
-            assert!(begun.elapsed() < SOON);
-        }
-        let begun = Instant::now();
+        eventually("the long poll is waiting", || reason() == "delivering");
         server.signal(signal);
+        // A poll that ran until its timeout would return the one ready message.
         assert_eq!(answer(waiting), (200, json!({ "messages": [] })));
         let (status, stderr) = server.ended();
         assert_eq!((status.code(), stderr.as_str()), (Some(0), ""));
-        assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     }
 }
 
@@ -152,15 +145,13 @@ fn a_signal_counts_from_before_the_data_is_touched() {
     command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&data);
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("the binary runs");
     let id = i32::try_from(child.id()).expect("a process id");
-    let begun = Instant::now();
-    loop {
+    eventually("the signal handler is installed", || {
         // In this order: data that is there means handlers that were there before.
         let has_data = data.exists();
-        if catches(id, libc::SIGTERM) {
-            break;
-        }
-        assert!(!has_data && begun.elapsed() < SOON);
-    }
+        let has_handler = catches(id, libc::SIGTERM);
+        assert!(has_handler || !has_data, "the data directory was created before the handler");
+        has_handler
+    });
     // Safety: the process is ours, has not been waited for, and so has its id still.
     #[allow(unsafe_code)]
     let sent = unsafe { libc::kill(id, libc::SIGTERM) };

@@ -3,6 +3,7 @@
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
 
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use crate::process::{Ran, Server};
@@ -91,7 +92,8 @@ fn a_drain_ends_only_when_nothing_is_left_not_even_delayed() {
     server.run(&["send", "mail", "1"]).done();
     server.run(&["send", "mail", "2", "--delay", "1.5s"]).done();
     let ran = server.run(&work("cat", &["--drain", "--concurrency", "4"]));
-    assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), "12"));
+    // If the worker starts after the delay has passed, both commands run concurrently.
+    assert!(ran.code == Some(0) && matches!(ran.stdout.as_str(), "12" | "21"), "{ran:?}");
     let again = server.run(&work("cat", &["--drain"]));
     assert_eq!((again.code, again.stdout.as_str()), (Some(0), ""));
 }
@@ -338,9 +340,9 @@ fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter, usize) {
 
 #[test]
 fn leases_are_extended_while_nobody_reads_the_output() {
-    let options = ["--set", "visibility_timeout=1s", "--set", "max_deliveries=1"];
+    let options = ["--set", "visibility_timeout=4s", "--set", "max_deliveries=1"];
     let (_directory, server) = server(&options);
-    server.feed(&["send", "mail", "-"], "0\n3\n").done();
+    server.feed(&["send", "mail", "-"], "0\n12\n").done();
     let (mut reader, writer, held) = full_pipe();
     let mut command = server.command(&work("sleep $(cat)", &["--drain", "--json", "--concurrency", "2"]));
     let child = command.stdin(Stdio::null()).stdout(writer).stderr(Stdio::null()).spawn();
@@ -348,7 +350,7 @@ fn leases_are_extended_while_nobody_reads_the_output() {
     drop(command);
     let mut child = child.expect("the binary runs");
     // The first is told of, in vain, while the second runs for three timeouts.
-    while status(&server)["why"]["reason"] != "empty" {}
+    eventually("the queue is empty", || status(&server)["why"]["reason"] == "empty");
     let mut told = String::new();
     std::io::Read::read_to_string(&mut reader, &mut told).expect("utf-8");
     assert_eq!(child.wait().expect("it ends").code(), Some(0));
@@ -370,7 +372,7 @@ fn a_command_knows_nothing_of_another_message() {
 
 #[test]
 fn a_command_whose_lease_is_lost_is_ended() {
-    let (_directory, server) = server(&["--set", "visibility_timeout=1s"]);
+    let (_directory, server) = server(&["--set", "visibility_timeout=15s"]);
     server.run(&["send", "mail", "1"]).done();
     let exec = "echo $MILLPOND_MESSAGE_ID@$MILLPOND_LEASE_GENERATION; exec tail -f /dev/null";
     let mut worker = Worker::start(&server, &work(exec, &["--drain"]));
@@ -387,10 +389,10 @@ fn a_command_whose_lease_is_lost_is_ended() {
 
 #[test]
 fn a_slow_command_keeps_its_message() {
-    let (_directory, server) = server(&["--set", "visibility_timeout=1s", "--set", "max_deliveries=1"]);
+    let (_directory, server) = server(&["--set", "visibility_timeout=4s", "--set", "max_deliveries=1"]);
     server.run(&["send", "mail", "1"]).done();
     // The server's own clock tells when it has run for three timeouts.
-    let exec = "sleep 3; echo $MILLPOND_DELIVERY_COUNT";
+    let exec = "sleep 12; echo $MILLPOND_DELIVERY_COUNT";
     let ran = server.run(&work(exec, &["--drain"]));
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), "1\n"), "{ran:?}");
 }
