@@ -59,6 +59,10 @@ impl Schema {
 
     fn apply(self, connection: &Connection, step: &Step, layout: i64) -> Result<(), Error> {
         let transaction = Transaction::new_unchecked(connection, TransactionBehavior::Immediate)?;
+        // Another connection may have applied this step while this one waited for the lock.
+        if get(&transaction, "user_version")? >= layout {
+            return Ok(());
+        }
         transaction.execute_batch(match self {
             Self::Catalogue => step.catalogue,
             Self::Environment => step.environment,

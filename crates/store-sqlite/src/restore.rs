@@ -129,8 +129,9 @@ fn open_checked(
         return Err(damaged("its SHA-256 is another"));
     }
     let connection = open_copy(path, flags)?;
-    if check(&connection, named)? != (entry.of.commit, entry.of.counts) {
-        return Err(damaged("it has other rows"));
+    // The manifest's row counts predate any migration, so only the commit can be compared.
+    if check(&connection, named)?.0 != entry.of.commit {
+        return Err(damaged("its last commit differs"));
     }
     Ok(connection)
 }

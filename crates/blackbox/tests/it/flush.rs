@@ -1,4 +1,4 @@
-//! Flush before answer (A1 b). A killed process loses nothing that the kernel has, so only the system calls show whether
+//! Writes are flushed first. A killed process loses nothing that the kernel has, so only the system calls show whether
 //! an answer waits for the disk: between the arrival of a request that changes something and its answer a flush of the
 //! log has to begin and end.
 

@@ -6,7 +6,6 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
 
 use millpond_blackbox::binary;
 use millpond_blackbox::client::{deliveries, event};
@@ -17,8 +16,6 @@ use serde_json::json;
 const FAILED: i32 = 1;
 const WRONG_USAGE: i32 = 2;
 const POLLS: usize = 50;
-/// A long poll may wait for 20 s; one that is answered by the stop does not.
-const STOP_MAX: Duration = Duration::from_secs(15);
 /// No user's files belong to it.
 const NOBODY: &str = "65534";
 
@@ -156,7 +153,6 @@ fn a_stop_answers_waiting_long_polls_and_exits() {
             poll
         })
         .collect();
-    let begun = Instant::now();
     server.signal_stop();
     for poll in &mut polls {
         let response = poll.receive().expect("it is answered");
@@ -165,7 +161,7 @@ fn a_stop_answers_waiting_long_polls_and_exits() {
     }
     let ended = server.wait();
     assert_eq!(ended.status.code(), Some(0), "{}", ended.log);
-    assert!(begun.elapsed() < STOP_MAX, "it took {:?}", begun.elapsed());
+    assert!(!ended.log.contains("aborting requests"), "the drain timed out: {}", ended.log);
     let server = launch.start();
     let mut client = server.client();
     client.send("work", &[event("1", "one")], None).expect("it is sent");

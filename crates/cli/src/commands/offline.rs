@@ -117,6 +117,9 @@ pub(crate) fn store_failure(what: &str, error: &StoreError) -> Failure {
             "stop the server first, or take an online backup with `millpond backup --server URL`, which \
              `export --data-dir` and `restore --from` can read",
         ),
+        StoreErrorKind::Corrupt if error.context.contains("a newer version of Millpond") => {
+            failure.advise("upgrade Millpond; nothing was changed")
+        }
         StoreErrorKind::Corrupt => failure.advise("use another copy if you have one; nothing was changed"),
         StoreErrorKind::Full => failure.advise("free some disk space"),
         _ => failure.advise("check the path and its permissions"),

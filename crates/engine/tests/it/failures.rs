@@ -305,12 +305,12 @@ async fn a_read_that_fails_leaves_the_commits_under_way_in_doubt() {
         let (world, lease) = (Arc::clone(&world), leases[1]);
         async move { world.ack("mail", lease).await }
     });
-    for _ in 0..100_000 {
-        // If it is a new reader it waits for the commit, and the commit succeeds.
+    // A new reader waits for the commit and never reads before it, so this wait is bounded. Either order must pass.
+    for _ in 0..200 {
         if faults.unreadable.load(Ordering::SeqCst) == 0 {
             break;
         }
-        tokio::task::yield_now().await;
+        std::thread::sleep(Duration::from_millis(1));
     }
     drop(held);
     let (acked, sent) = (acked.await.expect("task"), sent.await);

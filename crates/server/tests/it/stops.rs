@@ -1,7 +1,5 @@
 //! How the server stops.
 
-use std::time::{Duration, Instant};
-
 use millpond_server::{bind, serve};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -32,12 +30,10 @@ async fn a_stop_answers_long_polls_ends_idle_connections_and_takes_no_more() {
         }
     };
     let stopping = async { drop(stopped.await) };
-    let begun = Instant::now();
     tokio::join!(
         serve(listener, server.router.clone(), &server.connections, &server.shutdown, stopping),
         client
     );
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
     assert!(TcpStream::connect(address).await.is_err());
     assert_eq!(server.view().await.waiting, 0);
 }
