@@ -22,8 +22,6 @@ use tokio::sync::mpsc;
 use crate::harness::{HOME, Reply, Server, refused, strings};
 
 const PATH: &str = "/v1/queues/q:send";
-/// Enough for a store that flushes a hundred MiB on a machine that is busy, and half of the time after which an upload is
-
 /// A byte of the data that tests send.
 pub(crate) fn byte_at(at: usize) -> u8 {
     (at % 251) as u8 ^ (at / 65_536) as u8
