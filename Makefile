@@ -4,13 +4,18 @@
 LISTEN ?= 127.0.0.1:8400
 DATA_DIR ?= ./data
 
-.PHONY: run check test soak bench bench-peers bench-postgres
+.PHONY: run dist check test soak bench bench-peers bench-postgres
 
 # Builds, prints lines to paste, and serves.
 run:
 	cargo build --release --package millpond-cli
 	@scripts/first-minute $(LISTEN)
 	@exec target/release/millpond serve --listen $(LISTEN) --data-dir $(DATA_DIR)
+
+# Writes the release archive and its checksum to dist/.
+dist:
+	cargo build --release --locked --package millpond-cli
+	scripts/dist "$${CARGO_TARGET_DIR:-target}/release/millpond"
 
 # Lints and all tests except those of the real binary.
 check:
