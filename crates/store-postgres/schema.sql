@@ -284,6 +284,24 @@ create unlogged table millpond.watcher (
     PRIMARY KEY (server)
 ) with (fillfactor=10);
 
+create table millpond.record (
+    environment         integer not null,
+    key                 text collate "C" not null,
+    value               text not null, -- JSON
+    PRIMARY KEY (environment, key)
+) with (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
+
+create table millpond.access_key (
+    id                  text collate "C" not null,
+    value               text not null, -- JSON
+    PRIMARY KEY (id)
+);
+
+create table millpond.deleted_environment (
+    number              integer not null,
+    PRIMARY KEY (number)
+);
+
 CREATE OR REPLACE FUNCTION millpond.allow_sql_settle(queue text, options jsonb DEFAULT '{}'::jsonb)
  RETURNS void
  LANGUAGE plpgsql
@@ -1208,12 +1226,15 @@ comment on function millpond.send_batch(text,jsonb[],jsonb) is 'Sends messages t
 queue: name of a queue, or topics/NAME. data: JSON, at most 256 KiB each. options: environment (full name; the default one otherwise), delay and time_to_live (seconds, or an interval), visible_at (a time), priority, idempotency_key (1 to 255 bytes, for a single message), partition (of a topic), and the CloudEvents attributes id, source, subject, type.
 Answers the message ids. What cannot be known here is decided when the message is taken in and is never silent: it keeps its id and is found as cancelled, with the reason. Quotas do not refuse what is committed.';
 comment on function millpond.send_bytes(text,bytea,jsonb) is 'Sends one message of any bytes, as send does. Option content_type says what they are: application/octet-stream unless another is given.';
+comment on table millpond.access_key is 'Access keys, including revoked ones. Only a hash of each secret is stored.';
 comment on table millpond.counters is 'Exact counts of each queue. Rewritten by every commit that changes them.';
+comment on table millpond.deleted_environment is 'Deleted environments whose rows are still being removed.';
 comment on table millpond.environment is 'One row an environment: its name, and where it was opened last.';
 comment on table millpond.head is 'One row an environment: its fence, which every commit moves, and what the owner needs at its next opening.';
 comment on table millpond.intake_reach is 'Of an environment: transactions of which something in the intake may not have been taken in. Brought up to date now and then.';
 comment on table millpond.low_water is 'Nothing that is of use sorts before these keys. Raised now and then, lowered in the commit that writes a row before one.';
 comment on table millpond.migration is 'Steps of the schema that were applied, in order. There is no way back.';
+comment on table millpond.record is 'Small rows that the server loads in full: subscriptions and fan-outs in progress.';
 comment on table millpond.server is 'The server that serves this schema. It renews its row each second; five seconds without that and another may take its place.';
 comment on view millpond.dead_letters is 'Messages that are out of attempts, and why.';
 comment on view millpond.deliveries is 'How far each queue or group is with each message. Of a topic''s messages only those that a group has taken and not yet settled are here for that group.';

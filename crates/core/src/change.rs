@@ -2,6 +2,7 @@
 
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
+use crate::record::{Record, RecordKey};
 use crate::row::{
     ChunkRow, CountersRow, DedupKey, DedupRow, DeliveryRow, DeliveryState, DueKey, EnvironmentRow,
     MessageRow, QueueRow, ReadyKey, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
@@ -56,6 +57,10 @@ pub struct ChangeSet {
     pub triggers_put: Vec<TriggerRow>,
     /// The secret, if it changed.
     pub secret: Option<SecretRow>,
+    /// Records written.
+    pub records_put: Vec<Record>,
+    /// Records removed, before any is written.
+    pub records_removed: Vec<RecordKey>,
     /// Commands that were taken in: what they caused is in this commit.
     pub external_taken: Vec<ExternalId>,
     /// Leases that ended: claims on them, and settlements of them, are of no use any more.
@@ -154,6 +159,8 @@ impl ChangeSet {
             + self.triggers_removed.len()
             + self.triggers_put.len()
             + usize::from(self.secret.is_some())
+            + self.records_put.len()
+            + self.records_removed.len()
             + self.external_taken.len()
             + self.claims_removed.len()
             + self.low_water.len()

@@ -274,7 +274,7 @@ pub struct DeleteQueue {
     pub etag: Option<Box<str>>,
     /// Succeeds even if the queue does not exist.
     pub allow_missing: bool,
-    /// Deletes the queue even if it is another queue's dead-letter queue.
+    /// Deletes a queue even if it is another's dead-letter queue, and a topic together with its subscriptions.
     pub force: bool,
     /// Validates the command without applying it.
     pub validate_only: bool,

@@ -18,11 +18,13 @@
 mod apply;
 pub mod change;
 pub mod command;
+pub mod event;
 pub mod external;
 pub mod id;
 pub mod limits;
 pub mod outcome;
 pub mod planted;
+pub mod record;
 pub mod remembered;
 pub mod row;
 pub mod spec;
@@ -37,6 +39,7 @@ pub use change::{
     Rows, Scan, StoredOrder,
 };
 pub use command::Command;
+pub use event::{EventCommand, EventOutcome, EventRejection};
 pub use external::{External, ExternalCommand, ExternalId};
 pub use limits::CoreSettings;
 pub use outcome::{Effect, Outcome, Rejection};

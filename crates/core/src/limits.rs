@@ -32,7 +32,9 @@ pub const RETENTION_MIN: Duration = Duration::from_secs(60);
 pub const RETENTION_DEFAULT: Duration = Duration::from_secs(4 * 24 * 3600);
 /// The default retention of a topic. Messages may set a shorter time to live.
 pub const TOPIC_RETENTION_DEFAULT: Duration = Duration::from_secs(7 * 24 * 3600);
-/// The maximum retention, including that of finished messages.
+/// The maximum retention of a topic.
+pub const TOPIC_RETENTION_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The maximum retention of a queue, including that of finished messages.
 pub const RETENTION_MAX: Duration = Duration::from_secs(14 * 24 * 3600);
 /// The maximum time for which an idempotency key is kept.
 pub const IDEMPOTENCY_WINDOW_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -67,6 +69,16 @@ pub const TARGET_BYTES_MAX: usize = 2_048;
 pub const PUSH_DELIVERIES_MAX: u32 = 1_000_000;
 /// The maximum grace period of a rotated signing secret.
 pub const SECRET_GRACE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+/// The maximum number of subscriptions per environment.
+pub const SUBSCRIPTIONS_MAX: usize = 1_000;
+/// The maximum number of types, and of sources, in a subscription.
+pub const FILTER_ENTRIES_MAX: usize = 64;
+/// The maximum length of a subscription's type or source, in bytes.
+pub const FILTER_ENTRY_BYTES_MAX: usize = 512;
+/// The content that one commit copies for subscriptions, in bytes. `due_per_batch` limits the number of copies.
+pub const FAN_OUT_BATCH_BYTES: u64 = 4 << 20;
+/// The number of pending copies at which sends that need more are refused until the fan-out catches up.
+pub const FAN_OUT_BACKLOG_MAX: u64 = 200_000;
 /// The maximum size of a queue's annotations, in bytes.
 pub const ANNOTATIONS_BYTES_MAX: usize = 16 * 1024;
 /// The maximum stored size of a message's attributes, in bytes.

@@ -399,9 +399,9 @@ pub enum Rejection {
         /// The group.
         name: Box<str>,
     },
-    /// The queue is another queue's dead-letter queue.
+    /// The queue is another queue's dead-letter queue, or the topic has subscriptions.
     QueueInUse {
-        /// The queue that refers to it.
+        /// The queue, `triggers/{id}` or `subscriptions/{id}` that refers to it.
         by: Box<str>,
     },
     /// A resource with this name already exists.

@@ -58,6 +58,12 @@ mod faults {
         EndCallFreesAll,
         /// A call that ended well keeps its lease although its holder asked for another end.
         EndCallKeepsSlot,
+        /// A published event's identity is not stored.
+        EventIdentityLost,
+        /// Fan-outs found at opening are not continued.
+        FanOutForgotten,
+        /// A fan-out makes copies without storing its progress.
+        FanOutProgressLost,
         /// A dead letter of a group leaves it, and no copy of it is made.
         GroupCopyLost,
         /// What is taken in from beside the owner is not marked as taken.
@@ -112,7 +118,7 @@ mod faults {
 
     impl PlantedFault {
         /// All of them.
-        pub const ALL: [Self; 34] = [
+        pub const ALL: [Self; 37] = [
             Self::AckWithoutGeneration,
             Self::AnswerBeforeCommit,
             Self::BrowseShowsGone,
@@ -122,6 +128,9 @@ mod faults {
             Self::DedupRowLost,
             Self::EndCallFreesAll,
             Self::EndCallKeepsSlot,
+            Self::EventIdentityLost,
+            Self::FanOutForgotten,
+            Self::FanOutProgressLost,
             Self::GroupCopyLost,
             Self::IntakeNotMarked,
             Self::LeaseEndLost,
@@ -151,6 +160,10 @@ mod faults {
 
         /// Those that only show in worlds of transactions beside the owner.
         pub const BESIDE: [Self; 3] = [Self::IntakeNotMarked, Self::LeaseEndedUnclaimed, Self::WakeLost];
+
+        /// Those that only show in the simulation of subscriptions.
+        pub const EVENTS: [Self; 3] =
+            [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// Breaks this rule on this thread, or none.
         pub fn plant(fault: Option<Self>) {

@@ -3,6 +3,7 @@
 //! The expiry sweep decodes each record in full, so an undecodable record stops its environment.
 
 use crate::command::{Command, LeaseRef};
+use crate::event::SubscriptionView;
 use crate::id::{MessageId, Sequence};
 use crate::outcome::{Outcome, QueueView, Sent, Stale, Tally, WhyStale};
 use crate::stamp::nonce;
@@ -30,6 +31,8 @@ pub enum Remembered {
         /// Answers to the sends, in order.
         sent: Vec<Sent>,
     },
+    /// [`EventOutcome::Subscription`](crate::EventOutcome).
+    Subscription(SubscriptionView),
     /// [`Outcome::Tallied`]: [`Outcome::Moved`] or [`Outcome::Revived`] of all steps of a call.
     Tallied(Tally),
 }
@@ -41,15 +44,15 @@ pub struct SentIds {
     pub sent_at: Timestamp,
     /// Sequence of its first message; the others follow.
     pub first_sequence: Sequence,
-    /// How many messages it sent; 0: one, that was sent beside the owner.
+    /// How many messages it sent; 0 stands for one message whose ID is stored in full.
     pub count: u32,
-    /// Seed of its messages' nonces; of one that was sent beside the owner, its nonce itself.
+    /// Seed of its messages' nonces; with a count of 0, the nonce itself.
     pub nonce_seed: u64,
 }
 
 impl SentIds {
-    /// What is remembered of a message that was sent beside the owner.
-    pub(crate) fn of_external(message: MessageId) -> Self {
+    /// Stores one ID in full, for a message from SQL or a published event.
+    pub(crate) fn single(message: MessageId) -> Self {
         Self {
             sent_at: message.sent_at,
             first_sequence: message.sequence,
@@ -142,7 +145,7 @@ impl Remembered {
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
-            Self::Done => Outcome::Done,
+            Self::Done | Self::Subscription(_) => Outcome::Done,
             Self::MessageDeleted => Outcome::MessageDeleted,
             Self::Purged(count) => Outcome::Purged(*count),
             Self::Queue(view) => Outcome::Queue(view.clone()),

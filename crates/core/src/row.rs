@@ -22,7 +22,7 @@ pub struct EnvironmentRow {
     pub next_sequence: Sequence,
     /// The next queue's number.
     pub next_queue: QueueNumber,
-    /// Live rows of [`DedupRow`].
+    /// The number of stored idempotency keys: [`DedupRow`]s other than those of events.
     pub dedup_count: u64,
     /// Leases below this generation are void because they came from a restored copy; 0 if there are none. A
     /// store writes [`LeaseGeneration::HIGHEST`] when it adopts such a copy, so the restore is not forgotten
@@ -499,6 +499,22 @@ pub struct DedupKey {
     pub queue: Option<QueueNumber>,
     /// The idempotency key, whole: 1 to 255 bytes.
     pub key: Box<str>,
+}
+
+impl DedupKey {
+    /// Starts an event's key. Neither an HTTP header nor SQL text can contain it, so callers' keys never collide.
+    const EVENT_PREFIX: char = '\0';
+
+    pub(crate) fn of_event(topic: QueueNumber, identity: u128) -> Self {
+        Self { queue: Some(topic), key: format!("{}{identity:032x}", Self::EVENT_PREFIX).into() }
+    }
+
+    /// Returns whether this is the identity of a published event. Such a row lasts as long as its event and does
+    /// not count against the limit on idempotency keys.
+    #[must_use]
+    pub fn is_of_event(&self) -> bool {
+        self.key.starts_with(Self::EVENT_PREFIX)
+    }
 }
 
 /// A remembered call: the same key again gets the first answer until the row expires.

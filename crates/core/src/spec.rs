@@ -39,8 +39,8 @@ pub struct QueueSpec {
     pub lost_lease: LostLease,
     /// The order of ready messages with equal priority. Default: [`Order::Visible`].
     pub order: Order,
-    /// How long a message is kept after it is sent. Range: 60 s to 14 days, or `None` for no expiry (queues
-    /// only). Default: 4 days.
+    /// How long a message is kept after it is sent. Range: 60 s to 14 days (30 for a topic), or `None` for
+    /// no expiry (queues only). Default: 4 days.
     pub retention: Option<Duration>,
     /// The lease duration, unless a lease request overrides it. Range: 1 s to 12 h. Default: 30 s.
     pub visibility_timeout: Duration,

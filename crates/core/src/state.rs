@@ -7,14 +7,17 @@ mod browsing;
 mod check;
 mod claims;
 mod cursor;
+mod fan_outs;
 mod group;
 mod hash;
 mod lanes;
 mod log;
 mod queue;
 mod reads;
+mod records;
 mod rows;
 mod seal;
+mod subscriptions;
 mod survey;
 mod timed;
 mod totals;
@@ -33,6 +36,7 @@ use crate::id::{CommitSequence, Incarnation, LogNumber, QueueNumber, Sequence};
 use crate::limits::CoreSettings;
 use crate::outcome::Effect;
 use crate::planted;
+use crate::record::RecordKey;
 use crate::row::{
     ChunkRow, CountersRow, DedupKey, DedupRow, DeliveryRow, DeliveryState, EnvironmentRow, Hold,
     MessageContent, QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow,
@@ -46,6 +50,7 @@ pub use check::Violation;
 pub(crate) use claims::Beside;
 use claims::Claims;
 pub(crate) use cursor::RunChange;
+use fan_outs::FanOuts;
 pub(crate) use group::Named;
 use hash::NumberMap;
 pub(crate) use lanes::{Lane, Pick, Picked};
@@ -54,6 +59,7 @@ use reads::Sweeps;
 pub use reads::{ScanTicket, WantedScan};
 pub(crate) use rows::Resident;
 use rows::Rows;
+use subscriptions::Subscriptions;
 pub use survey::QueueReading;
 pub(crate) use totals::Totals;
 pub(crate) use triggers::Triggers;
@@ -100,6 +106,10 @@ pub struct Core {
     pub(crate) retirement: Retirement,
     pub(crate) triggers: Triggers,
     pub(crate) secret: SecretRow,
+    pub(crate) subscriptions: Subscriptions,
+    pub(crate) fan_outs: FanOuts,
+    /// Whether the store supports records.
+    pub(crate) keeps_records: bool,
     pub(crate) rows: Rows,
     /// What all queues hold together.
     pub(crate) totals: Totals,
@@ -169,6 +179,12 @@ pub(crate) struct Batch {
     /// Triggers made or removed.
     pub(crate) triggers: BTreeSet<Box<str>>,
     pub(crate) secret_touched: bool,
+    /// Records written or removed.
+    pub(crate) records: BTreeSet<RecordKey>,
+    /// The copies made for subscriptions so far.
+    pub(crate) routed: Totals,
+    /// The first fan-out that this batch began. Its message, and those of later ones, are not stored yet.
+    pub(crate) first_fan_out: Option<Sequence>,
     /// Commands of others that were taken in.
     pub(crate) external_taken: Vec<ExternalId>,
     /// Leases that ended, where they could be settled from beside.
@@ -206,6 +222,9 @@ impl Core {
             retirement: Retirement::soon(open.now),
             triggers: Triggers::stored(open.triggers),
             secret: open.secret,
+            subscriptions: Subscriptions::default(),
+            fan_outs: FanOuts::default(),
+            keeps_records: false,
             rows: Rows::settled_at(open.commit),
             totals: Totals::default(),
             dedup: BTreeMap::new(),
@@ -408,6 +427,9 @@ impl Core {
 
     /// Removes a delivery and its message; chunks are owed to be removed. `counted`: it is in its queue's counters.
     pub(crate) fn erase_row(&mut self, sequence: Sequence, counted: bool) {
+        if !self.fan_outs.is_empty() {
+            self.finish_fan_out_of(sequence);
+        }
         let next = self.next_commit();
         let Some(resident) = self.rows.map.get_mut(&sequence) else { return };
         if !resident.touched {
@@ -492,7 +514,7 @@ impl Core {
         let wake = self.wakes.first().map(|(due, _)| *due);
         let deadline = self.deadlines.first().map(|(due, _)| *due);
         let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
-        let left = self.more_due.then_some(Timestamp::ZERO);
+        let left = (self.more_due || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
         let retirement = (!self.topics.is_empty()).then_some(self.retirement.due_at);
         [wake, deadline, sweep, left, retirement, self.uploads.next_due()].into_iter().flatten().min()
     }
@@ -503,8 +525,8 @@ impl Core {
     pub fn next_due_when_closed(&self) -> Option<Timestamp> {
         let wake = self.wakes.first().map(|(due, _)| *due);
         // Pushes go on by themselves: whoever makes them waits in an environment that is open.
-        let pushes = self.has_fed_topics().then_some(Timestamp::ZERO);
-        [wake, pushes, self.sweeps.next_due(self.rows.settled, !self.leases_wait), self.uploads.next_due()]
+        let at_once = (self.has_fed_topics() || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
+        [wake, at_once, self.sweeps.next_due(self.rows.settled, !self.leases_wait), self.uploads.next_due()]
             .into_iter()
             .flatten()
             .min()

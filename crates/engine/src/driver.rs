@@ -19,14 +19,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crossbeam_channel::Sender;
-use millpond_core::Command;
 use millpond_store::{StoreError, StoreErrorKind, StoreFactory};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
 use crate::clock::Clock;
-use crate::environment::{PushNotice, command_bytes};
-use crate::{Answer, EngineError, EngineSettings};
+use crate::environment::{PushNotice, Request};
+use crate::{EngineError, EngineSettings};
 pub use backup::BackupProgress;
 use catalogue::Catalogue;
 use counters::Counters;
@@ -34,7 +33,7 @@ pub use counters::{EngineMetrics, EngineStats, ExternalRefused, Failures};
 use pools::{Pools, WriteJob};
 pub(crate) use pools::{ReadJob, ReadWork};
 use slot::Mail;
-pub(crate) use slot::Slot;
+pub(crate) use slot::{Response, Slot};
 use survey::ClosedSurveys;
 pub use survey::{Survey, SurveyPage};
 use timer::Timer;
@@ -54,7 +53,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) counters: Counters,
     pub(crate) closed: ClosedSurveys,
-    catalogue: Catalogue,
+    pub(crate) catalogue: Catalogue,
     slots: Mutex<HashMap<Box<str>, Arc<Slot>>>,
     run: Sender<Arc<Slot>>,
     writers: Vec<Sender<WriteJob>>,
@@ -103,15 +102,18 @@ impl Shared {
     pub(crate) async fn submit(
         self: &Arc<Self>,
         environment: &str,
-        command: Command,
-    ) -> Result<Answer, EngineError> {
+        request: Request,
+    ) -> Result<Response, EngineError> {
         if self.is_closing() {
             return Err(EngineError::ShuttingDown);
         }
         let slot = self.slot(environment).await?;
+        if slot.is_deleted() {
+            return Err(EngineError::EnvironmentNotFound(environment.to_owned()));
+        }
         let (sender, receiver) = oneshot::channel();
-        let bytes = command_bytes(&command);
-        let taken = slot.push(Mail { command, sender, bytes }, &self.settings);
+        let bytes = request.bytes();
+        let taken = slot.push(Mail { request, sender, bytes }, &self.settings);
         let (ticket, waiting) = taken.inspect_err(|error| self.counters.refused(error))?;
         let mut guard = Abandon { slot: &slot, ticket: Some(ticket) };
         slot.poke(waiting);
@@ -168,7 +170,7 @@ impl Shared {
     fn forget(&self, slot: &Arc<Slot>) {
         let mut slots = lock(&self.slots);
         // One count for the map, one for the caller: nobody else can bring anything to it.
-        if Arc::strong_count(slot) <= 2 && slot.is_forgettable() {
+        if Arc::strong_count(slot) <= 2 && slot.is_forgettable() && !slot.is_deleted() {
             slots.remove(&*slot.name);
         }
     }

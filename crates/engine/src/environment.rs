@@ -11,6 +11,7 @@ mod answers;
 mod failure;
 mod intake;
 mod reads;
+mod request;
 mod rounds;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,10 +20,12 @@ use std::time::Duration;
 
 use millpond_core::command::WaiterId;
 use millpond_core::id::{CommitSequence, Sequence};
+use millpond_core::record::Record;
 use millpond_core::row::MessageContent;
 use millpond_core::time::Timestamp;
 use millpond_core::{
-    ChangeSet, Command, Core, CoreSettings, OpenState, Page, QueueReading, RowKey, Scan, ScanTicket, planted,
+    ChangeSet, Command, Core, CoreSettings, EventCommand, EventOutcome, OpenState, Page, QueueReading,
+    RowKey, Scan, ScanTicket, planted,
 };
 use millpond_store::{Lineage, Opened};
 
@@ -32,6 +35,7 @@ use answers::Held;
 pub use failure::{Doubt, Leftovers};
 use intake::Intake;
 use reads::{ContentRead, OpenRead};
+pub(crate) use request::Request;
 
 /// Batching and memory limits for each environment.
 #[derive(Clone, Copy, Debug)]
@@ -102,6 +106,8 @@ pub enum Action {
     External(ReadId, usize),
     /// Return a durable response to the caller.
     Answer(Ticket, EnvironmentAnswer),
+    /// Return the durable outcome of an event command to the caller.
+    EventAnswer(Ticket, EventOutcome),
     /// Notify push delivery of a change.
     Push(PushNotice),
 }
@@ -111,7 +117,7 @@ pub enum Action {
 pub(crate) struct Mail {
     /// `None`: nobody waits for its answer.
     pub(crate) ticket: Option<Ticket>,
-    pub(crate) command: Command,
+    pub(crate) request: Request,
     /// So often it was set aside for rows.
     pub(crate) rounds: u8,
     /// When it was first set aside for a look at the intake.
@@ -121,23 +127,26 @@ pub(crate) struct Mail {
 }
 
 impl Mail {
-    pub(crate) fn new(ticket: Option<Ticket>, command: Command) -> Self {
-        Self { ticket, command, rounds: 0, looks_since: None, waited: Duration::ZERO }
+    pub(crate) fn new(ticket: Option<Ticket>, request: impl Into<Request>) -> Self {
+        Self { ticket, request: request.into(), rounds: 0, looks_since: None, waited: Duration::ZERO }
     }
 
     /// Whether this caller has left, and the command is not worth applying any more: others are applied and answered, as what they brought is
     /// counted until then.
     pub(crate) fn is_abandoned(&self, by: Ticket) -> bool {
-        let waits = matches!(self.command, Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_));
+        let waits = matches!(
+            self.request.command(),
+            Some(Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_))
+        );
         waits && self.ticket == Some(by)
     }
 
     /// As it came, for an environment that knows nothing of the time that passed in another.
     fn anew(mut self) -> Self {
-        if let Command::Lease(lease) = &mut self.command {
+        if let Request::Queue(Command::Lease(lease)) = &mut self.request {
             lease.wait += self.waited;
         }
-        Self::new(self.ticket, self.command)
+        Self::new(self.ticket, self.request)
     }
 }
 
@@ -147,6 +156,7 @@ struct InFlight {
     /// Commands of its round.
     commands: usize,
     answers: Vec<Held>,
+    event_answers: Vec<(Ticket, EventOutcome)>,
     notices: Vec<PushNotice>,
 }
 
@@ -169,6 +179,8 @@ pub struct Environment {
     content_reads: BTreeMap<ReadId, ContentRead>,
     /// What the round has for those who push.
     push_notices: Vec<PushNotice>,
+    /// The outcomes of the round's event commands.
+    event_answers: Vec<(Ticket, EventOutcome)>,
     pages: VecDeque<(ReadId, ScanTicket, Page)>,
     sweep_pages: VecDeque<(ReadId, ScanTicket, Page)>,
     intake: Intake,
@@ -217,6 +229,7 @@ impl Environment {
             next_read: 0,
             content_reads: BTreeMap::new(),
             push_notices: Vec::new(),
+            event_answers: Vec::new(),
             pages: VecDeque::new(),
             sweep_pages: VecDeque::new(),
             intake: Intake::unread(now),
@@ -229,11 +242,25 @@ impl Environment {
         }
     }
 
+    /// Supplies the store's records, before the first step. See [`Core::load_records`].
+    pub fn load_records(&mut self, records: Vec<Record>) {
+        self.core.load_records(records);
+    }
+
     /// Queues a command. Its response is emitted as an [`Action::Answer`] with the same ticket.
     pub fn submit(&mut self, ticket: Ticket, command: Command) {
-        let is_chunk = matches!(command, Command::AppendUpload(_));
+        self.submit_request(ticket, command.into());
+    }
+
+    /// Queues an event command. Its outcome is emitted as an [`Action::EventAnswer`] with the same ticket.
+    pub fn submit_event(&mut self, ticket: Ticket, command: EventCommand) {
+        self.submit_request(ticket, command.into());
+    }
+
+    pub(crate) fn submit_request(&mut self, ticket: Ticket, request: Request) {
+        let is_chunk = matches!(request.command(), Some(Command::AppendUpload(_)));
         let line = if is_chunk { &mut self.chunks } else { &mut self.mailbox };
-        line.push_back(Mail::new(Some(ticket), command));
+        line.push_back(Mail::new(Some(ticket), request));
     }
 
     /// Queues a command that needs no response.
@@ -322,8 +349,8 @@ impl Environment {
 
     /// Iterates over requests that are waiting on other clients, such as long polls. Browses are excluded.
     pub fn waiting(&self) -> impl Iterator<Item = (Ticket, &Command)> + '_ {
-        let lasting = self.waiters.values().filter(|mail| !matches!(mail.command, Command::Browse(_)));
-        lasting.filter_map(|mail| mail.ticket.map(|ticket| (ticket, &mail.command)))
+        let waiting = self.waiters.values().filter_map(|mail| mail.ticket.zip(mail.request.command()));
+        waiting.filter(|(_, command)| !matches!(command, Command::Browse(_)))
     }
 
     /// Returns the last durable commit.
@@ -362,6 +389,7 @@ impl Environment {
         self.settle();
         self.begin_claim_reads(actions);
         self.release(done.answers, actions);
+        actions.extend(done.event_answers.into_iter().map(event_answer));
         actions.extend(done.notices.into_iter().map(Action::Push));
     }
 
@@ -376,6 +404,10 @@ impl Environment {
     pub(crate) fn content_of(&self, sequence: Sequence) -> Option<&Arc<MessageContent>> {
         self.contents.get(sequence)
     }
+}
+
+fn event_answer((ticket, outcome): (Ticket, EventOutcome)) -> Action {
+    Action::EventAnswer(ticket, outcome)
 }
 
 /// What a message that is moved or revived counts for, so that a round has only a few pages of them.

@@ -26,15 +26,15 @@ use std::sync::Arc;
 use millpond_core::command::Idempotency;
 use millpond_core::row::MessageContent;
 use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome, QueueReading, Rejection};
-use millpond_store::{BackedUp, StoreFactory};
+use millpond_core::{Command, EventCommand, EventOutcome, Outcome, QueueReading, Rejection};
+use millpond_store::{AccessKey, BackedUp, StoreFactory};
 use tokio::sync::mpsc::UnboundedReceiver;
 
 pub use bulk::{BulkDone, BulkStep, BulkWalk, Which};
 use clock::{Clock, SystemClock};
 pub use commit::{CommitFailure, commit};
-use driver::Shared;
 pub use driver::{BackupProgress, EngineMetrics, EngineStats, ExternalRefused, Failures, Survey, SurveyPage};
+use driver::{Response, Shared};
 pub use environment::PushNotice;
 pub use error::EngineError;
 pub use receipt::{Pin, Receipt};
@@ -123,7 +123,25 @@ impl Engine {
     /// # Errors
     /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with [`Outcome::Rejected`].
     pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
-        self.shared.submit(environment, command).await
+        match self.shared.submit(environment, command.into()).await? {
+            Response::Queue(answer) => Ok(answer),
+            Response::Event(_) => unreachable!("a response has the family of its request"),
+        }
+    }
+
+    /// Applies a command about events or subscriptions, and waits until the outcome is durable.
+    ///
+    /// # Errors
+    /// As [`Engine::submit`]. A command that breaks a rule returns `Ok` with [`EventOutcome::Rejected`].
+    pub async fn submit_event(
+        &self,
+        environment: &str,
+        command: EventCommand,
+    ) -> Result<EventOutcome, EngineError> {
+        match self.shared.submit(environment, command.into()).await? {
+            Response::Event(outcome) => Ok(outcome),
+            Response::Queue(_) => unreachable!("a response has the family of its request"),
+        }
     }
 
     /// Makes the selected messages in a queue's dead-letter set ready again. Messages dead-lettered after the
@@ -188,6 +206,39 @@ impl Engine {
         self.shared.create_environment(environment).await
     }
 
+    /// Returns the names of all environments, sorted.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    pub async fn environments(&self) -> Result<Vec<String>, EngineError> {
+        self.shared.catalogue.ask(|factory| factory.environment_names()).await
+    }
+
+    /// Deletes an environment and everything in it. Accepted commands finish first, and long polls end with empty
+    /// results. Dropping the future does not stop the deletion.
+    ///
+    /// # Errors
+    /// `EnvironmentNotFound`, `Unavailable`.
+    pub async fn delete_environment(&self, environment: &str) -> Result<(), EngineError> {
+        self.shared.delete_environment(environment).await
+    }
+
+    /// Returns all stored access keys. The engine only stores them; the server checks them.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Corrupt`.
+    pub async fn access_keys(&self) -> Result<Vec<AccessKey>, EngineError> {
+        self.shared.catalogue.ask(|factory| factory.access_keys()).await
+    }
+
+    /// Durably stores an access key, replacing any with the same ID.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Full`.
+    pub async fn put_access_key(&self, key: AccessKey) -> Result<(), EngineError> {
+        self.shared.catalogue.ask(move |factory| factory.put_access_key(&key)).await
+    }
+
     /// Runs the once-a-second maintenance now: checks free space, closes idle environments and opens due
     /// ones. Every open environment also rereads the clock.
     pub fn nudge(&self) {
@@ -210,6 +261,12 @@ impl Engine {
     #[must_use]
     pub fn now(&self) -> Timestamp {
         Timestamp::from_millis(self.shared.clock.read().wall_millis)
+    }
+
+    /// Returns the reading of the monotonic clock, which is unaffected by changes to the wall clock.
+    #[must_use]
+    pub fn monotonic(&self) -> std::time::Duration {
+        self.shared.clock.read().monotonic
     }
 
     /// Returns the names of the open environments, in no particular order.

@@ -74,6 +74,13 @@ pub(crate) struct Counts {
     chunk: u64,
     upload: u64,
     delivery: u64,
+    /// Omitted if zero, so that earlier versions can read an export that has no records.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    record: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -150,6 +157,7 @@ impl Counts {
             chunk: counts.of(RowKind::Chunk),
             upload: counts.of(RowKind::Upload),
             delivery: counts.of(RowKind::Delivery),
+            record: counts.of(RowKind::Record),
         }
     }
 
@@ -166,6 +174,7 @@ impl Counts {
                 RowKind::Chunk => self.chunk,
                 RowKind::Upload => self.upload,
                 RowKind::Delivery => self.delivery,
+                RowKind::Record => self.record,
             };
             counts.add(kind, count);
         }

@@ -121,6 +121,7 @@ impl Page {
             StoredRow::Dedup(row) => changes.dedup_put.push(*row),
             StoredRow::Chunk(row) => changes.chunks.push(row),
             StoredRow::Upload(row) => changes.uploads_put.push(row),
+            StoredRow::Record(record) => changes.records_put.push(record),
             StoredRow::Delivery(row, message) => {
                 changes.deliveries.push(DeliveryChange::Insert(*row));
                 changes.messages.extend(message);

@@ -14,8 +14,8 @@ use millpond_store::StoredRow;
 use millpond_store::persisted::{
     LIVE_BYTES, answer_from_text, answer_to_text, data_kind_code, data_kind_of, dead_reason_code,
     dead_reason_of, hold_code, hold_of, live_from_bytes, live_to_bytes, queue_spec_from_text,
-    queue_spec_to_text, role_columns, role_of, state_code, state_of, trigger_spec_from_text,
-    trigger_spec_to_text,
+    queue_spec_to_text, record_from_text, record_to_text, role_columns, role_of, state_code, state_of,
+    trigger_spec_from_text, trigger_spec_to_text,
 };
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +32,7 @@ pub(crate) enum RowLine {
     Chunk(ChunkLine),
     Upload(UploadLine),
     Delivery(Box<DeliveryLine>),
+    Record(String),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -218,6 +219,7 @@ impl From<StoredRow> for RowLine {
                 since_ms: row.since.as_millis(),
             }),
             StoredRow::Dedup(row) => Self::Dedup(Box::new(dedup_line(*row))),
+            StoredRow::Record(record) => Self::Record(record_to_text(&record)),
             StoredRow::Chunk(row) => Self::Chunk(ChunkLine {
                 sequence: row.sequence.0,
                 number: row.number,
@@ -258,6 +260,7 @@ impl RowLine {
                 since: Timestamp::from_millis(line.since_ms),
             }),
             Self::Dedup(line) => StoredRow::Dedup(Box::new(dedup(*line)?)),
+            Self::Record(text) => StoredRow::Record(record_from_text(&text).ok_or("record")?),
             Self::Chunk(line) => StoredRow::Chunk(ChunkRow {
                 sequence: Sequence(line.sequence),
                 number: line.number,

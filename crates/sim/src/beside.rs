@@ -27,6 +27,7 @@ use crate::clock::SimClock;
 use crate::faults::NextFault;
 use crate::invariants;
 use crate::io::{Event, Io, Question};
+use crate::opening::{ENVIRONMENT, open};
 use crate::random::Streams;
 use crate::settings::draw_settings;
 use crate::trace::Trace;
@@ -34,7 +35,6 @@ use crate::workload::Theme;
 
 use ledger::{Hand, Ledger, Written};
 
-const ENVIRONMENT: &str = "orgs/o/projects/p/envs/e";
 pub(crate) const QUEUE: &str = "jobs";
 /// Steps of the chaos phase.
 const STEPS: u64 = 1_500;
@@ -101,7 +101,7 @@ impl World {
         let disk = MemoryDisk::new();
         let clock = SimClock::default();
         let next_fault = NextFault::default();
-        let opening = failure::open(&disk, &next_fault, &clock, settings)?;
+        let opening = open(&disk, &next_fault, &clock, settings)?;
         let wakes = Arc::new(AtomicU64::new(0));
         let woken = Arc::clone(&wakes);
         disk.watch(Arc::new(move |_: &str| {
@@ -227,6 +227,9 @@ impl World {
                 Action::External(id, limit) => self.io.ask(id, Question::External(limit)),
                 Action::Answer(ticket, answer) => self.answered(ticket, &answer)?,
                 Action::Push(_) => {}
+                Action::EventAnswer(ticket, _) => {
+                    return Err(Breach(format!("#{ticket} was not an event command")));
+                }
             }
         }
         Ok(())

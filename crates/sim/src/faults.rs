@@ -153,6 +153,10 @@ impl Store for FaultyStore {
         self.inner.reader()
     }
 
+    fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
+        self.inner.records()
+    }
+
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
         self.inner.stats()
     }

@@ -40,7 +40,8 @@ fn check_disk(dump: &MemoryDump, settings: &CoreSettings) -> Verdict {
     });
     demand!(wrong.is_none(), "a message has another size than its delivery says: {wrong:?}");
     let counted = usize::try_from(dump.environment.dedup_count).unwrap_or(usize::MAX);
-    demand!(counted == dump.dedup.len(), "{counted} keys counted, {} stored", dump.dedup.len());
+    let stored = dump.dedup.iter().filter(|row| !row.key.is_of_event()).count();
+    demand!(counted == stored, "{counted} keys counted, {stored} stored");
     let stamp = dump.environment.stamp;
     let late = dump.deliveries.iter().find(|row| row.sent_at > stamp || row.leased_at > stamp);
     demand!(late.is_none(), "stamp {stamp:?} is behind {late:?}");

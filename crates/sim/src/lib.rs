@@ -9,11 +9,13 @@ mod beside;
 pub mod clock;
 pub mod coverage;
 mod disk;
+mod fan_out;
 pub mod faults;
 mod harness;
 mod invariants;
 pub mod io;
 mod names;
+mod opening;
 pub mod random;
 pub mod settings;
 pub mod trace;
@@ -23,6 +25,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use beside::Met;
 pub use coverage::Coverage;
+pub use fan_out::FanOutCoverage;
 pub use trace::Trace;
 
 use auditor::Breach;
@@ -85,6 +88,17 @@ pub fn run_beside(seed: u64, trace: Trace) -> Result<(Met, Trace), Box<Failure>>
         Ok(Err(breach)) => fail(breach.0, world.trace),
         Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), world.trace),
     }
+}
+
+/// Runs the simulation of publishing and subscriptions for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_fan_out(seed: u64) -> Result<FanOutCoverage, Box<Failure>> {
+    let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim fan_out");
+    let result = catch_unwind(|| fan_out::World::run(seed));
+    let result = result.unwrap_or_else(|panic| Err(Breach(format!("panicked: {}", panic_text(&*panic)))));
+    result.map_err(|breach| Box::new(Failure { seed, replay, what: breach.0, trace: Trace::default() }))
 }
 
 /// Lives through the world of a seed over the real SQLite store, whose disk loses power and keeps what was flushed.

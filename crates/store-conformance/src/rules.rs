@@ -10,6 +10,7 @@ mod external;
 mod fencing;
 mod likeness;
 mod logs;
+mod records;
 mod recovery;
 mod scans;
 mod specs;
@@ -120,6 +121,11 @@ rules! { OF_OWNERS false:
         every_field_of_a_queue_comes_back,
         every_role_comes_back,
         any_policy_comes_back;
+    records:
+        records_are_put_replaced_and_removed,
+        a_message_is_copied_many_times_in_the_commit_that_removes_it,
+        access_keys_survive_a_restart,
+        a_deleted_environment_is_empty_when_it_is_created_again;
     triggers:
         triggers_come_back_in_the_order_of_their_ids,
         triggers_are_removed_then_written,

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use millpond_core::id::{CommitSequence, LeaseGeneration};
 use millpond_core::row::{EnvironmentRow, SecretRow};
 use millpond_store::{
-    Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats, Wake,
+    AccessKey, Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats, Wake,
 };
 use tokio_postgres::Row;
 
@@ -23,7 +23,7 @@ use crate::store::PostgresStore;
 use crate::target::Target;
 use crate::upkeep::Upkeep;
 use crate::watcher::Watcher;
-use crate::{pooling, schema, text};
+use crate::{deletion, pooling, schema, text};
 
 /// A [`StoreFactory`] backed by one PostgreSQL schema. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -138,6 +138,35 @@ impl StoreFactory for PostgresFactory {
             .pool
             .with(|session| session.query(sql, &[&text::stored(environment)], "looking up an environment"))?;
         Ok(!rows.is_empty())
+    }
+
+    fn environment_names(&self) -> Result<Vec<String>, StoreError> {
+        let sql = "select name from environment order by name";
+        let rows = self.shared.pool.with(|session| session.query(sql, &[], "listing environments"))?;
+        rows.iter().map(|row| row::text(row, 0).map(String::from)).collect()
+    }
+
+    fn delete_environment(&self, environment: &str) -> Result<bool, StoreError> {
+        self.shared.check_held()?;
+        let deleted = self.shared.pool.with(|session| deletion::delete(session, environment));
+        self.shared.upkeep.note_deletion();
+        deleted.inspect(|_| self.shared.presence.memory.forget(environment))
+    }
+
+    fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
+        let sql = "select value from access_key order by id";
+        let rows = self.shared.pool.with(|session| session.query(sql, &[], "reading access keys"))?;
+        rows.iter().map(|row| row::known(0, AccessKey::from_text(&row::text(row, 0)?))).collect()
+    }
+
+    fn put_access_key(&self, key: &AccessKey) -> Result<(), StoreError> {
+        let sql =
+            "insert into access_key values ($1, $2) on conflict (id) do update set value = excluded.value";
+        let value = key.to_text();
+        let put = |session: &mut Session| {
+            session.query(sql, &[&key.id, &text::stored(&value)], "storing an access key")
+        };
+        self.shared.pool.with(put).map(drop)
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {

@@ -393,3 +393,8 @@ pub(crate) fn low_water(row: &Row) -> Read<LowWater> {
     };
     Ok(LowWater { order, after })
 }
+
+/// Decodes the column `value` of a record.
+pub(crate) fn record(row: &Row) -> Result<millpond_core::record::Record, StoreError> {
+    known(0, millpond_store::persisted::record_from_text(&text(row, 0)?))
+}

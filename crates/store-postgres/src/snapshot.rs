@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::{ChunkRow, MessageRow};
+use millpond_store::persisted::record_key_to_text;
 use millpond_store::{
     PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreError, StoreErrorKind, StoredRow,
 };
@@ -214,6 +215,7 @@ impl Key {
             StoredRow::Chunk(row) => Self::Two(row.sequence.0.cast_signed(), row.number.into()),
             StoredRow::Upload(row) => one(row.sequence),
             StoredRow::Delivery(row, _) => one(row.sequence),
+            StoredRow::Record(record) => Self::Named(record_key_to_text(&record.key())),
         }
     }
 
@@ -240,6 +242,7 @@ fn key_columns(kind: RowKind) -> &'static [&'static str] {
         RowKind::Chunk => &["sequence", "number"],
         RowKind::Upload => &["sequence"],
         RowKind::Delivery => &["d.sequence"],
+        RowKind::Record => &["key"],
     }
 }
 
@@ -255,6 +258,7 @@ fn columns(kind: RowKind) -> String {
         RowKind::Dedup => dedup_columns!("c").to_owned(),
         RowKind::Chunk => "sequence, number, data".to_owned(),
         RowKind::Upload => "sequence, chunks".to_owned(),
+        RowKind::Record => "value".to_owned(),
         RowKind::Delivery => format!(
             "{}, m.sequence, m.attributes, m.data_kind, m.data_bytes, m.chunks, m.data",
             delivery_columns!("d")
@@ -325,6 +329,7 @@ fn stored(kind: RowKind, found: &Row) -> Result<StoredRow, StoreError> {
             data: get::<&[u8]>(found, 2)?.into(),
         }),
         RowKind::Upload => StoredRow::Upload(row::upload(found)?),
+        RowKind::Record => StoredRow::Record(row::record(found)?),
         RowKind::Delivery => {
             let delivery = row::delivery(found)?;
             let message = match get::<Option<i64>>(found, MESSAGE)? {

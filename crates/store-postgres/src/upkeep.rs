@@ -1,4 +1,4 @@
-//! Vacuums Millpond's tables from the server.
+//! Vacuums Millpond's tables from the server, and removes the rows of deleted environments.
 //!
 //! Each message leaves three dead tuples: two deliveries and the message. Autovacuum runs once a minute and
 //! is throttled, so under full load the tables grow to gigabytes and commits pay for cache misses. The server
@@ -9,7 +9,7 @@
 //! oldest transaction has changed.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -43,6 +43,8 @@ pub(crate) const UNTIDY: &str = "select s.relname::text, least(pg_snapshot_xmin(
 pub(crate) struct Upkeep {
     /// Rows that were replaced or removed since tables were looked at.
     replaced: AtomicU64,
+    /// Whether no deleted environment has rows left. Unknown, and so `false`, at startup.
+    deletions_done: AtomicBool,
     /// The database's process that vacuums; 0: none does.
     vacuuming: AtomicI32,
     ended: Mutex<bool>,
@@ -96,11 +98,24 @@ impl Upkeep {
         }
     }
 
+    pub(crate) fn note_deletion(&self) {
+        self.deletions_done.store(false, Ordering::Release);
+    }
+
     fn run(&self, pool: &Pool, presence: &Presence) {
         let mut last = HashMap::new();
         let mut wait = ASK_EVERY;
         while !self.wait(wait) {
             wait = ASK_EVERY;
+            if presence.hold().is_some()
+                && !self.deletions_done.swap(true, Ordering::AcqRel)
+                && let Err(error) =
+                    pool.with(|session| crate::deletion::remove_rows(session, || *self.lock_ended()))
+            {
+                tracing::warn!(%error, "cannot remove the rows of a deleted environment; retrying in a minute");
+                self.note_deletion();
+                wait = RETRY_AFTER;
+            }
             let look_after = pool.settings().vacuum_after / 2;
             if self.replaced.load(Ordering::Relaxed) < look_after || presence.hold().is_none() {
                 continue;

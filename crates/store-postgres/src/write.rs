@@ -161,6 +161,7 @@ fn steps_of(environment: i32, epoch: i64, changes: &ChangeSet) -> Result<Steps, 
     queues::put_low_water(&mut steps, environment, changes);
     queues::put_logs(&mut steps, environment, changes);
     queues::put_triggers(&mut steps, environment, changes);
+    queues::put_records(&mut steps, environment, changes);
     queues::remove_queues(&mut steps, environment, changes);
     messages::copy_messages(&mut steps, environment, changes)?;
     messages::write_deliveries(&mut steps, environment, changes);

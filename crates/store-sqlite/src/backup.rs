@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use millpond_core::id::CommitSequence;
-use millpond_store::{BackedUp, Backup, CopyProgress, RowCounts, RowKind, StoreError, StoreErrorKind};
+use millpond_store::{
+    AccessKey, BackedUp, Backup, CopyProgress, RowCounts, RowKind, StoreError, StoreErrorKind,
+};
 use rusqlite::{Connection, OpenFlags};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -42,6 +44,8 @@ pub(crate) struct NewBackup {
     to: PathBuf,
     unfinished: PathBuf,
     entries: Vec<Entry>,
+    /// All environments when the backup began.
+    all: Vec<String>,
 }
 
 /// An environment in a backup.
@@ -63,15 +67,25 @@ impl NewBackup {
                 return Err(StoreError::new(StoreErrorKind::Unavailable, context));
             }
         }
+        let all = shared.catalogue.names()?;
         make_private(&unfinished).map_err(of_file(format!("creating {}", unfinished.display())))?;
-        Ok(Self { shared, to: to.to_owned(), unfinished, entries: Vec::new() })
+        Ok(Self { shared, to: to.to_owned(), unfinished, entries: Vec::new(), all })
     }
 
     fn next_name(&self) -> String {
         format!("{}.sqlite", self.entries.len() + 1)
     }
 
-    fn write_manifest(&self) -> std::io::Result<()> {
+    /// A backup of only some environments must not grant access to others, so it has only the keys bound to those.
+    fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
+        let has = |name: &String| self.entries.iter().any(|entry| entry.of.environment == *name);
+        let mut keys = self.shared.catalogue.access_keys()?;
+        let is_whole = self.all.iter().all(has);
+        keys.retain(|key| is_whole || has(&key.parent));
+        Ok(keys)
+    }
+
+    fn write_manifest(&self, access_keys: &[AccessKey]) -> std::io::Result<()> {
         let environments: Vec<Value> = self.entries.iter().map(Entry::to_json).collect();
         let made = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let manifest = json!({
@@ -79,6 +93,7 @@ impl NewBackup {
             "layout": LAYOUT,
             "made_at_ms": u64::try_from(made.as_millis()).unwrap_or(u64::MAX),
             "environments": environments,
+            "access_keys": access_keys,
         });
         let path = self.unfinished.join(MANIFEST);
         fs::write(&path, format!("{manifest:#}\n"))?;
@@ -92,7 +107,7 @@ impl NewBackup {
 
 impl Backup for NewBackup {
     fn environments(&self) -> Result<Vec<String>, StoreError> {
-        self.shared.catalogue.names()
+        Ok(self.all.clone())
     }
 
     fn next_file(&self) -> PathBuf {
@@ -142,7 +157,7 @@ impl Backup for NewBackup {
     }
 
     fn finish(self: Box<Self>) -> Result<(), StoreError> {
-        self.write_manifest().map_err(of_file(format!("finishing {}", self.to.display())))
+        self.write_manifest(&self.access_keys()?).map_err(of_file(format!("finishing {}", self.to.display())))
     }
 }
 
@@ -216,7 +231,8 @@ impl Entry {
         let number = |name: &str| value.get(name)?.as_u64();
         let mut counts = RowCounts::default();
         for kind in RowKind::ALL {
-            counts.add(kind, value.get("rows")?.get(kind.word())?.as_u64()?);
+            // An older backup lacks the kinds that were added since.
+            counts.add(kind, value.get("rows")?.get(kind.word()).map_or(Some(0), Value::as_u64)?);
         }
         let of = BackedUp {
             environment: text("name")?,
@@ -231,7 +247,7 @@ impl Entry {
 }
 
 /// Reads what a backup says that it holds.
-pub(crate) fn manifest(directory: &Path) -> Result<Vec<Entry>, StoreError> {
+pub(crate) fn manifest(directory: &Path) -> Result<(Vec<Entry>, Vec<AccessKey>), StoreError> {
     let path = directory.join(MANIFEST);
     let text = fs::read_to_string(&path).map_err(of_file(format!("reading {}", path.display())))?;
     let corrupt = |why: &str| StoreError::new(StoreErrorKind::Corrupt, format!("{} {why}", path.display()));
@@ -245,5 +261,7 @@ pub(crate) fn manifest(directory: &Path) -> Result<Vec<Entry>, StoreError> {
     }
     let environments = value.get("environments").and_then(Value::as_array);
     let entries = environments.and_then(|all| all.iter().map(Entry::from_json).collect::<Option<Vec<_>>>());
-    entries.ok_or_else(|| corrupt("has no valid list of environments"))
+    let entries = entries.ok_or_else(|| corrupt("has no valid list of environments"))?;
+    let keys = value.get("access_keys").cloned().map_or(Ok(Vec::new()), serde_json::from_value);
+    Ok((entries, keys.map_err(|_| corrupt("has invalid access keys"))?))
 }

@@ -1,17 +1,19 @@
-//! The catalogue of a data directory: each environment's file, and when a closed environment next has work due.
+//! The catalogue of a data directory: each environment's file, when a closed environment next has work due, and
+//! the access keys.
 //!
 //! `opened` is set before an environment is first served. A file that is missing after that is reported as lost instead of
 //! being silently created again.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use millpond_store::{StoreError, StoreErrorKind};
+use millpond_store::{AccessKey, StoreError, StoreErrorKind};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, OptionalExtension, params};
 
 use crate::connection::{Database, Missing, set};
 use crate::error::before_commit;
 use crate::migrate::Schema;
+use crate::row::known;
 
 /// Page cache of the catalogue.
 const CACHE_KIB: u32 = 512;
@@ -80,8 +82,13 @@ impl Catalogue {
         draw.map_err(before_commit("drawing a name"))
     }
 
-    /// Names other files for environments, or new environments, all in one commit; returns the files that were theirs.
-    pub(crate) fn replace(&self, files: &[(&str, &str)]) -> Result<Vec<String>, StoreError> {
+    /// Names other files for environments, or new environments, and adds `keys`, all in one commit. Returns the
+    /// files that were theirs. A key that already exists is kept, unless only the new one is revoked.
+    pub(crate) fn replace(
+        &self,
+        files: &[(&str, &str)],
+        keys: &[&AccessKey],
+    ) -> Result<Vec<String>, StoreError> {
         let mut connection = self.lock();
         let mut replace = || {
             let transaction = connection.transaction()?;
@@ -92,10 +99,35 @@ impl Catalogue {
                 let sql = "insert or replace into environment values (?1, ?2, 1, ?3)";
                 transaction.execute(sql, params![name, file, i64::MIN])?;
             }
+            for key in keys {
+                let conflict = if key.revoked_at_ms.is_some() { "replace" } else { "ignore" };
+                let sql = format!("insert or {conflict} into access_key values (?1, ?2)");
+                transaction.execute(&sql, params![key.id, key.to_text()])?;
+            }
             transaction.commit()?;
             Ok(before)
         };
         replace().map_err(before_commit("writing the catalogue"))
+    }
+
+    pub(crate) fn delete(&self, name: &str) -> Result<(), StoreError> {
+        self.write("delete from environment where name = ?1", [name]).map(drop)
+    }
+
+    pub(crate) fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
+        let connection = self.lock();
+        let keys = || {
+            let mut statement = connection.prepare_cached("select value from access_key order by id")?;
+            let keys =
+                statement.query_map([], |row| known(0, AccessKey::from_text(row.get_ref(0)?.as_str()?)))?;
+            keys.collect::<Result<Vec<_>, _>>()
+        };
+        keys().map_err(before_commit("reading access keys"))
+    }
+
+    pub(crate) fn put_access_key(&self, key: &AccessKey) -> Result<(), StoreError> {
+        self.write("insert or replace into access_key values (?1, ?2)", params![key.id, key.to_text()])
+            .map(drop)
     }
 
     /// Its file exists, and until its owner says more it is due at once.

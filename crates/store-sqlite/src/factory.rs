@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
 use millpond_core::row::EnvironmentRow;
 use millpond_core::time::Timestamp;
-use millpond_store::{Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
+use millpond_store::{AccessKey, Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
 use rusqlite::{Connection, params};
 
 use crate::backup::NewBackup;
@@ -109,9 +109,14 @@ impl SqliteFactory {
         Self::open(path, settings)
     }
 
-    /// Where the data is.
-    pub(crate) fn data_directory(&self) -> &Path {
-        self.shared.environments.parent().unwrap_or(&self.shared.environments)
+    /// Removes a database that the catalogue no longer refers to. Files left by a crash or an error are never read.
+    pub(crate) fn remove_files(&self, file: &str) {
+        let environments = &self.shared.environments;
+        self.shared.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(file);
+        let databases = ["", "-wal", "-shm"].map(|end| environments.join(format!("{file}.sqlite{end}")));
+        for path in databases.into_iter().chain([environments.with_file_name("lineage").join(file)]) {
+            let _: std::io::Result<()> = std::fs::remove_file(path);
+        }
     }
 
     /// What is shared.
@@ -187,6 +192,25 @@ impl StoreFactory for SqliteFactory {
 
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError> {
         self.shared.catalogue.find(environment).map(|entry| entry.is_some())
+    }
+
+    fn environment_names(&self) -> Result<Vec<String>, StoreError> {
+        self.shared.catalogue.names()
+    }
+
+    fn delete_environment(&self, environment: &str) -> Result<bool, StoreError> {
+        let Some(entry) = self.shared.catalogue.find(environment)? else { return Ok(false) };
+        self.after_full(|| self.shared.catalogue.delete(environment))?;
+        self.remove_files(&entry.file);
+        Ok(true)
+    }
+
+    fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
+        self.shared.catalogue.access_keys()
+    }
+
+    fn put_access_key(&self, key: &AccessKey) -> Result<(), StoreError> {
+        self.after_full(|| self.shared.catalogue.put_access_key(key))
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {

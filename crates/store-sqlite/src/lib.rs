@@ -33,6 +33,7 @@ mod migrate;
 #[cfg(feature = "power-cut")]
 pub mod power_cut;
 mod reader;
+mod record;
 mod restore;
 mod row;
 mod scan;

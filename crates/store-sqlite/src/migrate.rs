@@ -27,6 +27,10 @@ const FIRST_LAYOUT: i64 = 5;
 /// Append a step to change the tables. Never edit a released one.
 const STEPS: &[Step] = &[
     Step { catalogue: schema::CATALOGUE, environment: schema::ENVIRONMENT },
+    Step {
+        catalogue: "create table access_key (id text primary key, value text not null) strict, without rowid",
+        environment: "create table record (key text primary key, value text not null) strict",
+    },
     #[cfg(test)]
     tests::MOVE_ROWS_OUT,
     #[cfg(test)]

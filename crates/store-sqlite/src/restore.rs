@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use millpond_core::id::{Incarnation, LeaseGeneration};
-use millpond_store::{BackedUp, StoreError, StoreErrorKind};
+use millpond_store::{AccessKey, BackedUp, StoreError, StoreErrorKind};
 use rusqlite::{Connection, OpenFlags, params};
 
 use crate::SqliteFactory;
@@ -23,6 +23,7 @@ use crate::error::{before_commit, of_file};
 pub struct SqliteBackup {
     directory: PathBuf,
     entries: Vec<Entry>,
+    access_keys: Vec<AccessKey>,
 }
 
 impl SqliteBackup {
@@ -31,7 +32,8 @@ impl SqliteBackup {
     /// # Errors
     /// `Unavailable`: it cannot be read. `Corrupt`: it is no backup, or one of another version.
     pub fn open(directory: &Path) -> Result<Self, StoreError> {
-        Ok(Self { directory: directory.to_owned(), entries: manifest(directory)? })
+        let (entries, access_keys) = manifest(directory)?;
+        Ok(Self { directory: directory.to_owned(), entries, access_keys })
     }
 
     /// The environments in it.
@@ -58,6 +60,9 @@ impl SqliteFactory {
     /// Puts environments of a backup in place of what the data directory has under their names, all of them or none. What
     /// is given from then on is of incarnations above `after`. `done` is told of each that was copied.
     ///
+    /// Restoring every environment adds all the backup's access keys. Restoring some adds only the keys bound to those.
+    /// A key that is revoked in either place stays revoked.
+    ///
     /// # Errors
     /// `Unavailable`: the backup cannot be read or does not hold one of them. `Corrupt`: the backup is damaged. `Full`.
     pub fn restore(
@@ -79,15 +84,10 @@ impl SqliteFactory {
         let files = std::mem::take(&mut new.files);
         let named: Vec<(&str, &str)> =
             environments.iter().map(String::as_str).zip(files.iter().map(String::as_str)).collect();
-        let replaced = self.shared().catalogue.replace(&named)?;
-        let lineages = self.data_directory().join("lineage");
-        for file in replaced {
-            // What stays behind is in nobody's way: nothing names it.
-            for end in ["", "-wal", "-shm"] {
-                let path = new.directory.join(format!("{file}.sqlite{end}"));
-                let _: std::io::Result<()> = fs::remove_file(path);
-            }
-            let _: std::io::Result<()> = fs::remove_file(lineages.join(file));
+        let is_whole = backup.environments().all(|of| environments.contains(&of.environment));
+        let keys = backup.access_keys.iter().filter(|key| is_whole || environments.contains(&key.parent));
+        for file in self.shared().catalogue.replace(&named, &keys.collect::<Vec<_>>())? {
+            self.remove_files(&file);
         }
         Ok(())
     }

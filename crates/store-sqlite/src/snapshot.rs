@@ -6,6 +6,7 @@ use std::path::Path;
 use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
 use millpond_core::row::{ChunkRow, EnvironmentRow, MessageRow};
 use millpond_core::time::Timestamp;
+use millpond_store::persisted::record_key_to_text;
 use millpond_store::{
     PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreError, StoreErrorKind, StoredRow,
 };
@@ -19,7 +20,7 @@ use crate::error::before_commit;
 use crate::restore::SqliteBackup;
 use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::settings::Synchronous;
-use crate::{directory, row, segment, trigger};
+use crate::{directory, record, row, segment, trigger};
 
 /// Page cache of a connection that reads everything once.
 const CACHE_KIB: u32 = 4 << 10;
@@ -175,6 +176,7 @@ fn key_columns(kind: RowKind) -> &'static [&'static str] {
         RowKind::Dedup => &["queue", "key"],
         RowKind::Chunk => &["sequence", "number"],
         RowKind::Upload | RowKind::Delivery => &["sequence"],
+        RowKind::Record => &["key"],
     }
 }
 
@@ -191,6 +193,7 @@ fn key(row: &StoredRow) -> Vec<Value> {
         StoredRow::Chunk(row) => vec![sequence(row.sequence), row.number.into()],
         StoredRow::Upload(row) => vec![sequence(row.sequence)],
         StoredRow::Delivery(row, _) => vec![sequence(row.sequence)],
+        StoredRow::Record(record) => vec![record_key_to_text(&record.key()).into()],
     }
 }
 
@@ -205,6 +208,7 @@ fn page_sql(kind: RowKind, is_first: bool) -> String {
         RowKind::Chunk => "sequence, number, data".to_owned(),
         RowKind::Upload => "sequence, chunks".to_owned(),
         RowKind::Delivery => DELIVERY_COLUMNS.to_owned(),
+        RowKind::Record => "value".to_owned(),
     };
     // Tables are called by the words for what is in them.
     let table = match kind {
@@ -252,6 +256,7 @@ fn stored(connection: &Connection, kind: RowKind, found: &Row<'_>) -> Result<Sto
             data: found.get_ref(2)?.as_blob()?.into(),
         }),
         RowKind::Upload => StoredRow::Upload(row::upload(found)?),
+        RowKind::Record => StoredRow::Record(record::record(found)?),
         RowKind::Delivery => {
             let delivery = row::delivery(found)?;
             let message = message(connection, delivery.sequence)?;

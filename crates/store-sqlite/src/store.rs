@@ -184,6 +184,10 @@ impl Store for SqliteStore {
         Ok(Box::new(SqliteReader::new(self.database.open_reader(self.open.cache_kib / 2)?)))
     }
 
+    fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
+        crate::record::all(self.connection()?).map(Some).map_err(before_commit("reading records"))
+    }
+
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
         let connection = self.connection()?;
         let count = |pragma| get(connection, pragma).map_err(before_commit("counting pages"));

@@ -20,7 +20,7 @@ use rusqlite::{CachedStatement, Connection, Error, OptionalExtension, params};
 
 use crate::error::before_commit;
 use crate::row::queue_of;
-use crate::{chunk, segment, trigger};
+use crate::{chunk, record, segment, trigger};
 
 /// Moves the fence and writes everything.
 pub(crate) fn write(connection: &Connection, epoch: i64, changes: &ChangeSet) -> Result<(), StoreError> {
@@ -65,6 +65,7 @@ fn write_rows(connection: &Connection, changes: &ChangeSet) -> Result<bool, Erro
     put_counters(connection, &changes.counters)?;
     segment::write(connection, changes)?;
     trigger::write(connection, changes)?;
+    record::write(connection, changes)?;
     for number in &changes.queues_removed {
         connection.prepare_cached("delete from queue where number = ?1")?.execute([number.0])?;
         connection.prepare_cached("delete from counters where queue = ?1")?.execute([number.0])?;

@@ -15,9 +15,10 @@
 //!   later. A read sees every commit that finished before it began.
 //! - **Changes must match the stored rows.** An inserted delivery or chunk must be new, and an updated or
 //!   deleted one must exist. Otherwise the commit returns `Corrupt`. Queues, counters, idempotency records,
-//!   uploads, segments, runs, triggers and the secret are upserted, and deleting a missing one is a no-op.
-//! - **Order within a commit.** Logs are cleared before segments are deleted. Segments, runs and triggers are
-//!   deleted before any are written. Deleting a queue deletes its counters, segments and runs, including
+//!   uploads, segments, runs, triggers, records and the secret are upserted, and deleting a missing one is a
+//!   no-op.
+//! - **Order within a commit.** Logs are cleared before segments are deleted. Segments, runs, triggers and
+//!   records are deleted before any are written. Deleting a queue deletes its counters, segments and runs, including
 //!   those written by the same commit.
 //! - **Copies are ordinary messages.** A copy takes the content and chunks that its source had when the
 //!   commit began, even if the commit deletes the source. The commit returns `Corrupt` if any part of the
@@ -35,6 +36,7 @@
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
+mod access_key;
 mod backup;
 mod error;
 mod memory;
@@ -47,11 +49,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_core::id::{CommitSequence, Sequence};
+use millpond_core::record::Record;
 use millpond_core::row::{
     CountersRow, EnvironmentRow, MessageContent, QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow,
 };
 use millpond_core::{ChangeSet, External, LowWater, Page, RowKey, Rows, Scan};
 
+pub use access_key::AccessKey;
 pub use backup::{BackedUp, Backup, CopyProgress};
 pub use error::{StoreError, StoreErrorKind};
 pub use memory::{BesideError, MemoryBeside, MemoryDisk, MemoryDump, MemoryStore};
@@ -159,6 +163,15 @@ pub trait Store: Send {
     /// `Unavailable`, `Corrupt`, `Closed`.
     fn reader(&mut self) -> Result<Box<dyn StoreReader>, StoreError>;
 
+    /// Returns all records, ordered by key, or `None` if the store does not support records. The owner calls this
+    /// before its first commit.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Corrupt`, `Closed`.
+    fn records(&mut self) -> Result<Option<Vec<Record>>, StoreError> {
+        Ok(None)
+    }
+
     /// Returns the store's disk usage.
     ///
     /// # Errors
@@ -171,7 +184,7 @@ pub trait Store: Send {
     /// # Errors
     /// `Unavailable` (also if the store does not support copies), `Full`, `Corrupt`, `Closed`.
     fn begin_copy(&mut self, _to: &Path) -> Result<(), StoreError> {
-        Err(no_copies())
+        Err(unsupported("backups"))
     }
 
     /// Copies the given number of pages. Call it between commits.
@@ -179,7 +192,7 @@ pub trait Store: Send {
     /// # Errors
     /// As [`Store::begin_copy`], or if no copy is in progress. An error cancels the copy.
     fn copy_on(&mut self, _pages: u32) -> Result<CopyProgress, StoreError> {
-        Err(no_copies())
+        Err(unsupported("backups"))
     }
 
     /// Cancels the copy in progress, if any.
@@ -270,6 +283,39 @@ pub trait StoreFactory: Send + Sync {
     /// `Unavailable`.
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError>;
 
+    /// Returns the names of all environments, sorted.
+    ///
+    /// # Errors
+    /// `Unavailable`, also if the backend does not support this.
+    fn environment_names(&self) -> Result<Vec<String>, StoreError> {
+        Err(unsupported("listing environments"))
+    }
+
+    /// Deletes an environment and all its rows atomically; their space may be reclaimed later. The environment must
+    /// not be open. Returns `false` if it does not exist.
+    ///
+    /// # Errors
+    /// `Unavailable`, also if the backend does not support this; `Full`.
+    fn delete_environment(&self, _environment: &str) -> Result<bool, StoreError> {
+        Err(unsupported("deleting environments"))
+    }
+
+    /// Returns all access keys, including revoked ones, ordered by ID.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Corrupt`.
+    fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    /// Durably stores an access key, replacing any with the same ID.
+    ///
+    /// # Errors
+    /// `Unavailable`, also if the backend does not support this; `Full`.
+    fn put_access_key(&self, _key: &AccessKey) -> Result<(), StoreError> {
+        Err(unsupported("access keys"))
+    }
+
     /// Records when a closed environment must be reopened, in Unix milliseconds; `None` means never. The
     /// owner calls this last, just before or after closing.
     ///
@@ -304,10 +350,10 @@ pub trait StoreFactory: Send + Sync {
     /// # Errors
     /// `Unavailable` (also if the backend does not support backups), `Full`.
     fn begin_backup(&self, _to: &Path) -> Result<Box<dyn Backup>, StoreError> {
-        Err(no_copies())
+        Err(unsupported("backups"))
     }
 }
 
-fn no_copies() -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, "this store does not support backups")
+fn unsupported(what: &str) -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, format!("this store does not support {what}"))
 }

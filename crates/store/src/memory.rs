@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_core::external::External;
 use millpond_core::id::CommitSequence;
+use millpond_core::record::Record;
 use millpond_core::row::{
     ChunkRow, CountersRow, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow, RunRow, SecretRow,
     SegmentRow, TriggerRow, UploadRow,
@@ -23,7 +24,7 @@ use millpond_core::row::{
 
 use millpond_core::{Claim, LeaseKey, LowWater};
 
-use crate::{Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory, Wake};
+use crate::{AccessKey, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory, Wake};
 
 pub use beside::{BesideError, MemoryBeside};
 use environment::Environment;
@@ -64,6 +65,8 @@ pub struct MemoryDump {
     pub triggers: Vec<TriggerRow>,
     /// The push signing secret.
     pub secret: SecretRow,
+    /// All records.
+    pub records: Vec<Record>,
     /// All low-water marks.
     pub low_water: Vec<LowWater>,
     /// All pending external commands, in order.
@@ -76,6 +79,7 @@ pub struct MemoryDump {
 #[derive(Debug, Default)]
 struct Contents {
     environments: BTreeMap<String, Known>,
+    access_keys: BTreeMap<String, AccessKey>,
     /// Each environment's lineage and last commit. Excluded from copies, so that a restore can be detected.
     witnesses: BTreeMap<String, Witness>,
     next_lineage: u64,
@@ -128,6 +132,7 @@ impl MemoryDisk {
         }
         let copy = Contents {
             environments,
+            access_keys: contents.access_keys.clone(),
             witnesses: BTreeMap::new(),
             next_lineage: contents.next_lineage,
             restores: 0,
@@ -217,6 +222,25 @@ impl StoreFactory for MemoryDisk {
 
     fn has_environment(&self, environment: &str) -> Result<bool, StoreError> {
         Ok(self.lock().environments.contains_key(environment))
+    }
+
+    fn environment_names(&self) -> Result<Vec<String>, StoreError> {
+        Ok(self.lock().environments.keys().cloned().collect())
+    }
+
+    fn delete_environment(&self, environment: &str) -> Result<bool, StoreError> {
+        let mut contents = self.lock();
+        contents.witnesses.remove(environment);
+        Ok(contents.environments.remove(environment).is_some())
+    }
+
+    fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
+        Ok(self.lock().access_keys.values().cloned().collect())
+    }
+
+    fn put_access_key(&self, key: &AccessKey) -> Result<(), StoreError> {
+        self.lock().access_keys.insert(key.id.clone(), key.clone());
+        Ok(())
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {

@@ -8,6 +8,7 @@ mod answer;
 mod codes;
 mod live;
 mod queue_view;
+mod record;
 mod spec;
 
 pub use answer::{answer_from_text, answer_to_text};
@@ -16,4 +17,5 @@ pub use codes::{
     role_columns, role_of, state_code, state_of,
 };
 pub use live::{LIVE_BYTES, live_from_bytes, live_to_bytes};
+pub use record::{record_from_text, record_key_to_text, record_to_text};
 pub use spec::{queue_spec_from_text, queue_spec_to_text, trigger_spec_from_text, trigger_spec_to_text};

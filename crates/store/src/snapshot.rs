@@ -5,6 +5,7 @@
 //! vacuum.
 
 use millpond_core::id::CommitSequence;
+use millpond_core::record::Record;
 use millpond_core::row::{
     ChunkRow, CountersRow, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow, RunRow, SecretRow,
     SegmentRow, TriggerRow, UploadRow,
@@ -78,11 +79,13 @@ pub enum RowKind {
     Upload,
     /// A delivery, with its message.
     Delivery,
+    /// A subscription or a fan-out in progress.
+    Record,
 }
 
 impl RowKind {
     /// Every kind, in their order.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Queue,
         Self::Segment,
         Self::Run,
@@ -92,6 +95,7 @@ impl RowKind {
         Self::Chunk,
         Self::Upload,
         Self::Delivery,
+        Self::Record,
     ];
 
     /// Returns the kind's name.
@@ -107,6 +111,7 @@ impl RowKind {
             Self::Chunk => "chunk",
             Self::Upload => "upload",
             Self::Delivery => "delivery",
+            Self::Record => "record",
         }
     }
 
@@ -171,6 +176,8 @@ pub enum StoredRow {
     /// A delivery and its message, if it has one. For a chunked payload, even of one chunk, only the length
     /// is included; the chunks are separate rows.
     Delivery(Box<DeliveryRow>, Option<MessageRow>),
+    /// A record.
+    Record(Record),
 }
 
 impl StoredRow {
@@ -187,6 +194,7 @@ impl StoredRow {
             Self::Chunk(_) => RowKind::Chunk,
             Self::Upload(_) => RowKind::Upload,
             Self::Delivery(..) => RowKind::Delivery,
+            Self::Record(_) => RowKind::Record,
         }
     }
 

@@ -83,6 +83,22 @@ impl StoreFactory for TestStore {
         self.factory().has_environment(environment)
     }
 
+    fn environment_names(&self) -> Result<Vec<String>, StoreError> {
+        self.factory().environment_names()
+    }
+
+    fn delete_environment(&self, environment: &str) -> Result<bool, StoreError> {
+        self.factory().delete_environment(environment)
+    }
+
+    fn access_keys(&self) -> Result<Vec<millpond_store::AccessKey>, StoreError> {
+        self.factory().access_keys()
+    }
+
+    fn put_access_key(&self, key: &millpond_store::AccessKey) -> Result<(), StoreError> {
+        self.factory().put_access_key(key)
+    }
+
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {
         self.factory().set_next_due(environment, next_due)
     }

@@ -134,6 +134,10 @@ impl Store for WatchedStore {
         self.store.reader()
     }
 
+    fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
+        self.store.records()
+    }
+
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
         self.store.stats()
     }

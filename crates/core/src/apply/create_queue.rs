@@ -155,10 +155,11 @@ pub(super) fn check_queue(name: &str, annotations: &str, spec: &QueueSpec) -> Re
         }
     }
     check_range("annotations", annotations.len(), 0, limits::ANNOTATIONS_BYTES_MAX)?;
-    if !matches!(Named::of(name), None | Some(Named::Queue(_))) {
-        check_topic_spec(spec)?;
+    if matches!(Named::of(name), None | Some(Named::Queue(_))) {
+        return check_spec(spec, limits::RETENTION_MAX);
     }
-    check_spec(spec)
+    check_topic_spec(spec)?;
+    check_spec(spec, limits::TOPIC_RETENTION_MAX)
 }
 
 /// Whether something is the id of a topic, a group or a partition.
@@ -235,7 +236,7 @@ pub(super) fn check_duration(
     Err(Rejection::out_of_range(field, show_duration(value), limit))
 }
 
-fn check_spec(spec: &QueueSpec) -> Result<(), Rejection> {
+fn check_spec(spec: &QueueSpec, retention_max: Duration) -> Result<(), Rejection> {
     check_duration("visibility_timeout", spec.visibility_timeout, limits::LEASE_MIN, limits::LEASE_MAX)?;
     if let Some(limit) = spec.attempt_limit {
         check_range("max_deliveries", limit.max, 1, limits::ATTEMPTS_MAX)?;
@@ -244,7 +245,7 @@ fn check_spec(spec: &QueueSpec) -> Result<(), Rejection> {
         check_range("in_a_row_max", most, 1, limits::ATTEMPTS_MAX)?;
     }
     if let Some(retention) = spec.retention {
-        check_duration("retention", retention, limits::RETENTION_MIN, limits::RETENTION_MAX)?;
+        check_duration("retention", retention, limits::RETENTION_MIN, retention_max)?;
     }
     check_duration("finished_retention", spec.finished_retention, Duration::ZERO, limits::RETENTION_MAX)?;
     check_duration("delay", spec.delay, Duration::ZERO, limits::DELAY_MAX)?;

@@ -1,6 +1,6 @@
 //! Deletes a queue. It disappears immediately, and its rows are removed in the background.
 //!
-//! Validation order: existence, etag, use as a dead-letter queue.
+//! Validation order: existence, etag, use as a dead-letter queue or by subscriptions.
 
 use crate::apply::Stop;
 use crate::command::DeleteQueue;
@@ -32,6 +32,9 @@ impl Core {
         let trigger =
             self.triggers.iter().find(|row| row.spec.dead_letter_queue.as_ref() == Some(&delete.name));
         let user = user.or_else(|| trigger.map(|row| format!("triggers/{}", row.id).into()));
+        let topic = self.topic_id_of(number).filter(|_| queue.row.role == Role::Topic);
+        let subscriptions = topic.map(|topic| self.subscriptions.of_topic(topic)).unwrap_or_default();
+        let user = user.or_else(|| subscriptions.first().map(|id| format!("subscriptions/{id}").into()));
         if let Some(by) = user
             && !delete.force
         {
@@ -40,6 +43,7 @@ impl Core {
         if delete.validate_only {
             return Ok(Outcome::QueueDeleted(true));
         }
+        subscriptions.into_iter().for_each(|id| self.forget_subscription(id));
         self.forget_queue(number);
         Ok(Outcome::QueueDeleted(true))
     }

@@ -55,6 +55,7 @@ impl Core {
         self.batch.messages.push((id.sequence, Arc::clone(&message.content), chunks));
         self.take_upload(id.sequence);
         self.write_row(row);
+        self.route(id.sequence, &message.content);
         self.remember_send(number, send, id.sequence, upload.nonce_seed, stamp.now);
         Sent { ids: vec![message_id], repeated: false }
     }

@@ -87,7 +87,7 @@ impl Core {
             return;
         }
         let replaces = self.dedup.get(&row.key).is_some_and(|resident| resident.row.is_some());
-        if !replaces {
+        if !replaces && !row.key.is_of_event() {
             self.environment.dedup_count += 1;
         }
         let commit = self.next_commit();

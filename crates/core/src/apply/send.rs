@@ -1,7 +1,7 @@
 //! Sends a batch of messages atomically.
 //!
 //! Validation order: queue, free space, message count, each message, idempotency key, key reuse, key count,
-//! quotas.
+//! fan-out backlog, quotas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -52,7 +52,9 @@ impl Core {
     pub(super) fn check_quotas(&self, plans: &[SendPlan<'_>], freed: Totals) -> Result<(), Rejection> {
         let mut held = self.totals;
         held.remove(freed);
+        held.add(self.fan_outs.pending());
         let mut more = Totals::default();
+        let mut copies = 0;
         let mut keys = BTreeSet::new();
         for plan in plans {
             let SendPlan::Fresh { queue, send } = plan else { continue };
@@ -60,8 +62,14 @@ impl Core {
             if send.idempotency.as_ref().is_some_and(|own| !keys.insert((*queue, &own.key))) {
                 continue;
             }
-            send.messages.iter().for_each(|message| more.add(Totals::of_content(&message.content)));
+            for message in &send.messages {
+                let routed = self.subscribed_queues(*queue, &message.content).len() as u64;
+                let bytes = Totals::of_content(&message.content).bytes;
+                more.add(Totals { messages: 1 + routed, bytes: bytes * (1 + routed) });
+                copies += routed;
+            }
         }
+        self.check_fan_out_backlog(copies)?;
         self.check_room(held, more)
     }
 
@@ -163,6 +171,7 @@ impl Core {
             ids.push(row.message_id());
             self.batch.messages.push((sequence, Arc::clone(&message.content), row.chunks));
             self.write_row(row);
+            self.route(sequence, &message.content);
         }
         self.remember_send(number, send, first, seed, stamp.now);
         Sent { ids, repeated: false }
@@ -279,28 +288,45 @@ pub(super) fn new_row(
     let visible_at = now.plus(delay);
     let life = [spec.retention, message.time_to_live].into_iter().flatten().min();
     let mut row = DeliveryRow {
+        size_bytes: Totals::of_content(&message.content).bytes,
+        state: if delay.is_zero() { DeliveryState::Ready } else { DeliveryState::Delayed },
+        priority: message.priority,
+        due_at: visible_at,
+        expires_at: life.map_or(Timestamp::NEVER, |life| now.plus(life)),
+        ..first_delivery(queue.number(), sequence, nonce, now)
+    };
+    take_place(&mut row, spec);
+    row
+}
+
+/// Returns the delivery of an empty message that is ready and never expires, for the caller to fill in.
+pub(super) fn first_delivery(
+    queue: QueueNumber,
+    sequence: Sequence,
+    nonce: u64,
+    now: Timestamp,
+) -> DeliveryRow {
+    DeliveryRow {
         sequence,
         message: sequence,
-        queue: queue.number(),
+        queue,
         chunks: 0,
         nonce,
         sent_at: now,
-        size_bytes: Totals::of_content(&message.content).bytes,
+        size_bytes: 0,
         entered: sequence,
-        state: if delay.is_zero() { DeliveryState::Ready } else { DeliveryState::Delayed },
-        priority: message.priority,
+        state: DeliveryState::Ready,
+        priority: 0,
         retried: false,
         order_at: now,
-        due_at: visible_at,
+        due_at: now,
         leased_at: Timestamp::ZERO,
-        expires_at: life.map_or(Timestamp::NEVER, |life| now.plus(life)),
+        expires_at: Timestamp::NEVER,
         lease_generation: LeaseGeneration::default(),
         hold: Hold::Granted,
         delivery_count: 0,
         failure_count: 0,
         lost_lease_count: 0,
         dead_letter: None,
-    };
-    take_place(&mut row, spec);
-    row
+    }
 }

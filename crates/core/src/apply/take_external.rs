@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use crate::apply::Stop;
 use crate::apply::retry::{Ended, take_place};
-use crate::apply::send::{Form, check_message, new_row};
+use crate::apply::send::{Form, check_message, first_delivery, new_row};
 use crate::apply::settle::longest_hold;
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::command::{CreateQueue, LeaseRef, MessageRef, Start};
@@ -113,6 +113,7 @@ impl Core {
         queue.note_sent(stamp.now);
         self.batch.messages.push((message.sequence, Arc::clone(&send.content.content), row.chunks));
         self.write_row(row);
+        self.route(message.sequence, &send.content.content);
         self.remember_external(number, send, stamp.now);
     }
 
@@ -160,7 +161,7 @@ impl Core {
         self.remember(DedupRow {
             key: DedupKey { queue: Some(number), key: key.clone() },
             digest: 0,
-            answer: Remembered::Sent(SentIds::of_external(send.message)),
+            answer: Remembered::Sent(SentIds::single(send.message)),
             expires_at: now.plus(window),
         });
     }
@@ -281,27 +282,11 @@ impl crate::row::DeliveryRow {
         entered: Sequence,
     ) -> Self {
         Self {
-            sequence: message.sequence,
-            message: message.sequence,
-            queue: QueueNumber::NONE,
-            chunks: 0,
-            nonce: message.nonce,
-            sent_at: message.sent_at,
             size_bytes: crate::state::Totals::of_content(&content.content).bytes,
             entered,
             state: DeliveryState::Cancelled,
             priority: content.priority,
-            retried: false,
-            order_at: Timestamp::ZERO,
-            due_at: Timestamp::ZERO,
-            leased_at: Timestamp::ZERO,
-            expires_at: Timestamp::NEVER,
-            lease_generation: crate::id::LeaseGeneration::default(),
-            hold: crate::row::Hold::Granted,
-            delivery_count: 0,
-            failure_count: 0,
-            lost_lease_count: 0,
-            dead_letter: None,
+            ..first_delivery(QueueNumber::NONE, message.sequence, message.nonce, message.sent_at)
         }
     }
 }

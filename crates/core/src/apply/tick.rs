@@ -1,5 +1,5 @@
-//! Processes timed work: expired leases, ended delays, long-poll timeouts, stalled uploads and sweeps. Each
-//! tick is bounded, and any remaining work is due immediately.
+//! Processes timed work: expired leases, ended delays, long-poll timeouts, fan-outs, stalled uploads and
+//! sweeps. Each tick is bounded, and any remaining work is due immediately.
 //!
 //! Correctness does not depend on tick timing. Due times are stored, and each lease request first processes
 //! its own queue.
@@ -26,6 +26,7 @@ impl Core {
             self.end_wait(waiter, stamp);
         }
         self.retire(stamp);
+        self.continue_fan_outs();
         self.drop_stalled_uploads(stamp);
         self.remove_owed_chunks();
         let again = std::mem::take(&mut self.restir);

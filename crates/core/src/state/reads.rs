@@ -430,7 +430,8 @@ impl Core {
                 .get(&row.key)
                 .is_some_and(|resident| resident.row.as_ref().is_none_or(|live| live.expires_at > now));
             if !renewed {
-                self.environment.dedup_count = self.environment.dedup_count.saturating_sub(1);
+                let counted = u64::from(!row.key.is_of_event());
+                self.environment.dedup_count = self.environment.dedup_count.saturating_sub(counted);
                 self.touch_dedup(row.key, None);
             }
         }

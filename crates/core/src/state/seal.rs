@@ -56,6 +56,7 @@ impl Core {
                 None => changes.triggers_removed.push(id),
             }
         }
+        self.seal_records(batch.records, &mut changes);
         changes.external_taken = batch.external_taken;
         changes.claims_removed = batch.claims_removed;
         changes.secret = batch.secret_touched.then(|| self.secret.clone());

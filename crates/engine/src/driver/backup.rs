@@ -152,7 +152,7 @@ impl Shared {
         let slot = self.slot(name).await?;
         let open = KeptOpen::new(&slot);
         // Anything that is answered opens it; this names nothing that there could be.
-        self.submit(name, Command::GetQueue { queue: "".into() }).await?;
+        self.submit(name, Command::GetQueue { queue: "".into() }.into()).await?;
         let (told, steps) = unbounded_channel();
         lock(&slot.inbox).brought.copies.push(CopyJob {
             to,

@@ -10,14 +10,22 @@ use tokio::sync::oneshot;
 
 use crate::EngineError;
 use crate::driver::{Shared, Slot, lock, unavailable};
+use crate::environment::PushNotice;
 
 type Question = Box<dyn FnOnce(&dyn StoreFactory) + Send>;
 
 /// The thread that asks, and what need not be asked again.
 pub(crate) struct Catalogue {
     questions: Sender<Question>,
-    /// Environments that there are: none is ever removed.
-    known: Mutex<HashSet<Box<str>>>,
+    /// Locked after `Shared::slots`, where both are needed.
+    known: Mutex<Known>,
+}
+
+/// The environments that are known to exist.
+#[derive(Default)]
+struct Known {
+    names: HashSet<Box<str>>,
+    deletions: u64,
 }
 
 impl Catalogue {
@@ -33,7 +41,7 @@ impl Catalogue {
         Self { questions, known: Mutex::default() }
     }
 
-    async fn ask<T: Send + 'static>(
+    pub(crate) async fn ask<T: Send + 'static>(
         &self,
         question: impl FnOnce(&dyn StoreFactory) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, EngineError> {
@@ -45,65 +53,103 @@ impl Catalogue {
         let answer = receiver.await.map_err(|_| EngineError::ShuttingDown)?;
         answer.map_err(|error| unavailable(&error))
     }
-
-    fn is_known(&self, environment: &str) -> bool {
-        lock(&self.known).contains(environment)
-    }
-
-    fn note(&self, environment: &str) {
-        lock(&self.known).insert(environment.into());
-    }
 }
 
 impl Shared {
-    /// The slot of a known environment.
+    /// Returns the slot of an existing environment.
     pub(crate) async fn slot(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, EngineError> {
-        if let Some(slot) = self.slot_at_hand(environment) {
-            return Ok(slot);
+        loop {
+            let deletions = match self.slot_at_hand(environment) {
+                Ok(slot) => return Ok(slot),
+                Err(deletions) => deletions,
+            };
+            let name = environment.to_owned();
+            let exists = self.catalogue.ask(move |factory| factory.has_environment(&name)).await?;
+            self.note(environment, exists, deletions)?;
         }
-        let name = environment.to_owned();
-        let known = self.catalogue.ask(move |factory| factory.has_environment(&name)).await?;
-        self.known_slot(environment, known)
     }
 
     /// The same for a thread that may wait for the store.
     pub(crate) fn slot_blocking(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, EngineError> {
-        if let Some(slot) = self.slot_at_hand(environment) {
-            return Ok(slot);
+        loop {
+            let deletions = match self.slot_at_hand(environment) {
+                Ok(slot) => return Ok(slot),
+                Err(deletions) => deletions,
+            };
+            let exists = self.factory.has_environment(environment).map_err(|error| unavailable(&error))?;
+            self.note(environment, exists, deletions)?;
         }
-        let known = self.factory.has_environment(environment).map_err(|error| unavailable(&error))?;
-        self.known_slot(environment, known)
     }
 
-    fn slot_at_hand(self: &Arc<Self>, environment: &str) -> Option<Arc<Slot>> {
-        let slot = lock(&self.slots).get(environment).cloned();
-        slot.or_else(|| self.catalogue.is_known(environment).then(|| self.make_slot(environment)))
+    /// Returns the slot of an environment that is known to exist, or else the current number of deletions.
+    fn slot_at_hand(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, u64> {
+        let mut slots = lock(&self.slots);
+        if let Some(slot) = slots.get(environment) {
+            return Ok(Arc::clone(slot));
+        }
+        let known = lock(&self.catalogue.known);
+        if !known.names.contains(environment) {
+            return Err(known.deletions);
+        }
+        let writer = slots.len() % self.writers.len().max(1);
+        let slot = Arc::new(Slot::new(environment, writer, Arc::downgrade(self)));
+        slots.insert(environment.into(), Arc::clone(&slot));
+        Ok(slot)
     }
 
-    fn known_slot(self: &Arc<Self>, environment: &str, known: bool) -> Result<Arc<Slot>, EngineError> {
-        if !known {
+    /// Caches the result of a lookup, unless a deletion since its start may have outdated it.
+    fn note(&self, environment: &str, exists: bool, deletions: u64) -> Result<(), EngineError> {
+        if !exists {
             return Err(EngineError::EnvironmentNotFound(environment.to_owned()));
         }
-        self.catalogue.note(environment);
-        Ok(self.make_slot(environment))
-    }
-
-    fn make_slot(self: &Arc<Self>, environment: &str) -> Arc<Slot> {
-        let mut slots = lock(&self.slots);
-        let writer = slots.len() % self.writers.len().max(1);
-        let slot = slots
-            .entry(environment.into())
-            .or_insert_with(|| Arc::new(Slot::new(environment, writer, Arc::downgrade(self))));
-        Arc::clone(slot)
+        let mut known = lock(&self.catalogue.known);
+        if known.deletions == deletions {
+            known.names.insert(environment.into());
+        }
+        Ok(())
     }
 
     pub(crate) async fn create_environment(&self, environment: &str) -> Result<bool, EngineError> {
         if self.is_closing() {
             return Err(EngineError::ShuttingDown);
         }
+        let deletions = lock(&self.catalogue.known).deletions;
         let name = environment.to_owned();
         let is_new = self.catalogue.ask(move |factory| factory.create_environment(&name)).await?;
-        self.catalogue.note(environment);
+        self.note(environment, true, deletions)?;
         Ok(is_new)
+    }
+
+    /// Closes and deletes an environment on a thread of its own, which finishes even if the caller goes away.
+    pub(crate) async fn delete_environment(self: &Arc<Self>, environment: &str) -> Result<(), EngineError> {
+        if self.is_closing() {
+            return Err(EngineError::ShuttingDown);
+        }
+        let slot = self.slot(environment).await?;
+        if !slot.mark_deleted() {
+            return Err(EngineError::EnvironmentNotFound(environment.to_owned()));
+        }
+        let (sender, receiver) = oneshot::channel();
+        let shared = Arc::clone(self);
+        super::pools::start("delete", move || drop(sender.send(shared.close_and_delete(&slot))));
+        receiver.await.unwrap_or(Err(EngineError::ShuttingDown))
+    }
+
+    fn close_and_delete(&self, slot: &Arc<Slot>) -> Result<(), EngineError> {
+        let (sender, closed) = oneshot::channel();
+        slot.close(sender);
+        // An error means that the slot is gone, and so closed.
+        let _ = closed.blocking_recv();
+        let deleted = self.factory.delete_environment(&slot.name);
+        // Also after an error: the next request asks the store whether the environment still exists.
+        let mut slots = lock(&self.slots);
+        let mut known = lock(&self.catalogue.known);
+        known.deletions += 1;
+        known.names.remove(&slot.name);
+        slots.remove(&slot.name);
+        drop((known, slots));
+        self.closed.forget(&slot.name);
+        self.notify_pushers(&slot.name, PushNotice::Triggers);
+        deleted.map(drop).map_err(|error| unavailable(&error))
     }
 }

@@ -34,8 +34,10 @@ impl Slot {
         };
         state.opening += 1;
         let hold = shared.factory.hold();
-        match shared.factory.open(&self.name).and_then(finished) {
-            Ok((mut store, opened)) => {
+        let with_records =
+            |(mut store, opened): (Box<dyn Store>, Opened)| Ok((store.records()?, store, opened));
+        match shared.factory.open(&self.name).and_then(finished).and_then(with_records) {
+            Ok((records, mut store, opened)) => {
                 let restored = opened.lineage == Lineage::Restored;
                 if restored {
                     tracing::warn!(environment = %self.name, "opened a restored copy; its leases are void");
@@ -45,6 +47,9 @@ impl Slot {
                 let clock = StampClock::new(opened.environment.stamp, reading);
                 let now = Timestamp::from_millis(reading.wall_millis);
                 let mut environment = Environment::new(shared.settings.environment, opened, now);
+                if let Some(records) = records {
+                    environment.load_records(records);
+                }
                 // Before anything else: sends that come first may not eat what is kept for acks.
                 let low = store.stats().is_ok_and(|stats| stats.space_low);
                 environment.notify(Command::SetSpace { low });

@@ -11,9 +11,9 @@ use millpond_core::{Command, Outcome, Stamp};
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
-use crate::driver::slot::{Brought, Caller, Event, Failure, Phase, Slot, State};
+use crate::driver::slot::{Brought, Caller, Event, Failure, Phase, Response, Slot, State};
 use crate::driver::{Shared, lock};
-use crate::environment::{Action, EnvironmentAnswer, Ticket};
+use crate::environment::{Action, EnvironmentAnswer, Request, Ticket};
 use crate::receipt::{Pin, Receipt};
 use crate::{Answer, EngineError};
 
@@ -34,9 +34,9 @@ impl Slot {
         let mut commands = Vec::with_capacity(inbox.mails.len());
         for (ticket, mail) in inbox.mails {
             state.callers.insert(ticket, Caller { sender: mail.sender, bytes: mail.bytes });
-            commands.push((ticket, mail.command));
+            commands.push((ticket, mail.request));
         }
-        let woken = inbox.woken && !shared.is_closing();
+        let woken = inbox.woken && !shared.is_closing() && !self.is_deleted();
         let wanted = woken || !commands.is_empty() || !inbox.notices.iter().all(is_about_memory);
         self.make_ready(shared, state, wanted);
         let mut actions = Vec::new();
@@ -47,7 +47,7 @@ impl Slot {
             }
             left_before.iter().for_each(|&ticket| open.environment.abandon(ticket));
             for (ticket, command) in commands {
-                open.environment.submit(ticket, command);
+                open.environment.submit_request(ticket, command);
             }
             for command in inbox.notices {
                 open.environment.notify(command);
@@ -93,6 +93,19 @@ impl Slot {
 
     /// Opens the environment if there is something to do for it.
     fn make_ready(self: &Arc<Self>, shared: &Shared, state: &mut State, wanted: bool) {
+        if self.is_deleted() && !matches!(state.phase, Phase::Open(_)) {
+            state.phase = Phase::Closed;
+            self.set_failed(false);
+            for ticket in state.callers.keys().copied().collect::<Vec<_>>() {
+                self.reply(
+                    shared,
+                    state,
+                    ticket,
+                    Err(EngineError::EnvironmentNotFound(self.name.to_string())),
+                );
+            }
+            return;
+        }
         let open = match &state.phase {
             Phase::Open(_) => false,
             Phase::Closed => wanted,
@@ -106,7 +119,7 @@ impl Slot {
     fn keep_for_later(
         &self,
         state: &mut State,
-        commands: Vec<(Ticket, Command)>,
+        commands: Vec<(Ticket, Request)>,
         notices: Vec<Command>,
         abandoned: &[Ticket],
     ) {
@@ -116,7 +129,7 @@ impl Slot {
                 failed.left.keep(Some(ticket), command);
             }
             for command in notices {
-                failed.left.keep(None, command);
+                failed.left.keep(None, command.into());
             }
         }
     }
@@ -185,13 +198,16 @@ impl Slot {
             let slot = Arc::clone(self);
             let read = |work| shared.read(ReadJob { slot: Arc::clone(&slot), opening, work });
             match action {
-                Action::Answer(ticket, _) if !held => {
+                Action::Answer(ticket, _) | Action::EventAnswer(ticket, _) if !held => {
                     let error = EngineError::Unknown(not_held().to_string());
                     self.reply(shared, state, ticket, Err(error));
                 }
                 Action::Answer(ticket, answer) => {
                     let answer = self.seal_answer(opening, answer);
-                    self.reply(shared, state, ticket, Ok(answer));
+                    self.reply(shared, state, ticket, Ok(Response::Queue(answer)));
+                }
+                Action::EventAnswer(ticket, outcome) => {
+                    self.reply(shared, state, ticket, Ok(Response::Event(outcome)))
                 }
                 Action::Commit(changes) => {
                     let commands = match &state.phase {
@@ -233,7 +249,7 @@ impl Slot {
         shared: &Shared,
         state: &mut State,
         ticket: Ticket,
-        answer: Result<Answer, EngineError>,
+        answer: Result<Response, EngineError>,
     ) {
         let Some(caller) = state.callers.remove(&ticket) else { return };
         shared.counters.commands.fetch_add(1, Ordering::Relaxed);
@@ -296,7 +312,11 @@ impl Slot {
             open.environment.abandon(ticket);
         }
         for &(ticket, is_lease) in &waiting {
-            let answer = if is_lease { Ok(Answer::nothing()) } else { Err(EngineError::ShuttingDown) };
+            let answer = if is_lease {
+                Ok(Response::Queue(Answer::nothing()))
+            } else {
+                Err(EngineError::ShuttingDown)
+            };
             self.reply(shared, state, ticket, answer);
         }
         if !waiting.is_empty() {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use millpond_core::id::CommitSequence;
 use millpond_core::row::MessageContent;
-use millpond_core::{ChangeSet, Command, Page, Rows};
+use millpond_core::{ChangeSet, Command, EventOutcome, Page, Rows};
 use millpond_store::{ExternalPage, Outage, Store, StoreError, StoreReader};
 use tokio::sync::oneshot;
 
@@ -23,14 +23,20 @@ use crate::driver::pools::ReadJob;
 use crate::driver::survey::{Asked, Seen};
 use crate::driver::turn::Turn;
 use crate::driver::{WeakShared, lock};
-use crate::environment::{Environment, Leftovers, ReadId, Ticket};
+use crate::environment::{Environment, Leftovers, ReadId, Request, Ticket};
 use crate::{Answer, EngineError, EngineSettings};
 
-pub(crate) type Reply = oneshot::Sender<Result<Answer, EngineError>>;
+pub(crate) type Reply = oneshot::Sender<Result<Response, EngineError>>;
+
+/// The response to a [`Request`] of the same family.
+pub(crate) enum Response {
+    Queue(Answer),
+    Event(EventOutcome),
+}
 
 /// A command with its caller.
 pub(crate) struct Mail {
-    pub(crate) command: Command,
+    pub(crate) request: Request,
     pub(crate) sender: Reply,
     pub(crate) bytes: usize,
 }
@@ -157,6 +163,8 @@ pub(crate) struct Slot {
     pub(crate) enough: AtomicUsize,
     open: AtomicBool,
     failed: AtomicBool,
+    /// The environment is being deleted, or has been. Opening it would create it again.
+    deleted: AtomicBool,
     /// Copies that are made of it, or are about to.
     pub(crate) copies: Arc<AtomicUsize>,
     /// Since when its store does not say how much room there is.
@@ -195,6 +203,7 @@ impl Slot {
             enough: AtomicUsize::new(0),
             open: AtomicBool::new(false),
             failed: AtomicBool::new(false),
+            deleted: AtomicBool::new(false),
             copies: Arc::default(),
             unmeasurable: Mutex::default(),
         }
@@ -347,6 +356,15 @@ impl Slot {
 
     pub(crate) fn is_open(&self) -> bool {
         self.open.load(Ordering::Acquire)
+    }
+
+    /// Returns `false` if it was already marked.
+    pub(crate) fn mark_deleted(&self) -> bool {
+        !self.deleted.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.deleted.load(Ordering::Acquire)
     }
 
     pub(crate) fn set_failed(&self, failed: bool) {

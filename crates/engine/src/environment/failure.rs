@@ -9,7 +9,7 @@ use millpond_core::outcome::Grant;
 use millpond_core::{Command, Outcome};
 
 use crate::environment::answers::Held;
-use crate::environment::{Environment, Mail, Ticket};
+use crate::environment::{Environment, Mail, Request, Ticket};
 
 /// The in-flight commits whose outcome is unknown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,8 +37,8 @@ pub struct Leftovers {
 
 impl Leftovers {
     /// A command that came while there is no environment.
-    pub(crate) fn keep(&mut self, ticket: Option<Ticket>, command: Command) {
-        self.mails.push(Mail::new(ticket, command));
+    pub(crate) fn keep(&mut self, ticket: Option<Ticket>, request: Request) {
+        self.mails.push(Mail::new(ticket, request));
     }
 
     /// The opening that ended.
@@ -70,13 +70,13 @@ impl Environment {
         let incarnation = self.core.environment().incarnation;
         let mut left = Leftovers { incarnation, ..Leftovers::default() };
         for (index, commit) in self.commits.into_iter().enumerate() {
-            for held in commit.answers {
-                if index == 0 || doubt == Doubt::All {
-                    left.doubtful.push(held.ticket);
-                    left.grants.extend(grants(&held));
-                } else {
-                    left.later.push(held.ticket);
-                }
+            let tickets = commit.answers.iter().map(|held| held.ticket);
+            let tickets = tickets.chain(commit.event_answers.iter().map(|(ticket, _)| *ticket));
+            if index == 0 || doubt == Doubt::All {
+                left.doubtful.extend(tickets);
+                left.grants.extend(commit.answers.iter().flat_map(grants));
+            } else {
+                left.later.extend(tickets);
             }
         }
         // Answers that are durable and only lack contents: their grants go back.
@@ -93,7 +93,7 @@ impl Environment {
         left.mails.extend(self.mailbox);
         left.mails.extend(self.chunks);
         // The intake has it still, and is read again.
-        left.mails.retain(|mail| !matches!(mail.command, Command::TakeExternal(_)));
+        left.mails.retain(|mail| !matches!(mail.request.command(), Some(Command::TakeExternal(_))));
         left
     }
 

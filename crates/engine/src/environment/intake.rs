@@ -19,7 +19,7 @@ use millpond_store::ExternalPage;
 
 use super::answers::Wanted;
 use super::reads::OpenRead;
-use super::{Action, Environment, Mail, ReadId, Ticket};
+use super::{Action, Environment, Mail, ReadId, Request, Ticket};
 
 /// Commands of one page, beside those that commits under way take, and the rest of the transactions that they are of.
 const PAGE_COMMANDS: usize = 256;
@@ -75,10 +75,12 @@ impl Intake {
 
     /// Sets a call aside whose answer may be behind the times, until the intake was read; otherwise gives the answer back.
     pub(super) fn look_again(&mut self, mut mail: Mail, outcome: Outcome, now: Timestamp) -> Option<Outcome> {
-        if !may_miss(&mail.command, &outcome) || !self.may_learn(&mail, now) {
+        if !mail.request.command().is_some_and(|command| may_miss(command, &outcome))
+            || !self.may_learn(&mail, now)
+        {
             return Some(outcome);
         }
-        if let (Command::Lease(lease), Outcome::Leased(_)) = (&mut mail.command, &outcome) {
+        if let (Request::Queue(Command::Lease(lease)), Outcome::Leased(_)) = (&mut mail.request, &outcome) {
             mail.waited += std::mem::take(&mut lease.wait);
         }
         self.set_aside(mail, now);
@@ -87,7 +89,8 @@ impl Intake {
 
     /// Sets a call aside that would do something else after more of the intake; otherwise gives it back.
     pub(super) fn look_before(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
-        let command = if let Command::Once(once) = &mail.command { &once.command } else { &mail.command };
+        let Some(command) = mail.request.command() else { return Some(mail) };
+        let command = if let Command::Once(once) = command { &once.command } else { command };
         if !matches!(command, Command::PurgeQueue { .. }) || !self.may_learn(&mail, now) {
             return Some(mail);
         }

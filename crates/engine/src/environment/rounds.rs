@@ -9,7 +9,7 @@ use millpond_core::{ChangeSet, Command, DeliveryChange, Effect, Outcome, RowKey,
 use super::answers::Wanted;
 use super::reads::OpenRead;
 use super::{
-    Action, BUSY_AFTER_MAIL, Environment, InFlight, Mail, PushNotice, READ_ROUNDS_MAX, command_bytes,
+    Action, BUSY_AFTER_MAIL, Environment, InFlight, Mail, PushNotice, READ_ROUNDS_MAX, Request, event_answer,
 };
 
 impl Environment {
@@ -49,12 +49,12 @@ impl Environment {
         let mut bytes = 0;
         let mut batch = Vec::new();
         while let Some(mail) = self.mailbox.pop_front() {
-            bytes += command_bytes(&mail.command);
-            if let Command::CancelWait(waiter) = &mail.command {
+            bytes += mail.request.bytes();
+            if let Some(Command::CancelWait(waiter)) = mail.request.command() {
                 self.held_back.retain(|held| !held.is_abandoned(waiter.0));
                 self.intake.forget_waiting(waiter.0);
             }
-            if self.has_to_wait(&mail.command) {
+            if mail.request.command().is_some_and(|command| self.has_to_wait(command)) {
                 self.held_back.push(mail);
                 continue;
             }
@@ -80,7 +80,7 @@ impl Environment {
         while (taken.is_empty() || bytes < self.settings.upload_batch_bytes)
             && let Some(mail) = self.chunks.pop_front()
         {
-            bytes += command_bytes(&mail.command);
+            bytes += mail.request.bytes();
             taken.push(mail);
         }
         taken
@@ -92,7 +92,7 @@ impl Environment {
         let mut parked = Vec::new();
         let mut rest = Vec::with_capacity(batch.len());
         for mail in batch {
-            let lacks = self.core.missing(&mail.command);
+            let lacks = mail.request.missing(&self.core);
             if lacks.is_empty() || mail.rounds >= READ_ROUNDS_MAX {
                 rest.push(mail);
             } else {
@@ -109,7 +109,7 @@ impl Environment {
     fn read_rows(&mut self, mut keys: Vec<RowKey>, mut mails: Vec<Mail>, actions: &mut Vec<Action>) {
         // Who comes again reads everything anew: memory may have let go of one row while it waited for another.
         for mail in mails.iter().filter(|mail| mail.rounds > 0) {
-            keys.extend(self.core.needed(&mail.command));
+            keys.extend(mail.request.needed(&self.core));
         }
         keys.sort_unstable();
         keys.dedup();
@@ -133,22 +133,31 @@ impl Environment {
         actions: &mut Vec<Action>,
     ) {
         let mut mail = mail;
+        let command = match &mut mail.request {
+            Request::Queue(command) => command,
+            Request::Event(command) => {
+                return match self.core.apply_event(command, stamp) {
+                    Ok(outcome) => self.event_answers.extend(mail.ticket.map(|ticket| (ticket, outcome))),
+                    Err(needs) => self.read_rows(needs.0, vec![mail], actions),
+                };
+            }
+        };
         if let Some(ticket) = mail.ticket {
-            match &mut mail.command {
+            match command {
                 Command::BeginUpload(begin) => begin.waiter = WaiterId(ticket),
                 Command::Browse(browse) => browse.waiter = WaiterId(ticket),
                 Command::Lease(lease) => lease.waiter = WaiterId(ticket),
                 _ => {}
             }
         }
-        match self.core.apply(&mail.command, stamp) {
+        match self.core.apply(command, stamp) {
             Ok(Outcome::Waiting) => {
                 if let Some(ticket) = mail.ticket {
                     self.waiters.insert(WaiterId(ticket), mail);
                 }
             }
             Ok(outcome) => {
-                match &mail.command {
+                match &*command {
                     Command::CancelWait(waiter) => {
                         self.waiters.remove(waiter);
                     }
@@ -215,25 +224,40 @@ impl Environment {
         }
         let answers = self.attach_contents(answers, actions);
         let notices = std::mem::take(&mut self.push_notices);
+        let event_answers = std::mem::take(&mut self.event_answers);
         match changes {
             Some(changes) if planted!(AnswerBeforeCommit) => {
                 let commit = changes.commit;
-                self.commits.push_back(InFlight { commit, commands, answers: Vec::new(), notices });
+                self.commits.push_back(InFlight {
+                    commit,
+                    commands,
+                    answers: Vec::new(),
+                    event_answers,
+                    notices,
+                });
                 actions.push(Action::Commit(Box::new(changes)));
                 self.release(answers, actions);
             }
             Some(changes) => {
-                self.commits.push_back(InFlight { commit: changes.commit, commands, answers, notices });
+                self.commits.push_back(InFlight {
+                    commit: changes.commit,
+                    commands,
+                    answers,
+                    event_answers,
+                    notices,
+                });
                 actions.push(Action::Commit(Box::new(changes)));
             }
             // Nothing changed: wait for what was applied before.
             None => match self.commits.back_mut() {
                 Some(last) => {
                     last.answers.extend(answers);
+                    last.event_answers.extend(event_answers);
                     last.notices.extend(notices);
                 }
                 None => {
                     self.release(answers, actions);
+                    actions.extend(event_answers.into_iter().map(event_answer));
                     actions.extend(notices.into_iter().map(Action::Push));
                 }
             },

@@ -306,11 +306,11 @@ async fn a_read_that_fails_leaves_the_commits_under_way_in_doubt() {
         async move { world.ack("mail", lease).await }
     });
     // A new reader waits for the commit and never reads before it, so this wait is bounded. Either order must pass.
-    for _ in 0..200 {
+    for _ in 0..100_000 {
         if faults.unreadable.load(Ordering::SeqCst) == 0 {
             break;
         }
-        std::thread::sleep(Duration::from_millis(1));
+        tokio::task::yield_now().await;
     }
     drop(held);
     let (acked, sent) = (acked.await.expect("task"), sent.await);

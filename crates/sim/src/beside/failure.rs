@@ -2,39 +2,14 @@
 
 use millpond_core::Command;
 use millpond_core::command::SettleAction;
-use millpond_core::time::Timestamp;
 use millpond_engine::CommitFailure;
-use millpond_engine::clock::StampClock;
-use millpond_engine::environment::{Doubt, Environment, EnvironmentSettings, Leftovers};
-use millpond_store::{MemoryDisk, StoreErrorKind, StoreFactory};
+use millpond_engine::environment::{Doubt, Leftovers};
+use millpond_store::{StoreErrorKind, StoreFactory};
 
-use super::{ENVIRONMENT, World};
+use super::World;
 use crate::auditor::{Breach, Verdict, demand};
-use crate::clock::SimClock;
-use crate::faults::{FaultyStore, NextFault, draw_commit_fault};
-use crate::io::Io;
-
-/// What an opening gives.
-pub(super) struct Opening {
-    pub(super) io: Io,
-    pub(super) environment: Environment,
-    pub(super) stamps: StampClock,
-}
-
-pub(super) fn open(
-    disk: &MemoryDisk,
-    next_fault: &NextFault,
-    clock: &SimClock,
-    settings: EnvironmentSettings,
-) -> Result<Opening, Breach> {
-    let refused = |error| Breach(format!("it does not open: {error:?}"));
-    let (store, opened) = disk.open(ENVIRONMENT).map_err(refused)?;
-    let io = Io::new(Box::new(FaultyStore::new(store, next_fault.clone()))).map_err(refused)?;
-    let reading = clock.read();
-    let stamps = StampClock::new(opened.environment.stamp, reading);
-    let environment = Environment::new(settings, opened, Timestamp::from_millis(reading.wall_millis));
-    Ok(Opening { io, environment, stamps })
-}
+use crate::faults::draw_commit_fault;
+use crate::opening::{ENVIRONMENT, open};
 
 impl World {
     pub(super) fn break_something(&mut self) -> Verdict {

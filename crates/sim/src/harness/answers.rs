@@ -224,6 +224,9 @@ impl World {
                         let rows = self.io.rows_now(&keys)?;
                         self.environment.rows_read(id, rows);
                     }
+                    Action::EventAnswer(ticket, _) => {
+                        return Err(Breach(format!("#{ticket} was not an event command")));
+                    }
                     Action::Push(notice) => {
                         return Err(Breach(format!("{command:?} tells of {notice:?}")));
                     }

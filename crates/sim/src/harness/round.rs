@@ -29,6 +29,9 @@ impl World {
                 }
                 Action::External(id, limit) => self.io.ask(id, Question::External(limit)),
                 Action::Answer(ticket, answer) => self.answer(ticket, &answer)?,
+                Action::EventAnswer(ticket, _) => {
+                    return Err(crate::auditor::Breach(format!("#{ticket} was not an event command")));
+                }
                 Action::Push(notice) => {
                     self.trace.note(|| format!("push: {notice:?}"));
                     self.coverage.notice(&notice);

@@ -1,6 +1,7 @@
 //! The simulator's tests.
 
 mod beside;
+mod fan_out;
 #[cfg(feature = "planted-faults")]
 mod planted;
 #[cfg(feature = "power-cut")]

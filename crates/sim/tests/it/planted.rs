@@ -1,7 +1,7 @@
 //! The simulator finds what it is there to find: each planted fault within so many seeds.
 
 use millpond_core::planted::PlantedFault;
-use millpond_sim::{Trace, run, run_beside};
+use millpond_sim::{Trace, run, run_beside, run_fan_out};
 
 /// Seeds in which a fault has to show.
 const SEEDS: u64 = 500;
@@ -10,7 +10,13 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
     PlantedFault::plant(Some(fault));
     let beside = PlantedFault::BESIDE.contains(&fault);
     let found = (0..SEEDS).find_map(|seed| {
-        if beside { run_beside(seed, Trace::default()).err() } else { run(seed, Trace::default()).err() }
+        if PlantedFault::EVENTS.contains(&fault) {
+            run_fan_out(seed).err()
+        } else if beside {
+            run_beside(seed, Trace::default()).err()
+        } else {
+            run(seed, Trace::default()).err()
+        }
     });
     PlantedFault::plant(None);
     found.map(|failure| (failure.seed, failure.what))

@@ -61,6 +61,10 @@ impl Memory {
         Ok(is_news)
     }
 
+    pub(crate) fn forget(&self, name: &str) {
+        self.lock().remove(name);
+    }
+
     fn lock(&self) -> MutexGuard<'_, HashMap<String, (Seen, bool)>> {
         self.environments.lock().unwrap_or_else(PoisonError::into_inner)
     }

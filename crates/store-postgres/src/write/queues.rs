@@ -1,7 +1,9 @@
-//! Statements that write queues, counters, segments, runs, triggers and the signing secret.
+//! Statements that write queues, counters, segments, runs, triggers, records and the signing secret.
 
 use millpond_core::ChangeSet;
-use millpond_store::persisted::{live_to_bytes, queue_spec_to_text, role_columns, trigger_spec_to_text};
+use millpond_store::persisted::{
+    live_to_bytes, queue_spec_to_text, record_key_to_text, record_to_text, role_columns, trigger_spec_to_text,
+};
 
 use crate::keyed::{delete_keyed, put_newest};
 use crate::row::order_columns;
@@ -241,6 +243,22 @@ pub(super) fn put_triggers(steps: &mut Steps, environment: i32, changes: &Change
         let (previous, until) =
             row.previous.as_ref().map(|(secret, until)| (text_of(secret), until.as_millis())).unzip();
         step!(steps, PUT_SECRET, environment, text_of(&row.current), previous, until, row.since.as_millis());
+    }
+}
+
+pub(crate) const REMOVE_RECORDS: &str = delete_keyed!("record", "unnest($2::text[]) n(key)", "t.key = n.key");
+pub(crate) const PUT_RECORDS: &str = "insert into record select $1, n.* from unnest($2::text[], $3::text[]) n \
+     on conflict (environment, key) do update set value = excluded.value";
+
+/// Removes, then writes.
+pub(super) fn put_records(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
+    if !changes.records_removed.is_empty() {
+        step!(steps, REMOVE_RECORDS, environment, column(&changes.records_removed, record_key_to_text));
+    }
+    let rows = &changes.records_put;
+    if !rows.is_empty() {
+        let keys = column(rows, |record| record_key_to_text(&record.key()));
+        step!(steps, PUT_RECORDS, environment, keys, column(rows, |record| text_of(&record_to_text(record))));
     }
 }
 

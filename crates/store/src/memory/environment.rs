@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use millpond_core::command::LeaseRef;
 use millpond_core::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
+use millpond_core::record::{Record, RecordKey};
 use millpond_core::row::{
     ChunkRow, CountersRow, Data, DedupKey, DedupRow, DeliveryRow, DeliveryState, DueKey, EnvironmentRow,
     MessageContent, MessageRow, QueueRow, ReadyKey, Role, RunRow, SecretRow, SegmentRow, TriggerRow,
@@ -48,6 +49,7 @@ pub(super) struct Environment {
     runs: BTreeMap<(QueueNumber, LogNumber), RunRow>,
     triggers: BTreeMap<Box<str>, TriggerRow>,
     secret: SecretRow,
+    pub(super) records: BTreeMap<RecordKey, Record>,
     low_water: BTreeMap<StoredOrder, ReadyKey>,
     content_bytes: u64,
     pub(super) intake: Intake,
@@ -113,6 +115,7 @@ impl Environment {
             triggers: self.triggers.values().cloned().collect(),
             secret: self.secret.clone(),
             low_water: self.low_water().collect(),
+            records: self.records.values().cloned().collect(),
             external: self.intake.page(usize::MAX).0,
             claims: self.intake.claims().collect(),
         }
@@ -125,7 +128,7 @@ impl Environment {
     pub(super) fn used_bytes(&self) -> u64 {
         let rows = self.queues.len() + self.counters.len() + self.deliveries.len() + self.dedup.len();
         let rows = rows + self.chunks.len() + self.uploads.len() + self.segments.len() + self.runs.len();
-        let rows = rows + self.triggers.len();
+        let rows = rows + self.triggers.len() + self.records.len();
         self.content_bytes + ROW_BYTES * u64::try_from(rows).unwrap_or(u64::MAX / ROW_BYTES)
     }
 
@@ -213,6 +216,10 @@ impl Environment {
         }
         self.write_logs(changes);
         self.write_triggers(changes);
+        for key in &changes.records_removed {
+            self.records.remove(key);
+        }
+        self.records.extend(changes.records_put.iter().map(|record| (record.key(), record.clone())));
         self.low_water.extend(changes.low_water.iter().map(|mark| (mark.order, mark.after)));
         for copy in &changes.copies {
             self.copy_message(*copy);

@@ -82,6 +82,7 @@ fn rows(dump: MemoryDump) -> VecDeque<StoredRow> {
         let own = messages.next_if(|message| message.sequence == delivery.sequence);
         StoredRow::Delivery(Box::new(delivery), own.map(without_chunk))
     }));
+    rows.extend(dump.records.into_iter().map(StoredRow::Record));
     rows
 }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use millpond_core::id::{CommitSequence, Sequence};
+use millpond_core::record::Record;
 use millpond_core::row::MessageContent;
 use millpond_core::{ChangeSet, Page, RowKey, Rows, Scan};
 
@@ -52,6 +53,12 @@ impl Store for MemoryStore {
 
     fn reader(&mut self) -> Result<Box<dyn StoreReader>, StoreError> {
         Ok(Box::new(MemoryReader { disk: self.disk.clone(), environment: self.environment.clone() }))
+    }
+
+    fn records(&mut self) -> Result<Option<Vec<Record>>, StoreError> {
+        let contents = self.disk.lock();
+        let known = contents.environments.get(&self.environment).ok_or_else(gone)?;
+        Ok(Some(known.data.records.values().cloned().collect()))
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {

@@ -3,6 +3,7 @@
 //! Expiry scans decode each response, so an unreadable one stops its environment.
 
 use millpond_core::command::LeaseRef;
+use millpond_core::event::SubscriptionView;
 use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
 use millpond_core::outcome::{QueueView, Sent, Tally};
 use millpond_core::remembered::{Remembered, SentIds};
@@ -12,6 +13,7 @@ use serde_with::{As, serde_conv};
 
 use super::adapters::{Always, nestable};
 use super::queue_view::StoredQueueView;
+use super::record::StoredSubscriptionView;
 
 /// Encodes a response. Returns `None` for a send, which has columns of its own.
 #[must_use]
@@ -46,6 +48,7 @@ enum StoredResponse {
         #[serde(with = "As::<Vec<StoredLease>>")]
         stale: Vec<LeaseRef>,
     },
+    Subscription(#[serde(with = "StoredSubscriptionView")] SubscriptionView),
     Tallied(#[serde(with = "StoredTally")] Tally),
     #[serde(skip)]
     Sent(SentIds),

@@ -1,0 +1,94 @@
+//! Records: small rows that an environment loads in full when it opens.
+//!
+//! Stores keep every kind of record in one table, as JSON under a key, so a new kind needs no migration.
+
+use std::sync::Arc;
+
+use crate::event::SubscriptionSpec;
+use crate::id::{QueueNumber, Sequence, Uid};
+use crate::time::Timestamp;
+
+/// A stored record. This is a storage type: later versions add variants.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Record {
+    /// Copies of a message that have yet to be made.
+    FanOut(FanOutRow),
+    /// A subscription.
+    Subscription(Arc<SubscriptionRow>),
+}
+
+/// The key of a [`Record`]. Variants are alphabetical, so keys sort as their stored text does.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum RecordKey {
+    /// [`FanOutRow::entered`].
+    FanOut(Sequence),
+    /// [`SubscriptionRow::id`].
+    Subscription(Box<str>),
+}
+
+impl Record {
+    /// Returns the record's key.
+    #[must_use]
+    pub fn key(&self) -> RecordKey {
+        match self {
+            Self::FanOut(row) => RecordKey::FanOut(row.entered),
+            Self::Subscription(row) => RecordKey::Subscription(row.id.clone()),
+        }
+    }
+}
+
+/// A subscription.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct SubscriptionRow {
+    /// The ID, unique in the environment.
+    pub id: Box<str>,
+    /// An identity that is never reused.
+    pub uid: Uid,
+    /// Increases with each change of the spec, from 1.
+    pub generation: u64,
+    /// Increases with each change of this row, from 1.
+    pub revision: u64,
+    /// When it was created.
+    pub created_at: Timestamp,
+    /// When it was last changed.
+    pub updated_at: Timestamp,
+    /// Labels, annotations and display name as JSON, opaque to the core.
+    pub annotations: Box<str>,
+    /// The filter and destination.
+    pub spec: SubscriptionSpec,
+}
+
+impl SubscriptionRow {
+    /// Creates the first revision of a subscription.
+    #[must_use]
+    pub fn new(id: Box<str>, uid: Uid, now: Timestamp, spec: SubscriptionSpec) -> Self {
+        let annotations = "{}".into();
+        Self { id, uid, generation: 1, revision: 1, created_at: now, updated_at: now, annotations, spec }
+    }
+
+    /// Returns the etag, which changes whenever the subscription is updated.
+    #[must_use]
+    pub fn etag(&self) -> String {
+        format!("{:016x}-{}", self.uid.0 & u128::from(u64::MAX), self.revision)
+    }
+}
+
+/// The remaining copies of one topic message.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct FanOutRow {
+    /// The key: the `entered` of the message's delivery, which orders messages by arrival.
+    pub entered: Sequence,
+    /// The message to copy.
+    pub message: Sequence,
+    /// The number of chunks that hold its payload.
+    pub chunks: u32,
+    /// The size of its content.
+    pub size_bytes: u64,
+    /// When it becomes visible in its topic. No copy is visible earlier.
+    pub visible_at: Timestamp,
+    /// The seed for the IDs of the copies.
+    pub nonce_seed: u64,
+    /// One entry per remaining copy.
+    pub queues: Vec<QueueNumber>,
+}

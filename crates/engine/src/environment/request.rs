@@ -1,0 +1,58 @@
+//! A command of either family. Both share one mailbox, so they are applied in the order in which they arrive.
+
+use millpond_core::{Command, Core, EventCommand, RowKey};
+
+use super::command_bytes;
+
+#[derive(Debug)]
+pub(crate) enum Request {
+    Queue(Command),
+    Event(EventCommand),
+}
+
+impl Request {
+    /// Returns the command, if this is a queue command.
+    pub(crate) fn command(&self) -> Option<&Command> {
+        match self {
+            Self::Queue(command) => Some(command),
+            Self::Event(_) => None,
+        }
+    }
+
+    /// Returns the size that counts against `mailbox_bytes` and `batch_bytes`.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Self::Queue(command) => command_bytes(command),
+            Self::Event(EventCommand::Publish(publish)) => {
+                publish.events.iter().map(|event| event.content.held_bytes()).sum()
+            }
+            Self::Event(_) => 0,
+        }
+    }
+
+    pub(super) fn needed(&self, core: &Core) -> Vec<RowKey> {
+        match self {
+            Self::Queue(command) => core.needed(command),
+            Self::Event(command) => core.needed_for_event(command),
+        }
+    }
+
+    pub(super) fn missing(&self, core: &Core) -> Vec<RowKey> {
+        match self {
+            Self::Queue(command) => core.missing(command),
+            Self::Event(command) => core.missing_for_event(command),
+        }
+    }
+}
+
+impl From<Command> for Request {
+    fn from(command: Command) -> Self {
+        Self::Queue(command)
+    }
+}
+
+impl From<EventCommand> for Request {
+    fn from(command: EventCommand) -> Self {
+        Self::Event(command)
+    }
+}

@@ -1,0 +1,36 @@
+//! Opens an environment on a memory disk, for the simulations that have a model of their own.
+
+use millpond_core::time::Timestamp;
+use millpond_engine::clock::StampClock;
+use millpond_engine::environment::{Environment, EnvironmentSettings};
+use millpond_store::{MemoryDisk, StoreFactory};
+
+use crate::auditor::Breach;
+use crate::clock::SimClock;
+use crate::faults::{FaultyStore, NextFault};
+use crate::io::Io;
+
+pub(crate) const ENVIRONMENT: &str = "orgs/o/projects/p/envs/e";
+
+pub(crate) struct Opening {
+    pub(crate) io: Io,
+    pub(crate) environment: Environment,
+    pub(crate) stamps: StampClock,
+}
+
+pub(crate) fn open(
+    disk: &MemoryDisk,
+    next_fault: &NextFault,
+    clock: &SimClock,
+    settings: EnvironmentSettings,
+) -> Result<Opening, Breach> {
+    let refused = |error| Breach(format!("it does not open: {error:?}"));
+    let (mut store, opened) = disk.open(ENVIRONMENT).map_err(refused)?;
+    let records = store.records().map_err(refused)?.unwrap_or_default();
+    let io = Io::new(Box::new(FaultyStore::new(store, next_fault.clone()))).map_err(refused)?;
+    let reading = clock.read();
+    let stamps = StampClock::new(opened.environment.stamp, reading);
+    let mut environment = Environment::new(settings, opened, Timestamp::from_millis(reading.wall_millis));
+    environment.load_records(records);
+    Ok(Opening { io, environment, stamps })
+}
