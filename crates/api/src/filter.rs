@@ -19,6 +19,10 @@ use crate::limits::{FILTER_BYTES_MAX, FILTER_TERMS_MAX, LABEL_KEY_BYTES_MAX};
 use crate::name::ResourceName;
 use crate::queue::check_key;
 
+mod events;
+
+pub use events::EventFilter;
+
 const FIELD: &str = "filter";
 
 /// Chooses queues. The default takes all.
@@ -58,22 +62,7 @@ impl Pattern {
 impl QueueFilter {
     /// Reads a filter. Nothing but spaces takes all.
     pub fn parse(text: &str) -> Result<QueueFilter, InputError> {
-        if text.len() > FILTER_BYTES_MAX {
-            let fault = Fault::beyond(FILTER_BYTES_MAX, format!("at most {FILTER_BYTES_MAX} bytes"));
-            return Err(fault.at(FIELD, text));
-        }
-        let mut scanner = Scanner { text, rest: text.trim_start() };
-        let mut terms = Vec::new();
-        while !scanner.rest.is_empty() {
-            if !terms.is_empty() {
-                scanner.and()?;
-            }
-            if terms.len() == FILTER_TERMS_MAX {
-                let fault = Fault::beyond(FILTER_TERMS_MAX, format!("at most {FILTER_TERMS_MAX} terms"));
-                return Err(fault.at(FIELD, text));
-            }
-            terms.push(scanner.term()?);
-        }
+        let terms = read_terms(text, |scanner| scanner.term())?;
         Ok(QueueFilter { terms })
     }
 
@@ -84,19 +73,47 @@ impl QueueFilter {
 
     /// Whether this queue is taken.
     pub fn takes(&self, name: &ResourceName, labels: &BTreeMap<String, String>, paused: bool) -> bool {
+        self.is_empty() || self.takes_named(&name.to_string(), labels, paused)
+    }
+
+    /// The same for any resource, given its full name.
+    pub fn takes_named(&self, name: &str, labels: &BTreeMap<String, String>, paused: bool) -> bool {
+        let id = name.rsplit('/').next().unwrap_or(name);
         self.terms.iter().all(|term| match term {
             Term::HasLabel(key) => labels.contains_key(key),
             Term::Label { key, pattern, like } => {
                 labels.get(key).is_some_and(|value| pattern.takes(value)) == *like
             }
             Term::Name { pattern, like } => {
-                let whole = pattern.text.contains('/');
-                let taken = if whole { pattern.takes(&name.to_string()) } else { pattern.takes(name.id()) };
-                taken == *like
+                pattern.takes(if pattern.text.contains('/') { name } else { id }) == *like
             }
             Term::Paused(wanted) => paused == *wanted,
         })
     }
+}
+
+/// Reads terms joined by `AND`.
+fn read_terms<T>(
+    text: &str,
+    term: impl Fn(&mut Scanner<'_>) -> Result<T, InputError>,
+) -> Result<Vec<T>, InputError> {
+    if text.len() > FILTER_BYTES_MAX {
+        let fault = Fault::beyond(FILTER_BYTES_MAX, format!("at most {FILTER_BYTES_MAX} bytes"));
+        return Err(fault.at(FIELD, text));
+    }
+    let mut scanner = Scanner { text, rest: text.trim_start() };
+    let mut terms = Vec::new();
+    while !scanner.rest.is_empty() {
+        if !terms.is_empty() {
+            scanner.and()?;
+        }
+        if terms.len() == FILTER_TERMS_MAX {
+            let fault = Fault::beyond(FILTER_TERMS_MAX, format!("at most {FILTER_TERMS_MAX} terms"));
+            return Err(fault.at(FIELD, text));
+        }
+        terms.push(term(&mut scanner)?);
+    }
+    Ok(terms)
 }
 
 /// What is left of a filter.

@@ -8,6 +8,7 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
+//! | [`access`] | scopes and access keys |
 //! | [`backup`] | backups |
 //! | [`dead_letters`] | listing, replaying and redriving dead letters |
 //! | [`deployment`], [`trigger`] | push configuration |
@@ -18,11 +19,14 @@
 //! | [`lease`], [`purge`], [`send`], [`settle`] | requests and responses of the custom verbs |
 //! | [`limits`] | input limits |
 //! | [`message`], [`queue`], [`name`] | resources and their names |
+//! | [`publish`], [`subscription`] | published events and their routing |
 //! | [`push`], [`signing_secret`] | push statistics and the signing secret |
 //! | [`schema`] | JSON Schemas for the OpenAPI document |
+//! | [`sylphx`] | the errors and resources of the Sylphx API |
 //! | [`vercel`] | the Vercel Queues API |
 #![warn(missing_docs)]
 
+pub mod access;
 pub mod backup;
 pub mod dead_letters;
 pub mod deployment;
@@ -37,6 +41,7 @@ pub mod message;
 pub mod name;
 pub mod page;
 pub mod problem;
+pub mod publish;
 pub mod purge;
 pub mod push;
 pub mod queue;
@@ -45,6 +50,8 @@ pub mod schema;
 pub mod send;
 pub mod settle;
 pub mod signing_secret;
+pub mod subscription;
+pub mod sylphx;
 pub mod time;
 pub mod trigger;
 pub mod vercel;

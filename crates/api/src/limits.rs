@@ -164,6 +164,19 @@ pub const VISIBILITY_TIMEOUT_MAX: Duration = Duration::from_secs(12 * 3_600);
 /// Longest wait of a lease call for messages, and longest time that it fills up a batch.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
+/// The maximum number of active access keys.
+pub const ACCESS_KEYS_MAX: usize = 10_000;
+/// The maximum lifetime of an access key that expires.
+pub const ACCESS_KEY_TTL_MAX: Duration = Duration::from_secs(3_650 * 86_400);
+/// The highest rate limit of an access key, in requests per second.
+pub const RATE_LIMIT_MAX: u32 = 1_000_000;
+/// The maximum number of types, and of sources, in a subscription.
+pub const SUBSCRIPTION_ENTRIES_MAX: usize = 64;
+/// The maximum length of a subscription's type or source, in bytes.
+pub const SUBSCRIPTION_ENTRY_BYTES_MAX: usize = 512;
+/// The maximum retention of a topic.
+pub const TOPIC_RETENTION_MAX: Duration = Duration::from_secs(30 * 86_400);
+
 const _: () = {
     assert!(EVENT_JSON_BYTES_MAX >= 64 << 10, "CloudEvents asks intermediaries to carry 64 KiB");
     assert!(EVENT_JSON_BYTES_MAX < CALL_BYTES_MAX);

@@ -5,12 +5,14 @@
 //! describe responses. Parsers may be stricter than schemas, never more lenient: they count string lengths in
 //! bytes, not characters, and enforce duration ranges that a schema only describes.
 
+mod access;
 mod backups;
 mod calls;
 mod events;
 mod messages;
 mod problem;
 mod queues;
+mod subscriptions;
 mod topics;
 mod triggers;
 
@@ -29,7 +31,7 @@ pub use triggers::deployment_id;
 pub fn components() -> Map<String, Value> {
     let all = [calls::all(), events::all(), messages::all(), problem::all(), queues::all(), topics::all()];
     all.into_iter()
-        .chain([backups::all(), triggers::all()])
+        .chain([access::all(), backups::all(), subscriptions::all(), triggers::all()])
         .flatten()
         .map(|(name, schema)| (name.to_owned(), schema))
         .collect()

@@ -129,6 +129,12 @@ impl Pusher {
         Some(feed.standing.statistics())
     }
 
+    /// Returns whether this environment has had triggers, or a token checked, since the pusher started.
+    #[must_use]
+    pub fn knows(&self, environment: &str) -> bool {
+        self.shared.known(environment).is_some()
+    }
+
     /// What a token says that came with a push of this environment.
     ///
     /// # Errors
@@ -250,6 +256,14 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
     let pushed = shared.pushed(environment);
     let _turn = pushed.turn.lock().await;
     let Some(Outcome::Triggers(views)) = shared.insist(environment, Command::ListTriggers).await else {
+        if !shared.is_stopped() {
+            // The environment was deleted. Its secret must not sign or verify for a new one of the same name.
+            shared.environments().remove(environment);
+            let feeds: Vec<_> = pushed.feeds().drain().map(|(_, feed)| feed).collect();
+            for feed in feeds {
+                feed.stop().await;
+            }
+        }
         return;
     };
     learn_secret(shared, &pushed).await;

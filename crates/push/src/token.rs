@@ -111,6 +111,12 @@ pub fn is_ours(token: &str) -> bool {
     Parts::of(token).is_some()
 }
 
+/// Returns the environment that a token in this server's format names. The token has not been verified.
+#[must_use]
+pub fn claimed_environment(token: &str) -> Option<String> {
+    Some(Parts::of(token)?.claims.environment)
+}
+
 /// What a token says, if one of these secrets has signed it and its time is not over.
 pub fn verify(token: &str, secrets: &[Secret], now: Timestamp) -> Result<Claims, TokenError> {
     let parts = Parts::of(token).ok_or(TokenError::Foreign)?;

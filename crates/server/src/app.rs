@@ -7,9 +7,10 @@ use axum::Router;
 use millpond_api::limits::BINARY_BODY_BYTES_MAX;
 use millpond_api::name::EnvironmentName;
 use millpond_core::command::Idempotency;
-use millpond_core::{Command, Outcome};
+use millpond_core::{Command, EventCommand, EventOutcome, Outcome};
 use millpond_engine::{Answer, Engine};
 
+use crate::access::AccessControl;
 use crate::answers::Answers;
 use crate::backups::Backups;
 use crate::bodies::Bodies;
@@ -27,6 +28,7 @@ use crate::vercel::Regions;
 
 /// The state that all handlers share.
 pub struct App {
+    pub(crate) access: AccessControl,
     pub(crate) answers: Answers,
     /// `None`: it makes none.
     pub(crate) backups: Option<Arc<Backups>>,
@@ -58,6 +60,7 @@ impl App {
         let metrics = Metrics::default();
         let observer = Arc::new(Observer::new(Arc::clone(&metrics.http)));
         Self {
+            access: AccessControl::open(),
             answers: Answers::default(),
             backups: None,
             bodies: Bodies::new(Arc::clone(&metrics.http)),
@@ -72,6 +75,13 @@ impl App {
             shutdown,
             vercel_regions: Regions::new(),
         }
+    }
+
+    /// Sets the credentials that the server accepts. By default it requires none.
+    #[must_use]
+    pub fn with_access(mut self, access: AccessControl) -> Self {
+        self.access = access;
+        self
     }
 
     /// Sets the payload limit in binary mode. The default and maximum is [`BINARY_BODY_BYTES_MAX`].
@@ -127,6 +137,24 @@ impl App {
     /// Returns a connection limiter that admits at most `most` connections at once.
     pub fn connections(&self, most: usize) -> Connections {
         Connections::new(most, Arc::clone(&self.observer))
+    }
+
+    /// Returns the default environment and those of Vercel regions.
+    pub(crate) fn configured_environments(&self) -> impl Iterator<Item = &Arc<Environment>> {
+        std::iter::once(&self.default_environment).chain(self.vercel_regions.values())
+    }
+
+    /// Submits an event command. Returns its outcome and whether that was replayed for an idempotency key.
+    pub(crate) async fn submit_event(
+        &self,
+        environment: &Environment,
+        command: EventCommand,
+    ) -> Result<(EventOutcome, bool), ApiError> {
+        match Phases::engine(self.engine.submit_event(&environment.text, command)).await? {
+            EventOutcome::Rejected(rejection) => Err(rejection.into()),
+            EventOutcome::Repeated(first) => Ok((*first, true)),
+            outcome => Ok((outcome, false)),
+        }
     }
 
     /// Has the engine do it. A refusal is an error here.

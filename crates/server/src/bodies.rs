@@ -1,39 +1,44 @@
 //! The memory budget and timeout for request bodies.
 //!
-//! A body reserves its declared length, or else its limit. It holds that share only while it is being read,
-//! for at most [`BODY_READ_MAX`]. Later stages have their own limits. The budget is global, not per client,
-//! so one slow client can hold all of it for that long.
+//! A body is charged for the bytes that have arrived while it waits for more, for at most [`BODY_READ_MAX`]. A
+//! declared length costs nothing, and neither does a small body that arrives in one piece, so slow clients cannot
+//! lock those out. One credential may hold at most a quarter of the budget. Later stages have their own limits.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
-use http_body::Body as _;
 use millpond_api::ErrorCode;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::access::{CALLER, Caller, Kind};
 use crate::error::ApiError;
 use crate::extract;
 use crate::metrics::HttpMetrics;
 use crate::request::Phases;
 
-/// Bytes of all bodies that are being read at once.
+/// The total size of the bodies that are being read at once.
 pub const BODIES_BYTES_MAX: usize = 64 << 20;
 /// How long a body may take, from the end of the request's head to its own.
 pub const BODY_READ_MAX: Duration = Duration::from_secs(30);
-/// What shares are counted in; a body that has any byte has one at least.
-const UNIT_BYTES: usize = 1 << 10;
-/// By how much a share grows with its body.
-const GROWTH_BYTES: usize = 64 << 10;
+/// The number of credentials that it takes to use up the budget.
+const CALLERS_TO_FILL: usize = 4;
 
-/// The bounds, and what is left of them.
 #[derive(Debug)]
 pub(crate) struct Bodies {
-    units: Semaphore,
+    buffered: AtomicUsize,
     bytes_max: usize,
     read_max: Duration,
     http: Arc<HttpMetrics>,
+}
+
+/// A part of the budget, which is returned when this is dropped.
+pub(crate) struct Share<'a> {
+    bodies: &'a Bodies,
+    /// `None` on an open server, whose clients cannot be told apart.
+    caller: Option<Arc<Caller>>,
+    bytes: usize,
 }
 
 impl Bodies {
@@ -42,34 +47,14 @@ impl Bodies {
     }
 
     fn bounded(bytes_max: usize, read_max: Duration, http: Arc<HttpMetrics>) -> Self {
-        Self { units: Semaphore::new(bytes_max / UNIT_BYTES), bytes_max, read_max, http }
+        Self { buffered: AtomicUsize::new(0), bytes_max, read_max, http }
     }
 
-    /// Reads a body, at most `limit` bytes of it.
+    /// Reads a body of at most `limit` bytes.
     pub(crate) async fn read(&self, body: Body, limit: usize) -> Result<Bytes, ApiError> {
-        let _share = self.share(extract::check_told_length(&body, limit)?)?;
-        self.in_time(extract::read_body(body, limit, |_| Ok(()))).await
-    }
-
-    /// The same, of a body whose length is seldom told and far below its limit: its share grows with it.
-    pub(crate) async fn read_growing(&self, body: Body, limit: usize) -> Result<Bytes, ApiError> {
-        if body.size_hint().exact().is_some() {
-            return self.read(body, limit).await;
-        }
-        let mut shares = Vec::new();
-        let grow = |bytes: usize| {
-            while shares.len() * GROWTH_BYTES < bytes {
-                shares.push(self.share(GROWTH_BYTES)?);
-            }
-            Ok(())
-        };
-        self.in_time(extract::read_body(body, limit, grow)).await
-    }
-
-    async fn in_time(
-        &self,
-        reading: impl Future<Output = Result<Bytes, ApiError>>,
-    ) -> Result<Bytes, ApiError> {
+        extract::check_told_length(&body, limit)?;
+        let mut share = self.share(0)?;
+        let reading = extract::read_body(body, limit, |bytes| share.grow_to(bytes));
         let read = Phases::body(tokio::time::timeout(self.read_max, reading)).await.unwrap_or_else(|_| {
             let detail = format!("timed out reading the request body after {:?}", self.read_max);
             Err(ApiError::retryable(ErrorCode::RequestTimeout, detail))
@@ -78,17 +63,53 @@ impl Bodies {
         Ok(read)
     }
 
-    /// So many bytes of a body were read.
+    /// Counts bytes of a body in the metrics.
     pub(crate) fn came(&self, bytes: usize) {
         self.http.body_came(bytes);
     }
 
-    /// A share of so many bytes, until it is dropped.
-    pub(crate) fn share(&self, bytes: usize) -> Result<SemaphorePermit<'_>, ApiError> {
-        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX);
-        self.units.try_acquire_many(units).map_err(|_| {
-            ApiError::overloaded("too many request body bytes are buffered".to_owned(), self.bytes_max)
-        })
+    /// Reserves part of the budget for the caller of the running handler.
+    pub(crate) fn share(&self, bytes: usize) -> Result<Share<'_>, ApiError> {
+        let caller = CALLER.try_with(|caller| (caller.kind != Kind::Anonymous).then(|| Arc::clone(caller)));
+        let mut share = Share { bodies: self, caller: caller.ok().flatten(), bytes: 0 };
+        share.grow_to(bytes)?;
+        Ok(share)
+    }
+}
+
+impl Share<'_> {
+    fn grow_to(&mut self, bytes: usize) -> Result<(), ApiError> {
+        let more = bytes.saturating_sub(self.bytes);
+        if more == 0 {
+            return Ok(());
+        }
+        self.bytes = bytes;
+        let add = |buffered: &AtomicUsize| buffered.fetch_add(more, Ordering::Relaxed) + more;
+        let (total, own) =
+            (add(&self.bodies.buffered), self.caller.as_ref().map_or(0, |caller| add(&caller.buffered)));
+        let (total_max, own_max) = (self.bodies.bytes_max, self.bodies.bytes_max / CALLERS_TO_FILL);
+        if own > own_max {
+            return Err(ApiError::overloaded(
+                "too many request body bytes are buffered for this key".to_owned(),
+                own_max,
+            ));
+        }
+        if total > total_max {
+            return Err(ApiError::overloaded(
+                "too many request body bytes are buffered".to_owned(),
+                total_max,
+            ));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Share<'_> {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            let counters = self.caller.iter().map(|caller| &caller.buffered).chain([&self.bodies.buffered]);
+            counters.for_each(|buffered| _ = buffered.fetch_sub(self.bytes, Ordering::Relaxed));
+        }
     }
 }
 
@@ -105,9 +126,10 @@ mod tests {
 
     const LIMIT: usize = 4 << 10;
 
-    /// Nothing of it ever comes.
+    /// Sends its first bytes and then stalls.
     struct Stalled {
-        told: Option<u64>,
+        declared: Option<u64>,
+        first: Option<Bytes>,
     }
 
     impl http_body::Body for Stalled {
@@ -115,72 +137,67 @@ mod tests {
         type Error = Infallible;
 
         fn poll_frame(
-            self: Pin<&mut Self>,
+            mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
         ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-            Poll::Pending
+            self.first.take().map_or(Poll::Pending, |first| Poll::Ready(Some(Ok(Frame::data(first)))))
         }
 
         fn size_hint(&self) -> SizeHint {
-            self.told.map(SizeHint::with_exact).unwrap_or_default()
+            self.declared.map(SizeHint::with_exact).unwrap_or_default()
         }
     }
 
-    fn stalled(told: Option<u64>) -> Body {
-        Body::new(Stalled { told })
+    fn stalled(declared: Option<u64>, sent: usize) -> Body {
+        Body::new(Stalled { declared, first: Some(vec![0; sent].into()) })
+    }
+
+    fn buffered(bodies: &Bodies) -> usize {
+        bodies.buffered.load(Ordering::Relaxed)
     }
 
     #[tokio::test]
-    async fn bodies_share_a_budget_by_what_they_may_come_to() {
-        let bodies = Bodies::bounded(2 * LIMIT, BODY_READ_MAX, Arc::default());
-        let mut untold = Box::pin(bodies.read(stalled(None), LIMIT));
-        assert!(untold.as_mut().now_or_never().is_none());
-        let mut told = Box::pin(bodies.read(stalled(Some(3 << 10)), LIMIT));
-        assert!(told.as_mut().now_or_never().is_none());
+    async fn bodies_share_a_budget_by_the_bytes_that_have_arrived() {
+        let bodies = Bodies::bounded(LIMIT, BODY_READ_MAX, Arc::default());
+        let mut idle = Box::pin(bodies.read(stalled(Some(LIMIT as u64), 0), LIMIT));
+        let mut slow = Box::pin(bodies.read(stalled(None, LIMIT - 1), LIMIT));
+        assert!(idle.as_mut().now_or_never().is_none() && slow.as_mut().now_or_never().is_none());
+        assert_eq!(buffered(&bodies), LIMIT - 1);
 
-        assert_eq!(bodies.read(Body::from("x"), LIMIT).await.expect("1 KiB is left"), "x");
-        let error = bodies.read(Body::from(vec![0; 1_025]), LIMIT).await.expect_err("2 KiB are not");
+        assert_eq!(bodies.read(Body::from("whole"), LIMIT).await.expect("it never waits"), "whole");
+        let error = bodies.read(stalled(Some(9), 2), LIMIT).await.expect_err("one byte is left");
         assert_eq!(error.code(), ErrorCode::ServerOverloaded);
         let problem = error.problem("id");
-        assert_eq!(problem.limit.as_deref(), Some("8192"));
-        assert!(problem.retry_after_ms.is_some() && problem.detail.ends_with("limit 8192"), "{problem:?}");
+        assert_eq!(problem.limit.as_deref(), Some("4096"));
+        assert!(problem.retry_after_ms.is_some() && problem.detail.ends_with("limit 4096"), "{problem:?}");
 
-        drop(told);
-        assert_eq!(bodies.read(Body::from(vec![0; 4_096]), LIMIT).await.expect("it is back").len(), 4_096);
-        drop(untold);
-        assert_eq!(bodies.units.available_permits(), 8);
+        drop(slow);
+        assert_eq!(buffered(&bodies), 0);
     }
 
     #[tokio::test]
-    async fn a_share_grows_with_a_body_whose_length_is_not_told() {
-        let bodies = Bodies::bounded(2 * GROWTH_BYTES, BODY_READ_MAX, Arc::default());
+    async fn a_share_grows_with_a_body_whose_length_is_not_declared() {
+        let bodies = Bodies::bounded(2 * LIMIT, BODY_READ_MAX, Arc::default());
         let chunked = |chunks: usize| {
-            let chunk = Ok::<_, Infallible>(Bytes::from(vec![b'x'; GROWTH_BYTES]));
+            let chunk = Ok::<_, Infallible>(Bytes::from(vec![b'x'; LIMIT]));
             Body::from_stream(futures_util::stream::iter(vec![chunk; chunks]))
         };
-        let mut idle = Box::pin(bodies.read_growing(stalled(None), 1 << 20));
-        assert!(idle.as_mut().now_or_never().is_none());
-        assert_eq!(
-            bodies.read_growing(chunked(2), 1 << 20).await.expect("there is room").len(),
-            2 * GROWTH_BYTES
-        );
-        let error = bodies.read_growing(chunked(3), 1 << 20).await.expect_err("there is none");
+        assert_eq!(bodies.read(chunked(2), 1 << 20).await.expect("there is room").len(), 2 * LIMIT);
+        let error = bodies.read(chunked(3), 1 << 20).await.expect_err("there is none");
         assert_eq!(error.code(), ErrorCode::ServerOverloaded);
-        let error = bodies.read_growing(chunked(2), GROWTH_BYTES).await.expect_err("beyond its limit");
+        let error = bodies.read(chunked(2), LIMIT).await.expect_err("beyond its limit");
         assert_eq!(error.code(), ErrorCode::PayloadTooLarge);
-        assert_eq!(bodies.units.available_permits(), 128);
-        let told = bodies.read_growing(Body::from("told"), 1 << 20).await;
-        assert_eq!(told.expect("there is room"), "told");
+        assert_eq!(buffered(&bodies), 0);
     }
 
     #[tokio::test]
     async fn a_body_that_does_not_come_is_given_up() {
         let bodies = Bodies::bounded(LIMIT, Duration::ZERO, Arc::default());
-        for told in [None, Some(9)] {
-            let error = bodies.read(stalled(told), LIMIT).await.expect_err("it never comes");
+        for declared in [None, Some(9)] {
+            let error = bodies.read(stalled(declared, 1), LIMIT).await.expect_err("it never comes");
             assert_eq!(error.code(), ErrorCode::RequestTimeout);
             assert!(error.problem("id").retry_after_ms.is_some());
-            assert_eq!(bodies.units.available_permits(), 4);
+            assert_eq!(buffered(&bodies), 0);
         }
         assert_eq!(bodies.read(Body::from("here"), LIMIT).await.expect("it is there"), "here");
     }
@@ -188,7 +205,7 @@ mod tests {
     #[tokio::test]
     async fn a_body_that_is_too_long_by_its_own_word_takes_no_share() {
         let bodies = Bodies::bounded(LIMIT, BODY_READ_MAX, Arc::default());
-        let error = bodies.read(stalled(Some(1 << 40)), LIMIT).await.expect_err("too long");
-        assert_eq!(error.code(), ErrorCode::PayloadTooLarge);
+        let error = bodies.read(stalled(Some(1 << 40), 1), LIMIT).await.expect_err("too long");
+        assert_eq!((error.code(), buffered(&bodies)), (ErrorCode::PayloadTooLarge, 0));
     }
 }

@@ -1,5 +1,7 @@
 //! Server configuration: unvalidated input ([`RawSettings`]) and its validated form ([`Settings`]).
 
+mod access;
+
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
@@ -14,6 +16,8 @@ pub use millpond_push::target::ALLOWED_DEFAULT;
 use crate::connections::{CONNECTIONS, CONNECTIONS_MAX};
 use crate::metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 use crate::runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
+pub(crate) use access::read_text;
+pub use access::{Access, RawAccess, RawOidc, Secret};
 
 /// Schema of a database that holds the data, unless told.
 pub const DEFAULT_SCHEMA: &str = "millpond";
@@ -69,6 +73,8 @@ pub struct RawSettings {
     pub push_allow: Vec<String>,
     /// Pushes under way at once.
     pub push_concurrency: usize,
+    /// Authentication and TLS.
+    pub access: RawAccess,
 }
 
 /// What an environment can hold. Beyond it calls that would add to it are refused: `queue_limit`, `message_limit`,
@@ -136,6 +142,7 @@ impl Default for RawSettings {
             vercel_regions: Vec::new(),
             push_allow: ALLOWED_DEFAULT.iter().map(ToString::to_string).collect(),
             push_concurrency: PUSHES,
+            access: RawAccess::default(),
         }
     }
 }
@@ -195,11 +202,16 @@ pub struct Settings {
     pub push_allow: AllowList,
     /// Pushes under way at once: 1 to [`PUSHES_MAX`].
     pub push_concurrency: usize,
+    /// Authentication and TLS.
+    pub access: Access,
 }
 
 /// Settings that do not hold.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
+    /// A setting for authentication or TLS, with a complete message.
+    #[error("{0}")]
+    Access(String),
     /// A host that could not stand in a `Host` header.
     #[error("allow-host is {0:?}, expected a host name or address, with or without a port")]
     AllowHost(String),
@@ -211,9 +223,9 @@ pub enum SettingsError {
     Listen(String),
     /// An address that others can reach.
     #[error(
-        "listen is {0}, which is not a loopback address; the server has no authentication, so it \
-         only listens on 127.0.0.1 or [::1] (to expose it, put an authenticating proxy in front \
-         and add its host with allow-host)"
+        "listen is {0}, which is not a loopback address; without an access key the server only \
+         listens on 127.0.0.1 or [::1] (to listen on a network, set MILLPOND_ADMIN_KEY to a secret such as the \
+         output of `openssl rand -hex 32`, or pass --admin-key-file)"
     )]
     NotLoopback(SocketAddr),
     /// A number outside its range.
@@ -250,7 +262,11 @@ impl RawSettings {
     /// Checks everything.
     pub fn resolve(self) -> Result<Settings, SettingsError> {
         let listen = parse_listen(&self.listen)?;
-        if !listen.ip().is_loopback() {
+        let access = self.access.resolve()?;
+        // Keys in an existing store also protect the server. The caller checks for them once it is open.
+        let may_have_keys = self.database.is_some() || self.data_dir.join("catalogue.sqlite").exists();
+        if !listen.ip().is_loopback() && access.admin_key.is_none() && access.oidc.is_none() && !may_have_keys
+        {
             return Err(SettingsError::NotLoopback(listen));
         }
         let allow_hosts = self.allow_hosts.into_iter().map(check_host).collect::<Result<_, _>>()?;
@@ -274,6 +290,7 @@ impl RawSettings {
             vercel_regions: check_regions(self.vercel_regions)?,
             push_allow: check_allowed(&self.push_allow)?,
             push_concurrency: check_range("push-concurrency", self.push_concurrency, 1, PUSHES_MAX)?,
+            access,
         })
     }
 }
@@ -359,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn only_loopback_addresses_are_listened_on() {
+    fn without_a_key_only_loopback_addresses_are_listened_on() {
         for text in ["127.0.0.1:0", "127.0.0.2:80", "[::1]:8400", "localhost:8400"] {
             assert!(listen(text).is_ok(), "{text}");
         }

@@ -18,6 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::envelope::write_error;
 use crate::error::ApiError;
 use crate::request::{Observer, REQUEST_ID};
+use crate::router::Protocol;
 
 /// Connections served at once unless told otherwise: as many as lease calls may wait in an environment.
 pub const CONNECTIONS: usize = 20_000;
@@ -104,7 +105,7 @@ impl Refusal {
         let id = self.observer.ids.next();
         let mut response = error.clone().into_response();
         response.extensions_mut().clear();
-        write_error(&mut response, error, id.to_str().unwrap_or_default());
+        write_error(&mut response, Protocol::Native, error, id.to_str().unwrap_or_default());
         response.headers_mut().insert(REQUEST_ID, id);
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response

@@ -5,5 +5,6 @@ pub(crate) mod name;
 pub(crate) mod queue;
 pub(crate) mod settle;
 pub(crate) mod spec;
+pub(crate) mod subscription;
 pub(crate) mod trigger;
 pub(crate) mod why;

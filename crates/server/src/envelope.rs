@@ -1,5 +1,5 @@
-//! The pipeline of every request: route, check the caller (`guard`), run the handler, write any error, and
-//! record metrics and logs (`request`).
+//! The pipeline of every request: route, check the caller (`guard`, `access`), run the handler, write any
+//! error, and record metrics and logs (`request`).
 //!
 //! An error travels as an [`ApiError`] in the response's extensions. Here it gets the request id and a body
 //! in the format of the request's protocol. Its internal cause goes only to the log, under the same id.
@@ -9,22 +9,23 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::HeaderValue;
-use axum::http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::request::Parts;
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use http_body::Body as _;
 use millpond_api::{ErrorCode, problem};
 use tracing::Instrument as _;
 
+use crate::access::{Audit, CALLER, Permission};
 use crate::app::App;
 use crate::error::ApiError;
 use crate::extract::{ResourcePath, Target};
-use crate::guard;
-use crate::operations::Handler;
+use crate::operations::{Handler, Operation};
 use crate::request::{Observed, PHASES, Phases, REQUEST_ID};
 use crate::router::{Protocol, ROUTER, Routed};
 use crate::vercel::{Call, Refusal, Refused};
+use crate::{guard, sylphx};
 
 /// Serves one request.
 pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Response {
@@ -33,7 +34,9 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Resp
     let protocol = routed.protocol;
     let mut observed = Observed::begin(&app.observer, &parts, routed.label);
     let span = observed.span.clone();
-    let mut work = pin!(PHASES.scope(Phases::default(), dispatch(&app, routed, &parts, body)));
+    let id = observed.id.clone();
+    let dispatched = dispatch(&app, routed, &parts, body, id.to_str().unwrap_or_default());
+    let mut work = pin!(PHASES.scope(Phases::default(), dispatched));
     let result = work.as_mut().instrument(span.clone()).await;
     let _inside = span.enter();
     let held = result.and_then(|response| app.answers.hold(response, parts.extensions.get()));
@@ -41,10 +44,54 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Resp
 }
 
 /// Runs the checks that apply to every operation, then its handler. Only the handler reads the body.
-async fn dispatch(app: &App, routed: Routed<'_>, parts: &Parts, body: Body) -> Result<Response, ApiError> {
-    guard::check(&app.hosts, &parts.uri, &parts.headers)?;
+async fn dispatch(
+    app: &App,
+    routed: Routed<'_>,
+    parts: &Parts,
+    body: Body,
+    id: &str,
+) -> Result<Response, ApiError> {
+    let is_public =
+        routed.operation.as_ref().is_ok_and(|operation| operation.permission == Permission::Public);
+    let checks_host = !app.access.is_enforced() || app.hosts.is_restricted() && !is_public;
+    guard::check(checks_host.then_some(&app.hosts), &parts.uri, &parts.headers)?;
+    let caller =
+        if is_public { app.access.anonymous() } else { app.access.authenticate(app, &parts.headers).await? };
     let operation = routed.operation?;
-    let target = Target::resolve(app, routed.parameters)?;
+    let target = Target::resolve(app, routed.parameters, &caller)?;
+    let mut audit = Audit::begin(&caller, operation, &target, parts, id);
+    let result = match caller.authorize(operation, &target) {
+        Err(refusal) => Err(refusal),
+        Ok(()) if routed.protocol == Protocol::Sylphx => {
+            Box::pin(CALLER.scope(Arc::clone(&caller), run_for_sylphx(app, operation, target, parts, body)))
+                .await
+        }
+        Ok(()) => CALLER.scope(Arc::clone(&caller), run(app, operation, target, parts, body)).await,
+    };
+    if let Some(audit) = &mut audit {
+        audit.status = Some(result.as_ref().map_or_else(ApiError::status, Response::status));
+    }
+    result
+}
+
+async fn run_for_sylphx(
+    app: &App,
+    operation: &Operation,
+    target: Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    sylphx::prepare(app, operation, &target.environment).await?;
+    sylphx::translate(operation, run(app, operation, target, parts, body).await?).await
+}
+
+async fn run(
+    app: &App,
+    operation: &Operation,
+    target: Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
     match operation.handler {
         Handler::Plain(handler) => handler(app, &target, parts, body).await,
         Handler::Resource(kind, handler) => handler(app, &ResourcePath::new(kind, target), parts, body).await,
@@ -68,17 +115,23 @@ fn finish(
     }
     if let Some(error) = response.extensions_mut().remove::<ApiError>() {
         observed.refused(error.code());
-        write_error(&mut response, error, observed.id());
+        write_error(&mut response, protocol, error, observed.id());
     } else if let Some(Refused { code, cause }) = response.extensions_mut().remove() {
         observed.refused(code);
         log_refusal(observed.id(), code, cause.as_deref());
     }
     observed.end(response.status().as_u16(), response.body().size_hint().exact(), phases.as_ref());
     response.headers_mut().insert(REQUEST_ID, observed.id.clone());
+    if protocol == Protocol::Sylphx {
+        response.headers_mut().insert(sylphx::REQUEST_ID, observed.id.clone());
+    }
+    if response.status() == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
     response
 }
 
-pub(crate) fn write_error(response: &mut Response, error: ApiError, id: &str) {
+pub(crate) fn write_error(response: &mut Response, protocol: Protocol, error: ApiError, id: &str) {
     log_refusal(id, error.code(), error.cause());
     if let Some(allow) = error.allow() {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static(allow));
@@ -88,12 +141,19 @@ pub(crate) fn write_error(response: &mut Response, error: ApiError, id: &str) {
     {
         response.headers_mut().insert(CONTENT_RANGE, range);
     }
+    let current_etag = error.current_etag().map(str::to_owned);
     let problem = error.problem(id);
     if let Some(milliseconds) = problem.retry_after_ms {
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(milliseconds.div_ceil(1_000)));
     }
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(problem::MEDIA_TYPE));
-    *response.body_mut() = Body::from(problem.render());
+    *response.body_mut() = Body::from(if protocol == Protocol::Sylphx {
+        let status = StatusCode::from_u16(millpond_api::sylphx::status(problem.code));
+        *response.status_mut() = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        millpond_api::sylphx::render_problem(&problem, current_etag.as_deref())
+    } else {
+        problem.render()
+    });
 }
 
 /// What went on inside goes to the log alone.

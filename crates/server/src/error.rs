@@ -27,6 +27,8 @@ pub struct ApiError {
     allow: Option<&'static str>,
     /// Of a range that cannot be had: bytes that there are.
     total: Option<u64>,
+    /// The resource's etag, after a mismatch.
+    current_etag: Option<Box<str>>,
 }
 
 impl ApiError {
@@ -99,7 +101,19 @@ impl ApiError {
         Self::limited(code, detail, limit).retry_after_ms(RETRY_UNAVAILABLE_MS)
     }
 
-    fn limited(code: ErrorCode, detail: String, limit: impl ToString) -> Self {
+    /// A key has exceeded its rate limit, and can make its next request after `wait`.
+    pub(crate) fn rate_limited(per_second: u32, wait: std::time::Duration) -> Self {
+        let detail = format!("this key is limited to {per_second} requests per second");
+        let milliseconds = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
+        Self::limited(ErrorCode::RateLimited, detail, per_second).retry_after_ms(milliseconds)
+    }
+
+    /// A required field or parameter is missing.
+    pub(crate) fn missing(field: &str) -> Self {
+        Self::new(ErrorCode::MissingField, format!("{field} is missing")).about(field)
+    }
+
+    pub(crate) fn limited(code: ErrorCode, detail: String, limit: impl ToString) -> Self {
         let mut error = Self::new(code, detail);
         error.problem.limit = Some(limit.to_string());
         error
@@ -127,6 +141,10 @@ impl ApiError {
         self.problem.code
     }
 
+    pub(crate) fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.code().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+
     /// Whether what was asked about is not there.
     pub(crate) fn is_missing(&self) -> bool {
         use ErrorCode::{GroupNotFound, PartitionNotFound, QueueNotFound, TopicNotFound};
@@ -146,6 +164,10 @@ impl ApiError {
     /// Bytes that there are, where more were asked for.
     pub(crate) fn total(&self) -> Option<u64> {
         self.total
+    }
+
+    pub(crate) fn current_etag(&self) -> Option<&str> {
+        self.current_etag.as_deref()
     }
 
     /// The body for the request with this id.
@@ -180,8 +202,7 @@ impl ApiError {
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let mut response = Response::new(Body::empty());
-        *response.status_mut() =
-            StatusCode::from_u16(self.code().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        *response.status_mut() = self.status();
         response.extensions_mut().insert(self);
         response
     }
@@ -189,7 +210,7 @@ impl IntoResponse for ApiError {
 
 impl From<Problem> for ApiError {
     fn from(problem: Problem) -> Self {
-        Self { problem: Box::new(problem), cause: None, allow: None, total: None }
+        Self { problem: Box::new(problem), cause: None, allow: None, total: None, current_etag: None }
     }
 }
 

@@ -16,9 +16,10 @@ use bytes::{Bytes, BytesMut};
 use http_body::Body as _;
 use millpond_api::name::{EnvironmentName, Kind, ResourceName, check_topic_id};
 use millpond_api::send::SendForm;
-use millpond_api::{ErrorCode, InputError};
+use millpond_api::{ErrorCode, InputError, sylphx};
 use percent_encoding::percent_decode_str;
 
+use crate::access::Caller;
 use crate::app::App;
 use crate::convert::name;
 use crate::error::ApiError;
@@ -38,14 +39,14 @@ impl Environment {
 
 /// The environment and the path parameters of a routed request.
 pub(crate) struct Target<'a> {
-    /// The environment that the path or its Vercel region names, otherwise the default one.
+    /// The environment that the path or its Vercel region names, otherwise the caller's own or the default one.
     pub(crate) environment: Arc<Environment>,
     pub(crate) parameters: Parameters<'a>,
 }
 
 impl<'a> Target<'a> {
     /// Determines the environment's name, without checking that the environment exists.
-    pub(crate) fn resolve(app: &App, parameters: Parameters<'a>) -> Result<Self, ApiError> {
+    pub(crate) fn resolve(app: &App, parameters: Parameters<'a>, caller: &Caller) -> Result<Self, ApiError> {
         let environment = match ["org", "project", "env", "region"].map(|name| parameters.get(name)) {
             [Some(org), Some(project), Some(env), _] => {
                 Arc::new(Environment::new(EnvironmentName::new(org, project, env)?))
@@ -56,7 +57,7 @@ impl<'a> Target<'a> {
                     ApiError::field("region", region, detail)
                 })?
             }
-            _ => Arc::clone(&app.default_environment),
+            _ => Arc::clone(caller.environment.as_ref().unwrap_or(&app.default_environment)),
         };
         Ok(Self { environment, parameters })
     }
@@ -159,6 +160,13 @@ impl<'a> Query<'a> {
         pairs.find(|(own, value)| own == name && !value.is_empty()).map(|(_, value)| value.as_ref())
     }
 
+    /// Returns `update_mask`. Under Sylphx's prefix its paths may be in camel case.
+    pub(crate) fn update_mask(&self, uri: &Uri) -> Option<String> {
+        let translate =
+            if uri.path().starts_with(sylphx::PREFIX) { sylphx::translate_mask } else { str::to_owned };
+        self.text("update_mask").map(translate)
+    }
+
     /// A parameter that is `true` or `false`, the latter if it is not given.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.text(name) {
@@ -231,19 +239,17 @@ fn not_json(headers: &HeaderMap) -> InputError {
     }
 }
 
-/// The most bytes that a body can come to: its length if that is told, else the limit. Refuses a told length beyond it.
-pub(crate) fn check_told_length(body: &Body, limit: usize) -> Result<usize, ApiError> {
-    let hint = body.size_hint();
-    let told = hint.lower();
+/// Refuses a body whose declared length exceeds the limit.
+pub(crate) fn check_told_length(body: &Body, limit: usize) -> Result<(), ApiError> {
+    let told = body.size_hint().lower();
     if told > u64::try_from(limit).unwrap_or(u64::MAX) {
         return Err(ApiError::too_large("body", format_args!("{told} bytes"), limit));
     }
-    let most = hint.exact().and_then(|exact| usize::try_from(exact).ok());
-    Ok(most.unwrap_or(limit))
+    Ok(())
 }
 
-/// Reads a body, at most `limit` bytes of it; `grow` is told how many there are before they are kept. Handlers do it by way
-/// of `bodies`.
+/// Reads a body, at most `limit` bytes of it; `grow` is told how many are buffered before each wait for more. Handlers
+/// do it by way of `bodies`.
 pub(crate) async fn read_body(
     mut body: Body,
     limit: usize,
@@ -261,7 +267,9 @@ pub(crate) async fn read_body(
         if bytes > limit {
             return Err(ApiError::too_large("body", format_args!("more than {limit} bytes"), limit));
         }
-        grow(bytes)?;
+        if !body.is_end_stream() {
+            grow(bytes)?;
+        }
         // Most bodies are one frame, which is passed on as it is.
         if whole.is_empty() && joined.is_empty() {
             whole = data;

@@ -1,8 +1,9 @@
-//! Protection against DNS rebinding and cross-site requests. The server has no authentication, so it must
+//! Protection against DNS rebinding and cross-site requests. A server without access keys must
 //! refuse anything that a web page in the operator's browser can send.
 //!
 //! - `Host` must be allowed, or a page could resolve its own name to this address and read responses.
-//!   Loopback names may have any port, so that port forwarding works.
+//!   Loopback names may have any port, so that port forwarding works. A page has no key, so a server
+//!   that requires one checks `Host` only if it was given a list, and never for a health check.
 //! - `Origin`, if present, must match the host.
 //! - `Sec-Fetch-Site` must not be `cross-site`.
 //!
@@ -28,6 +29,11 @@ impl AllowedHosts {
     /// with it, without one any port will do.
     pub fn new(listen: SocketAddr, further: Vec<String>) -> Self {
         Self { listen: listen.ip(), further }
+    }
+
+    /// Returns whether any names were configured.
+    pub(crate) fn is_restricted(&self) -> bool {
+        !self.further.is_empty()
     }
 
     /// Whether a request may name this host, given as `host` or `host:port`.
@@ -62,14 +68,14 @@ fn split_port(host: &str) -> Option<(&str, Option<&str>)> {
     }
 }
 
-/// Refuses what may not ask.
-pub(crate) fn check(hosts: &AllowedHosts, uri: &Uri, headers: &HeaderMap) -> Result<(), ApiError> {
+/// Checks the host and origin. With `hosts` as `None`, any host is allowed.
+pub(crate) fn check(hosts: Option<&AllowedHosts>, uri: &Uri, headers: &HeaderMap) -> Result<(), ApiError> {
     // A request line with a whole URI names the host there, and that one counts.
     let authority = uri.authority().map(|authority| authority.as_str());
     let mut named = headers.get_all(HOST).iter();
     let header = named.next().and_then(|value| value.to_str().ok());
     let host = authority.or(header).unwrap_or_default();
-    if named.next().is_some() || !hosts.allows(host) {
+    if named.next().is_some() || hosts.is_some_and(|hosts| !hosts.allows(host)) {
         let detail = format!("host {host:?} is not allowed; add it with --allow-host");
         return Err(ApiError::new(ErrorCode::HostNotAllowed, detail));
     }
@@ -136,7 +142,7 @@ mod tests {
             let mut headers = HeaderMap::new();
             headers.insert(HOST, "localhost:8400".parse().expect("a header"));
             headers.insert(name, value.parse().expect("a header"));
-            check(&hosts, &Uri::from_static("/"), &headers).map_err(|error| error.code())
+            check(Some(&hosts), &Uri::from_static("/"), &headers).map_err(|error| error.code())
         };
         assert_eq!(check("origin", "http://localhost:8400"), Ok(()));
         assert_eq!(check("sec-fetch-site", "same-origin"), Ok(()));

@@ -6,7 +6,9 @@ pub(crate) mod data;
 pub(crate) mod dead_letters;
 pub(crate) mod deployments;
 pub(crate) mod environments;
+pub(crate) mod events;
 pub(crate) mod health;
+pub(crate) mod keys;
 pub(crate) mod lease;
 pub(crate) mod list_queues;
 pub(crate) mod messages;
@@ -16,6 +18,7 @@ pub(crate) mod queues;
 pub(crate) mod send;
 pub(crate) mod settle;
 pub(crate) mod signing_secret;
+pub(crate) mod subscriptions;
 pub(crate) mod triggers;
 pub(crate) mod update_queue;
 
@@ -23,9 +26,11 @@ use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
-use millpond_core::Outcome;
+use millpond_api::limits::QUEUES_PAGE_MAX;
+use millpond_api::page;
 
 use crate::error::ApiError;
+use crate::extract::Query;
 
 /// The content type of answers.
 const JSON: &str = "application/json";
@@ -38,6 +43,19 @@ fn json(body: impl Into<Body>) -> Response {
 }
 
 /// The core answered something that this command never gets.
-pub(crate) fn unexpected(outcome: &Outcome) -> ApiError {
+pub(crate) fn unexpected(outcome: &impl std::fmt::Debug) -> ApiError {
     ApiError::internal(format!("unexpected outcome {outcome:?}"))
+}
+
+/// Cuts a sorted list to the page that the request asks for, and returns the token of the next page.
+fn paginate<T>(uri: &axum::http::Uri, items: &mut Vec<T>, id: fn(&T) -> &str) -> Result<String, ApiError> {
+    let query = Query::of(uri, &["page_size", "page_token"])?;
+    let size = page::read_size(query.text("page_size"), QUEUES_PAGE_MAX)? as usize;
+    if let Some(token) = query.text("page_token") {
+        let after = page::read_token(&[uri.path()], token)?;
+        items.retain(|item| id(item) > after.as_str());
+    }
+    let more = items.len() > size;
+    items.truncate(size);
+    Ok(items.last().filter(|_| more).map(|last| page::token(&[uri.path()], id(last))).unwrap_or_default())
 }

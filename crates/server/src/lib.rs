@@ -1,4 +1,4 @@
-//! Millpond's HTTP server: the native API and the Vercel Queues API.
+//! Millpond's HTTP server: the native, Sylphx and Vercel Queues APIs.
 //!
 //! Handlers parse a request, call the engine and render the result. Queue logic belongs to the core. Start
 //! with `operations`, which lists every route, and `envelope`, through which every request passes.
@@ -7,18 +7,20 @@
 //! | --- | --- |
 //! | `operations`, `router`, [`openapi`] | the table of operations, and what derives from it |
 //! | `envelope`, `guard`, `request` | the request pipeline, host and origin checks, request ids and logs |
+//! | `access` | authentication, authorization, rate limits and the audit log |
 //! | `app` | state shared by handlers |
-//! | `handlers`, `vercel` | handlers of the native and Vercel APIs |
+//! | `handlers`, `vercel`, `sylphx` | handlers of the native and Vercel APIs, and the Sylphx adapter |
 //! | `extract`, `convert`, `idempotency` | request parsing, conversion to core types, idempotency keys |
 //! | `bodies`, [`answers`] | memory budgets for request and response bodies |
 //! | `incoming`, `pieces`, `stream` | chunked uploads and downloads |
-//! | `serve`, `connections`, `connection`, `linger` | the listener and its connections |
+//! | `serve`, `connections`, `connection`, `linger`, `tls` | the listener and its connections |
 //! | `delivery` | confirming that a lease response was written |
 //! | `backups`, `metrics`, `pushes`, `runtime_cache` | supporting services |
 //! | [`config`], `shutdown` | settings and graceful shutdown |
 //!
 //! Invariant: a lease is revoked if its response was not completely written to the socket (`delivery`).
 
+mod access;
 pub mod answers;
 mod app;
 mod backups;
@@ -48,8 +50,11 @@ mod runtime_cache;
 mod serve;
 mod shutdown;
 mod stream;
+mod sylphx;
+mod tls;
 mod vercel;
 
+pub use access::{AUDIT_TARGET, AccessControl, OidcSettings};
 pub use answers::ANSWERS_BYTES_MAX;
 pub use app::{App, app};
 pub use bodies::{BODIES_BYTES_MAX, BODY_READ_MAX};
@@ -61,5 +66,6 @@ pub use guard::AllowedHosts;
 pub use metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 pub use pushes::{Changed, PushOutcome, PushRecord, PushStatistics, Pushes, TargetRefusal, Verified};
 pub use runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
-pub use serve::{DRAIN_MAX, bind, serve};
+pub use serve::{DRAIN_MAX, Listener, bind, serve};
 pub use shutdown::{Shutdown, ShutdownWatch, StopSignals};
+pub use tls::{Tls, TlsFiles, Trust};

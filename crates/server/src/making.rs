@@ -1,14 +1,17 @@
-//! Creates groups and partitions on first use, and topics too in the Vercel API.
+//! Creates groups, partitions and the default topic on first use, and any topic in the Vercel API.
 //!
 //! Creation is a separate command. A send that is then refused, for example because the environment is full,
 //! may leave its new topic behind.
 
+use millpond_api::ErrorCode;
+use millpond_api::publish::DEFAULT_TOPIC;
 use millpond_core::command::{CreateQueue, Idempotency, Once, Start};
 use millpond_core::spec::QueueSpec;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_core::{Command, EventCommand, EventOutcome, Outcome, Rejection};
 use millpond_engine::Answer;
 
 use crate::app::App;
+use crate::convert::name;
 use crate::convert::queue::NO_ANNOTATIONS;
 use crate::error::ApiError;
 use crate::extract::Environment;
@@ -28,6 +31,33 @@ pub(crate) fn make(name: Box<str>, start: Start) -> CreateQueue {
 }
 
 impl App {
+    /// Creates the default topic unless it exists.
+    pub(crate) async fn ensure_default_topic(&self, environment: &Environment) -> Result<(), ApiError> {
+        let create = make(name::topic(DEFAULT_TOPIC), Start::default());
+        match self.submit(environment, Command::CreateQueue(create)).await {
+            Err(error) if error.code() != ErrorCode::TopicAlreadyExists => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    /// As [`App::submit_event`], for a command that uses `topic`. Creates the default topic if that is missing.
+    pub(crate) async fn submit_event_on(
+        &self,
+        environment: &Environment,
+        topic: &str,
+        command: EventCommand,
+    ) -> Result<(EventOutcome, bool), ApiError> {
+        if topic == DEFAULT_TOPIC {
+            match self.submit_event(environment, command.clone()).await {
+                Err(error) if error.code() == ErrorCode::TopicNotFound => {
+                    self.ensure_default_topic(environment).await?
+                }
+                result => return result,
+            }
+        }
+        self.submit_event(environment, command).await
+    }
+
     /// As [`App::ask`]; if what the core misses is among `makes`, all of these are made, in their order, and the command is given
     /// again.
     pub(crate) async fn ask_making(

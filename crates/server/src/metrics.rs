@@ -19,6 +19,7 @@ mod text;
 
 use std::sync::Arc;
 
+use millpond_api::access::Parent;
 use millpond_engine::histogram::HistogramReading;
 use millpond_engine::{Engine, EngineMetrics};
 use tokio::sync::Mutex;
@@ -55,7 +56,7 @@ impl Metrics {
         cache: Option<&Arc<RuntimeCache>>,
     ) -> Result<String, ApiError> {
         let mut risen = self.risen.lock().await;
-        let queues = Queues::survey(engine, self.queues_max, &mut risen).await;
+        let queues = Queues::survey(engine, &Parent::server(), self.queues_max, &mut risen).await;
         let (engine, http) = (engine.clone(), Arc::clone(&self.http));
         let cache = cache.map(|cache| cache.read()).unwrap_or_default();
         // Thousands of lines take milliseconds to write, which the threads that serve have better use for.
@@ -71,6 +72,13 @@ impl Metrics {
             text.finish()
         });
         written.await.map_err(|error| ApiError::internal(format!("metrics could not be written: {error}")))
+    }
+
+    /// Returns only the series of the environments within `parent`.
+    pub(crate) async fn page_within(&self, engine: &Engine, parent: &Parent) -> String {
+        let mut text = Text::default();
+        Queues::survey(engine, parent, self.queues_max, &mut *self.risen.lock().await).await.write(&mut text);
+        text.finish()
     }
 }
 

@@ -32,7 +32,7 @@ pub fn document() -> Value {
     for operation in OPERATIONS.iter() {
         for (prefix, id_prefix) in operation.mount.prefixes() {
             let path = format!("{prefix}/{}", operation.path);
-            let entry = operation.entry.render(&path, id_prefix, &mut responses);
+            let entry = operation.entry.render(operation.permission, &path, id_prefix, &mut responses);
             paths.entry(path).or_insert_with(|| json!({}))[operation.method.as_str().to_lowercase()] = entry;
         }
     }
@@ -52,9 +52,12 @@ pub fn document() -> Value {
             { "name": "groups", "description": "Manage the consumer groups of a topic." },
             { "name": "messages", "description": "Send, lease, settle and inspect messages." },
             { "name": "dead letters", "description": "List, replay and redrive dead letters." },
+            { "name": "events", "description": "Publish and read deduplicated events." },
+            { "name": "subscriptions", "description": "Route a topic's events into queues." },
             { "name": "triggers", "description": "Push delivery and its signing secret." },
             { "name": "deployments", "description": "Triggers that are deployed and removed together." },
             { "name": "environments", "description": "Isolated sets of queues and topics." },
+            { "name": "keys", "description": "Access keys." },
             { "name": "cache", "description": "Vercel's in-memory runtime cache. Off by default." },
             { "name": "server", "description": "Health, metrics and backups." },
         ],
@@ -63,11 +66,15 @@ pub fn document() -> Value {
             "headers": entry::headers(),
             "responses": responses,
             "schemas": schema::components(),
+            "securitySchemes": {
+                "bearer": { "type": "http", "scheme": "bearer", "description": "An access key or an OIDC token." },
+            },
         },
     })
 }
 
-const DESCRIPTION: &str = "Paths directly below `/v1` address the default environment; paths below \
+const DESCRIPTION: &str = "Paths directly below `/v1` address the environment that the credential is bound to, \
+    or else the default one; paths below \
     `/v1/orgs/{org}/projects/{project}/envs/{env}` address any environment. \
     Durations are in seconds, such as `1.5s`, timestamps are RFC 3339, and 64-bit \
     integers are strings. In requests, null is equivalent to an omitted field, and \
@@ -109,9 +116,7 @@ mod tests {
     }
 
     /// Codes of calls that this document does not describe.
-    const OF_OTHERS: [ErrorCode; 6] = [
-        ErrorCode::CredentialInvalid,
-        ErrorCode::CredentialScope,
+    const OF_OTHERS: [ErrorCode; 4] = [
         ErrorCode::MessageDelayed,
         ErrorCode::MessageSettled,
         ErrorCode::RunLimit,

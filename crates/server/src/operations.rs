@@ -1,7 +1,7 @@
 //! The table of operations: the only place that states a route.
 //!
-//! A row gives an operation's method, path, metric label, handler and OpenAPI entry. `router` derives
-//! matching, 404, 405, `Allow` and the labels from the table, and `openapi` derives the document. To add an
+//! A row gives an operation's method, path, metric label, permission, handler and OpenAPI entry.
+//! `router` derives matching, 404, 405, `Allow` and the labels from the table, and `openapi` derives the document. To add an
 //! operation, write its handler, add a row and regenerate `docs/openapi.json`.
 
 use std::pin::Pin;
@@ -13,6 +13,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::Kind;
 
+use crate::access::Permission;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::extract::{ResourcePath, Target};
@@ -36,7 +37,9 @@ macro_rules! handler {
     };
 }
 
+mod access;
 mod cache;
+mod events;
 mod parameters;
 mod queues;
 mod server;
@@ -51,7 +54,16 @@ const POST: Method = Method::POST;
 
 /// Every operation that the server offers.
 pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
-    let sections = [server::all, queues::all, topics::all, triggers::all, cache::all, vercel::all];
+    let sections = [
+        server::all,
+        access::all,
+        queues::all,
+        topics::all,
+        events::all,
+        triggers::all,
+        cache::all,
+        vercel::all,
+    ];
     sections.into_iter().flat_map(|section| section()).collect()
 });
 
@@ -63,14 +75,22 @@ pub(crate) struct Operation {
     pub(crate) path: &'static str,
     /// The `verb` label in metrics. Rows that share a label are logged under the path of the first.
     pub(crate) label: &'static str,
+    pub(crate) permission: Permission,
     pub(crate) handler: Handler,
     /// The OpenAPI entry, filled in by the builder methods in `openapi::entry`.
     pub(crate) entry: Entry,
 }
 
 impl Operation {
-    fn new(method: Method, mount: Mount, path: &'static str, label: &'static str, handler: Handler) -> Self {
-        Self { method, mount, path, label, handler, entry: Entry::default() }
+    fn new(
+        method: Method,
+        mount: Mount,
+        path: &'static str,
+        label: &'static str,
+        permission: Permission,
+        handler: Handler,
+    ) -> Self {
+        Self { method, mount, path, label, permission, handler, entry: Entry::default() }
     }
 }
 

@@ -25,6 +25,11 @@ pub trait Pushes: Send + Sync {
     /// more, and what is new is known.
     fn changed<'a>(&'a self, environment: &'a str) -> Changed<'a>;
 
+    /// Returns whether the environment has had triggers since the server started.
+    fn knows(&self, _environment: &str) -> bool {
+        false
+    }
+
     /// What a token says that came with a push.
     fn verify<'a>(&'a self, environment: &'a str, token: &'a str) -> Verified<'a>;
 }
@@ -46,6 +51,10 @@ impl Pushes for Pusher {
 
     fn changed<'a>(&'a self, environment: &'a str) -> Changed<'a> {
         Box::pin(Pusher::changed(self, environment))
+    }
+
+    fn knows(&self, environment: &str) -> bool {
+        Pusher::knows(self, environment)
     }
 
     fn verify<'a>(&'a self, environment: &'a str, token: &'a str) -> Verified<'a> {

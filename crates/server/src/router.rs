@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 use axum::http::Method;
 use millpond_api::ErrorCode;
 use millpond_api::name::split_verb;
+use millpond_api::sylphx;
 use millpond_api::vercel::path::VercelPath;
 
 use crate::error::ApiError;
@@ -35,6 +36,8 @@ pub(crate) struct Label {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Protocol {
     Native,
+    /// The native operations, with Sylphx's errors.
+    Sylphx,
     Vercel,
 }
 
@@ -95,12 +98,16 @@ impl Router {
     /// Finds the operation for a request. `HEAD` is served by the `GET` operation.
     pub(crate) fn route<'p>(&'static self, method: &Method, path: &'p str) -> Routed<'p> {
         let mut parameters = Parameters::default();
-        let (tree, rest) = match VercelPath::of(path) {
+        let below_sylphx = path.strip_prefix(sylphx::PREFIX).filter(|rest| rest.starts_with("/v1/"));
+        let (tree, protocol, rest) = match VercelPath::of(path) {
             Some(vercel) => {
                 parameters.0.extend(vercel.region().map(|region| ("region", region)));
-                (&self.vercel, vercel.rest)
+                (&self.vercel, Protocol::Vercel, vercel.rest)
             }
-            None => (&self.native, path),
+            None => match below_sylphx {
+                Some(rest) => (&self.native, Protocol::Sylphx, rest),
+                None => (&self.native, Protocol::Native, path),
+            },
         };
         let method = if method == Method::HEAD { &Method::GET } else { method };
         let (operation, label) = match tree.find(rest, &mut parameters) {
@@ -110,7 +117,7 @@ impl Router {
                 None => (Err(ApiError::method_not_allowed(&node.allow)), tree.unmatched),
             },
         };
-        Routed { protocol: tree.protocol, label, operation, parameters }
+        Routed { protocol, label, operation, parameters }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -12,6 +13,7 @@ use tokio::sync::mpsc;
 use crate::connection::serve_connection;
 use crate::connections::Connections;
 use crate::shutdown::Shutdown;
+use crate::tls::Tls;
 
 /// How long running requests get once the server drains.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -26,15 +28,37 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
+/// A socket that serves plain HTTP or TLS.
+pub struct Listener {
+    tcp: TcpListener,
+    tls: Option<Arc<Tls>>,
+}
+
+impl Listener {
+    /// Creates a listener that serves TLS if `tls` is given.
+    #[must_use]
+    pub fn new(tcp: TcpListener, tls: Option<Tls>) -> Self {
+        Self { tcp, tls: tls.map(Arc::new) }
+    }
+}
+
+impl From<TcpListener> for Listener {
+    fn from(tcp: TcpListener) -> Self {
+        Self::new(tcp, None)
+    }
+}
+
 /// Serves until `stop` ends. Then connections are drained, for at most [`DRAIN_MAX`], and cut. On return no connection
 /// is left; the engine can be shut down.
 pub async fn serve(
-    listener: TcpListener,
+    listener: impl Into<Listener>,
     app: Router,
     connections: &Connections,
     shutdown: &Shutdown,
     stop: impl Future<Output = ()>,
 ) {
+    let Listener { tcp: listener, tls } = listener.into();
+    let reloading = tls.clone().map(|tls| tokio::spawn(tls.watch()));
     let (alive, mut all_gone) = mpsc::channel::<()>(1);
     let mut stop = std::pin::pin!(stop);
     let (begun, mut outage) = (Instant::now(), Outage::default());
@@ -48,7 +72,7 @@ pub async fn serve(
                 if let Some(lasted) = outage.over(begun.elapsed()) {
                     tracing::info!(?lasted, "connections are accepted again");
                 }
-                take(stream, &app, connections, shutdown, alive.clone());
+                take(stream, tls.clone(), &app, connections, shutdown, alive.clone());
             }
             // What a single connection did wrong is passed over; where the process lacks something, waiting helps.
             Err(error) if is_of_one_connection(&error) => (),
@@ -61,6 +85,9 @@ pub async fn serve(
         }
     }
     drop((listener, alive));
+    if let Some(task) = reloading {
+        task.abort();
+    }
     shutdown.drain();
     if tokio::time::timeout(DRAIN_MAX, all_gone.recv()).await.is_err() {
         tracing::warn!("aborting requests still running {DRAIN_MAX:?} after the stop signal");
@@ -72,6 +99,7 @@ pub async fn serve(
 /// Serves a connection in a task of its own, or tells it that it is one too many. `alive` is held as long as it lasts.
 fn take(
     stream: TcpStream,
+    tls: Option<Arc<Tls>>,
     app: &Router,
     connections: &Connections,
     shutdown: &Shutdown,
@@ -81,14 +109,36 @@ fn take(
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
-        let (app, watch) = (app.clone(), shutdown.watch());
+        let (app, mut watch) = (app.clone(), shutdown.watch());
         tokio::spawn(async move {
-            serve_connection(stream, app, watch).await;
+            match tls {
+                None => serve_connection(stream, app, watch).await,
+                // Boxed, so that plain connections do not carry the TLS state.
+                Some(tls) => {
+                    Box::pin(async move {
+                        let stream = tokio::select! {
+                            stream = tls.accept(stream) => stream,
+                            () = watch.draining() => None,
+                        };
+                        if let Some(stream) = stream {
+                            serve_connection(stream, app, watch).await;
+                        }
+                    })
+                    .await;
+                }
+            }
             drop((admitted, alive));
         });
     } else if let Some(refusal) = connections.refuse() {
         tokio::spawn(async move {
-            refusal.answer(stream).await;
+            match tls {
+                None => refusal.answer(stream).await,
+                Some(tls) => {
+                    if let Some(stream) = tls.accept(stream).await {
+                        refusal.answer(stream).await;
+                    }
+                }
+            }
             drop(alive);
         });
     }

@@ -89,9 +89,15 @@ pub fn render_into(out: &mut String, event: &Event) {
 /// Appends one event; `data_url` stands for data that is elsewhere.
 pub fn render_with_data_url_into(out: &mut String, event: &Event, data_url: Option<&str>) {
     out.push('{');
+    push_fields(out, event, "id", data_url);
+    out.push('}');
+}
+
+/// Appends an event's fields to an open object, with its `id` under the name `id_name`.
+pub(crate) fn push_fields(out: &mut String, event: &Event, id_name: &str, data_url: Option<&str>) {
     for (ours, name) in NAMES {
         if let Some(value) = event.attribute(name) {
-            writer::push_name(out, ours);
+            writer::push_name(out, if ours == "id" { id_name } else { ours });
             push_value(out, value);
         }
     }
@@ -112,5 +118,4 @@ pub fn render_with_data_url_into(out: &mut String, event: &Event, data_url: Opti
     if let Some(url) = data_url {
         writer::push_text_field(out, "data_url", url);
     }
-    out.push('}');
 }

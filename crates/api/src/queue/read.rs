@@ -10,7 +10,7 @@ use crate::limits::{
     ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, BACKOFF_FACTOR_THOUSANDTHS_MAX,
     BACKOFF_JITTER_THOUSANDTHS_MAX, BACKOFF_MAX, CONCURRENCY_MAX, DISPLAY_NAME_BYTES_MAX,
     FINISHED_RETENTION_MAX, LABEL_KEY_BYTES_MAX, LABEL_VALUE_BYTES_MAX, LABELS_MAX, LEASED_MAX,
-    LOST_IN_A_ROW_MAX, MAX_DELIVERIES_MAX, RETENTION_MAX, RETENTION_MIN,
+    LOST_IN_A_ROW_MAX, MAX_DELIVERIES_MAX, RETENTION_MAX, RETENTION_MIN, TOPIC_RETENTION_MAX,
 };
 use crate::name::{Kind, QueueReference, ResourceName};
 use crate::reader::Node;
@@ -130,7 +130,7 @@ impl QueueBody {
         Ok(queue)
     }
 
-    fn read_meta(&mut self, node: &Node<'_, '_>) -> Result<(), InputError> {
+    pub(crate) fn read_meta(&mut self, node: &Node<'_, '_>) -> Result<(), InputError> {
         let mut object = node.object(META_NAMES)?;
         self.etag = object.optional("etag", |node| node.string_of(1..=LABEL_VALUE_BYTES_MAX))?;
         self.display_name =
@@ -169,13 +169,14 @@ pub(crate) fn check_key(key: &str) -> Result<(), Fault> {
 
 fn read_spec(kind: Kind, node: &Node<'_, '_>) -> Result<QueueSpec, InputError> {
     let mut object = node.object(spec_names(kind))?;
+    let retention_max = if kind == Kind::Queue { RETENTION_MAX } else { TOPIC_RETENTION_MAX };
     Ok(QueueSpec {
         visibility_timeout: object
             .optional("visibility_timeout", |node| node.duration(VISIBILITY_TIMEOUT))?,
         max_deliveries: object.optional("max_deliveries", |node| node.integer(1..=MAX_DELIVERIES_MAX))?,
         dead_letter_queue: object
             .optional("dead_letter_queue", |node| QueueReference::parse(&node.path(), &node.string()?))?,
-        retention: object.optional("retention", |node| node.duration(RETENTION_MIN..=RETENTION_MAX))?,
+        retention: object.optional("retention", |node| node.duration(RETENTION_MIN..=retention_max))?,
         at_limit: object.optional("at_limit", |node| node.word(&AT_LIMIT))?,
         backoff: object.optional("backoff", |node| read_backoff(&node))?,
         concurrency_max: object.optional("concurrency_max", |node| node.integer(1..=CONCURRENCY_MAX))?,

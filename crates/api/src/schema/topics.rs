@@ -37,7 +37,11 @@ pub(super) fn all() -> Fields {
 
 fn settings_of(kind: Kind, part: Part) -> Fields {
     let own = spec_names(kind);
-    settings(part).into_iter().filter(|(name, _)| own.contains(name)).collect()
+    let mut fields: Fields = settings(part).into_iter().filter(|(name, _)| own.contains(name)).collect();
+    for (_, schema) in fields.iter_mut().filter(|(name, _)| kind == Kind::Topic && *name == "retention") {
+        *schema = super::duration_in(crate::limits::RETENTION_MIN..=crate::limits::TOPIC_RETENTION_MAX);
+    }
+    fields
 }
 
 fn name(pattern: &str) -> Value {

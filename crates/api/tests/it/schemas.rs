@@ -1,25 +1,28 @@
 //! The schemas of what is sent say what the parsers do: what fits a schema is taken, what breaks it in one place is refused.
 
 use millpond_api::InputError;
+use millpond_api::access::KeyRequest;
 use millpond_api::dead_letters::{RedriveRequest, ReplayRequest};
 use millpond_api::deployment::DeploymentBody;
 use millpond_api::event::{batch, structured};
 use millpond_api::lease::LeaseRequest;
 use millpond_api::message::PeekRequest;
 use millpond_api::name::Kind;
+use millpond_api::publish;
 use millpond_api::purge::PurgeRequest;
 use millpond_api::queue::QueueBody;
 use millpond_api::schema::components;
 use millpond_api::send::{SendForm, SendRequest};
 use millpond_api::settle::{AckRequest, ExtendRequest, NackRequest, SettleRequest};
 use millpond_api::signing_secret::RotateRequest;
+use millpond_api::subscription::SubscriptionUpdate;
 use millpond_api::trigger::TriggerBody;
 use serde_json::{Map, Value, json};
 
 type Parse = fn(&[u8]) -> Result<(), InputError>;
 
 /// Every schema of a body, and what reads it.
-const BODIES: [(&str, Parse); 24] = [
+const BODIES: [(&str, Parse); 27] = [
     ("AckInput", |body| AckRequest::parse(Kind::Queue, body).map(drop)),
     ("CloudEventBatchInput", |body| batch::parse(body).map(drop)),
     ("CloudEventInput", |body| structured::parse(body).map(drop)),
@@ -31,9 +34,11 @@ const BODIES: [(&str, Parse); 24] = [
     ("GroupLeaseInput", |body| LeaseRequest::parse(Kind::Topic, body).map(drop)),
     ("GroupNackInput", |body| NackRequest::parse(Kind::Topic, body).map(drop)),
     ("GroupSettleInput", |body| SettleRequest::parse(Kind::Topic, body).map(drop)),
+    ("KeyInput", |body| KeyRequest::parse(body, 0).map(drop)),
     ("LeaseInput", |body| LeaseRequest::parse(Kind::Queue, body).map(drop)),
     ("NackInput", |body| NackRequest::parse(Kind::Queue, body).map(drop)),
     ("PeekInput", |body| PeekRequest::parse(Kind::Queue, body).map(drop)),
+    ("PublishInput", |body| publish::parse(SendForm::Native, body).map(drop)),
     ("PurgeInput", |body| PurgeRequest::parse(body).map(drop)),
     ("QueueInput", |body| QueueBody::parse(Kind::Queue, body).map(drop)),
     ("RedriveInput", |body| RedriveRequest::parse(body).map(drop)),
@@ -41,6 +46,7 @@ const BODIES: [(&str, Parse); 24] = [
     ("RotateInput", |body| RotateRequest::parse(body).map(drop)),
     ("SendInput", |body| SendRequest::parse(SendForm::Native, body).map(drop)),
     ("SettleInput", |body| SettleRequest::parse(Kind::Queue, body).map(drop)),
+    ("SubscriptionInput", |body| SubscriptionUpdate::parse(body, None).map(drop)),
     ("TopicInput", |body| QueueBody::parse(Kind::Topic, body).map(drop)),
     ("TopicPeekInput", |body| PeekRequest::parse(Kind::Topic, body).map(drop)),
     ("TriggerInput", |body| TriggerBody::parse(body).map(drop)),
@@ -196,6 +202,9 @@ fn places(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
 /// What a schema cannot say or excludes: two ends of a span are in order, and no ids are beside them; what is sent to a topic is
 /// not sent to a queue.
 fn make_consistent(body: &mut Value) {
+    if body.get("scopes").is_some() {
+        body["expire_time"] = Value::Null;
+    }
     if let Some(send) = body.pointer_mut("/sends/0") {
         send["queue"] = Value::Null;
         send["partition"] = Value::Null;

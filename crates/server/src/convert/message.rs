@@ -140,7 +140,7 @@ pub(crate) fn messages_of(
 }
 
 /// The event as it is shown: with its data, unless that is elsewhere.
-fn event_of(
+pub(crate) fn event_of(
     message: MessageId,
     dead_letter: Option<&DeadLetter>,
     content: &MessageContent,

@@ -12,6 +12,7 @@ use millpond_core::command::{self, CreateQueue, Start};
 use millpond_core::outcome::QueueView;
 use millpond_core::row::QueueRow;
 use millpond_core::spec::QueueSpec;
+use millpond_core::time::Timestamp;
 use serde_json::{Map, Value, json};
 
 use crate::convert::{name, spec, why};
@@ -71,7 +72,7 @@ fn default_of(kind: Kind) -> QueueSpec {
 }
 
 /// Labels, annotations and display name as they will be: what is named is replaced, or removed if it is not given.
-fn merge_annotations(base: &str, update: &QueueUpdate) -> Box<str> {
+pub(super) fn merge_annotations(base: &str, update: &QueueUpdate) -> Box<str> {
     let mut entries: Map<String, Value> = serde_json::from_str(base).unwrap_or_default();
     let QueueUpdate { body, mask } = update;
     let strings = |strings: &Option<BTreeMap<_, _>>| {
@@ -111,9 +112,18 @@ pub(crate) fn topic_of(
     reference: TopicReference,
     home: &EnvironmentName,
 ) -> Result<Box<str>, ApiError> {
+    topic_id_of(field, reference, home).map(|id| name::topic(&id))
+}
+
+/// Returns the ID of a topic that a request refers to in `field`. One of another environment is refused.
+pub(crate) fn topic_id_of(
+    field: &str,
+    reference: TopicReference,
+    home: &EnvironmentName,
+) -> Result<String, ApiError> {
     match reference {
-        TopicReference::Id(id) => Ok(name::topic(&id)),
-        TopicReference::Name(name) if name.environment() == home => Ok(name::topic(name.id())),
+        TopicReference::Id(id) => Ok(id),
+        TopicReference::Name(name) if name.environment() == home => Ok(name.id().to_owned()),
         TopicReference::Name(name) => {
             let detail = format!("{field} is {name}, expected a topic of {home}");
             Err(ApiError::field(field, name.to_string(), detail))
@@ -144,7 +154,7 @@ pub(crate) fn path_of(field: &str) -> String {
 /// The resource, with what its kind has.
 pub(crate) fn from_view(view: &QueueView, name: ResourceName) -> Queue {
     let row = &view.queue;
-    let meta = meta_of(view);
+    let meta = meta_from(row.generation, view.etag(), [row.created_at, row.updated_at], &row.annotations);
     let kind = name.kind();
     let spec = spec::from_core(&row.spec, kind, name.environment());
     let counts = &view.counters;
@@ -164,14 +174,18 @@ pub(crate) fn from_view(view: &QueueView, name: ResourceName) -> Queue {
     Queue { name, uid: row.uid.to_string(), meta, spec, status }
 }
 
-fn meta_of(view: &QueueView) -> QueueMeta {
-    let row = &view.queue;
-    let annotations: Value = serde_json::from_str(&row.annotations).unwrap_or_default();
+pub(super) fn meta_from(
+    generation: u64,
+    etag: String,
+    [created, updated]: [Timestamp; 2],
+    annotations: &str,
+) -> QueueMeta {
+    let annotations: Value = serde_json::from_str(annotations).unwrap_or_default();
     QueueMeta {
-        generation: row.generation,
-        etag: view.etag(),
-        create_time: row.created_at.as_millis(),
-        update_time: row.updated_at.as_millis(),
+        generation,
+        etag,
+        create_time: created.as_millis(),
+        update_time: updated.as_millis(),
         display_name: annotations.get(DISPLAY_NAME).and_then(Value::as_str).map(str::to_owned),
         labels: strings_of(annotations.get(LABELS)),
         annotations: strings_of(annotations.get(ANNOTATIONS)),

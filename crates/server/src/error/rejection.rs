@@ -4,10 +4,10 @@
 
 use millpond_api::name::Kind;
 use millpond_api::{ErrorCode, time};
-use millpond_core::Rejection;
 use millpond_core::command::TriggersOf;
 use millpond_core::outcome::DeadLetterProblem;
 use millpond_core::time::Timestamp;
+use millpond_core::{EventRejection, Rejection};
 
 use super::{ApiError, RETRY_UNAVAILABLE_MS};
 use crate::convert::name::called;
@@ -33,9 +33,7 @@ impl From<Rejection> for ApiError {
                 let detail = format!("the limit of {limit} idempotency keys is reached");
                 Self::limited(ErrorCode::DedupLimit, detail, limit)
             }
-            Rejection::EtagMismatch { current } => {
-                Self::new(ErrorCode::EtagMismatch, format!("the current etag is {current}")).about("etag")
-            }
+            Rejection::EtagMismatch { current } => etag_mismatch(current),
             Rejection::IdempotencyKeyReused { key } => {
                 let detail = format!("idempotency key {key} was used for another request");
                 Self::new(ErrorCode::IdempotencyKeyReused, detail).about("idempotency-key")
@@ -87,6 +85,39 @@ impl From<Rejection> for ApiError {
     }
 }
 
+impl From<EventRejection> for ApiError {
+    fn from(rejection: EventRejection) -> Self {
+        match rejection {
+            EventRejection::Common(rejection) => rejection.into(),
+            EventRejection::EventConflict(index) => {
+                let field = format!("events[{index}]");
+                let detail = format!(
+                    "{field} has the source and id of an earlier event, but another type, subject or data"
+                );
+                Self::new(ErrorCode::EventConflict, detail).about(&field)
+            }
+            EventRejection::SubscriptionAlreadyExists(id) => {
+                Self::new(ErrorCode::SubscriptionAlreadyExists, format!("subscription {id} already exists"))
+            }
+            EventRejection::SubscriptionLimit(limit) => {
+                let detail = format!("the environment has {limit} subscriptions, which is the limit");
+                Self::limited(ErrorCode::SubscriptionLimit, detail, limit)
+            }
+            EventRejection::SubscriptionNotFound(id) => {
+                Self::new(ErrorCode::SubscriptionNotFound, format!("subscription {id} does not exist"))
+            }
+            other => Self::internal(format!("event command rejected: {other:?}")),
+        }
+    }
+}
+
+fn etag_mismatch(current: String) -> ApiError {
+    let mut error =
+        ApiError::new(ErrorCode::EtagMismatch, format!("the current etag is {current}")).about("etag");
+    error.current_etag = Some(current.into());
+    error
+}
+
 /// The core names all that it serves in one way; a client is told which of them is meant.
 fn already_exists(name: &str) -> ApiError {
     let (kind, called) = called(name);
@@ -122,6 +153,9 @@ fn dead_letter_queue_invalid(name: &str, problem: DeadLetterProblem) -> ApiError
 
 /// Whose dead letters go to a queue: another queue's, or a trigger's.
 fn in_use(by: &str) -> String {
+    if let Some(id) = by.strip_prefix("subscriptions/") {
+        return format!("the topic has subscriptions, such as {id}; use force to delete them with it");
+    }
     let by = by.strip_prefix("triggers/").map_or(by.to_owned(), |id| format!("trigger {id}"));
     format!("it is the dead-letter queue of {by}; use force to delete it anyway")
 }
@@ -137,8 +171,13 @@ fn not_found(name: &str) -> ApiError {
     ApiError::new(code, format!("{called} does not exist"))
 }
 
-/// The content of one message is the only size among the core's ranges.
+/// Two of the core's ranges have codes of their own: a payload's size, and the fan-out backlog.
 fn out_of_range(field: &'static str, value: String, limit: String) -> ApiError {
+    if field == "fan_out_backlog" {
+        let detail = format!("{value} messages are waiting to be copied for subscriptions, limit {limit}");
+        return ApiError::limited(ErrorCode::ServerOverloaded, detail, limit)
+            .retry_after_ms(RETRY_UNAVAILABLE_MS);
+    }
     let detail = format!("{field} is {value}, expected {limit}");
     let mut error = ApiError::field(field, value, detail);
     error.problem.limit = Some(limit);

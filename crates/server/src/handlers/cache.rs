@@ -80,6 +80,8 @@ pub(crate) async fn revalidate(
 }
 
 fn cache_of(app: &App) -> Result<&Arc<RuntimeCache>, ApiError> {
+    // There is one cache, and it belongs to the default environment.
+    crate::access::caller().require_within(&app.default_environment.text)?;
     let off = "the runtime cache is off; enable it with millpond serve --runtime-cache BYTES";
     app.runtime_cache.as_ref().ok_or_else(|| ApiError::new(ErrorCode::NotFound, off))
 }

@@ -11,6 +11,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
+use millpond_api::access::Scope;
 use millpond_api::name::Kind;
 use millpond_api::{ErrorCode, Fault};
 use millpond_core::command::{MessageRef, OpenData};
@@ -22,6 +23,7 @@ use millpond_engine::Answer;
 
 use super::messages::named;
 use super::unexpected;
+use crate::access::caller;
 use crate::answers::Streamed;
 use crate::app::App;
 use crate::convert::message::content_type_of;
@@ -42,6 +44,9 @@ pub(crate) async fn get(
     let generation = lease_generation(&parts.headers)?;
     // A topic's message is there for every group, whoever else holds it.
     let generation = generation.filter(|_| path.kind == Kind::Queue);
+    if generation.is_none() && path.kind == Kind::Queue {
+        caller().require(Scope::Read, "a download without a lease")?;
+    }
     let MessageRef { queue, message } = named(app, path).await?;
     let open = Command::OpenData(OpenData { queue, message, generation });
     let answer = app.submit(&path.environment, open).await;

@@ -1,17 +1,20 @@
-//! Creates environments. Creating an existing one succeeds without changes.
+//! Creates, lists and deletes environments.
 
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
-use millpond_api::InputError;
 use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::name::{EnvironmentName, parse_id};
+use millpond_core::command::Listed;
+use millpond_core::{Command, Outcome};
 use serde_json::json;
 
+use super::triggers::body_of;
+use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
-use crate::extract::{self, Query, Target};
+use crate::extract::{self, Environment, Query, Target};
 use crate::idempotency::Key;
 
 pub(crate) async fn create(
@@ -24,18 +27,80 @@ pub(crate) async fn create(
     let (org, project) = (target.raw("org"), target.raw("project"));
     parse_id("org", org)?;
     parse_id("project", project)?;
-    let env = query.text("env_id").ok_or_else(|| InputError {
-        code: ErrorCode::MissingField,
-        field: Some("env_id".to_owned()),
-        value: None,
-        detail: "env_id is missing".to_owned(),
-        limit: None,
-    })?;
+    let env = query.text("env_id").ok_or_else(|| ApiError::missing("env_id"))?;
     let name = EnvironmentName::new(org, project, env)?;
+    caller().require_within(&name.to_string())?;
     // Making it again does no harm, so that a key is looked at and not remembered.
     Key::of(&parts.headers)?;
     extract::check_no_fields(&extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?)?;
     let name = name.to_string();
     app.engine.create_environment(&name).await?;
     Ok(super::json(json!({ "name": name }).to_string()))
+}
+
+/// Lists the environments within the caller's parent: those of one project, or all.
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let prefix = match target.parameters.get("org").zip(target.parameters.get("project")) {
+        Some((org, project)) => {
+            format!("orgs/{}/projects/{}/", parse_id("org", org)?, parse_id("project", project)?)
+        }
+        None => String::new(),
+    };
+    let caller = caller();
+    let mut names = app.engine.environments().await?;
+    names.retain(|name| name.starts_with(&prefix) && caller.parent.contains(name));
+    let token = super::paginate(&parts.uri, &mut names, |name| name)?;
+    let environments: Vec<_> = names.iter().map(|name| json!({ "name": name })).collect();
+    Ok(super::json(json!({ "environments": environments, "next_page_token": token }).to_string()))
+}
+
+pub(crate) async fn delete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, &["allow_missing", "force"])?;
+    let (allow_missing, force) = (query.flag("allow_missing")?, query.flag("force")?);
+    extract::check_no_fields(&body_of(app, parts, body).await?)?;
+    match delete_environment(app, &target.environment, force).await {
+        Err(error) if !(allow_missing && error.code() == ErrorCode::EnvironmentNotFound) => Err(error),
+        _ => Ok(super::json("{}")),
+    }
+}
+
+async fn delete_environment(app: &App, environment: &Environment, force: bool) -> Result<(), ApiError> {
+    let name = &environment.text;
+    let refuse = |why: &str| Err(ApiError::new(ErrorCode::InvalidState, format!("environment {name} {why}")));
+    if app.configured_environments().any(|own| own.text == *name) {
+        return refuse("is the server's default environment or that of a Vercel region");
+    }
+    if !force && !is_empty(app, environment).await? {
+        return refuse("has queues or topics; use force to delete them with it");
+    }
+    // First, so that no failure can leave a key that would open a later environment of the same name.
+    if let Some(keyring) = app.access.keyring() {
+        keyring.revoke(|key| key.parent == *name).await?;
+    }
+    app.engine.delete_environment(name).await?;
+    if let Some(pushes) = &app.pushes {
+        pushes.changed(name).await;
+    }
+    Ok(())
+}
+
+async fn is_empty(app: &App, environment: &Environment) -> Result<bool, ApiError> {
+    for listed in [Listed::Queues, Listed::Topics] {
+        let list = Command::ListQueues { listed, after: None, descending: false, limit: 1 };
+        if !matches!(app.submit(environment, list).await?.outcome, Outcome::Queues { views, .. } if views.is_empty())
+        {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

@@ -1,4 +1,4 @@
-//! The Prometheus scrape endpoint.
+//! The Prometheus scrape endpoint. A key that is not for the whole server sees only its environments' series.
 
 use axum::body::Body;
 use axum::http::HeaderValue;
@@ -6,6 +6,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::Response;
 
+use crate::access::caller;
 use crate::app::App;
 use crate::error::ApiError;
 use crate::extract::{Query, Target};
@@ -13,7 +14,12 @@ use crate::metrics::MEDIA_TYPE;
 
 pub(crate) async fn get(app: &App, _: &Target<'_>, parts: &Parts, _: Body) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let page = app.metrics.page(&app.engine, app.runtime_cache.as_ref()).await?;
+    let caller = caller();
+    let page = if caller.parent.is_server() {
+        app.metrics.page(&app.engine, app.runtime_cache.as_ref()).await?
+    } else {
+        app.metrics.page_within(&app.engine, &caller.parent).await
+    };
     let mut response = Response::new(Body::from(page));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     Ok(response)

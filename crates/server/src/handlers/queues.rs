@@ -110,8 +110,8 @@ pub(crate) async fn delete(
     body: Body,
 ) -> Result<Response, ApiError> {
     let known = ["allow_missing", "etag", "validate_only", "force"];
-    // Nothing but a queue can be in use by another.
-    let known = if path.kind == Kind::Queue { &known[..] } else { &known[..3] };
+    // Only queues and topics can be in use by another resource.
+    let known = if matches!(path.kind, Kind::Queue | Kind::Topic) { &known[..] } else { &known[..3] };
     let query = Query::of(&parts.uri, known)?;
     let command = Command::DeleteQueue(DeleteQueue {
         name: path.queue()?,

@@ -5,6 +5,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
+use millpond_api::access::Scope;
 use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::name::Kind;
 use millpond_api::settle::{
@@ -15,6 +16,7 @@ use millpond_core::outcome::Sent;
 use millpond_core::{Command, Outcome};
 
 use super::{json, unexpected};
+use crate::access::caller;
 use crate::app::App;
 use crate::convert::settle::{
     could_be_held, partitions_of, path_in_settle, settlements, stale_of, to_settle,
@@ -112,6 +114,9 @@ pub(crate) async fn together(
     Query::of(&parts.uri, &[])?;
     let (body, key) = keyed_body(app, parts, body).await?;
     let request = SettleRequest::parse(path.kind, &body)?;
+    if !request.sends.is_empty() {
+        caller().require(Scope::Publish, "a settle with sends")?;
+    }
     let queue = reader(path, request.group.as_deref())?;
     let leases: Vec<LeaseId> = request.leases().cloned().collect();
     let all_or_nothing = request.require_all || !request.sends.is_empty();

@@ -22,7 +22,7 @@ use crate::extract::{Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark};
 
 /// How often a change is laid over what there is anew, because others were quicker. Each time one of them got through.
-const TRIES_MAX: usize = 100;
+pub(super) const TRIES_MAX: usize = 100;
 
 /// An etag that no queue has.
 const NO_ETAG: &str = "";
@@ -49,7 +49,7 @@ pub(crate) async fn update(
     let (allow_missing, validate_only) = (query.flag("allow_missing")?, query.flag("validate_only")?);
     let if_match = IfMatch::of(&parts.headers)?;
     let (body, key) = keyed_body(app, parts, body).await?;
-    let update = QueueUpdate::parse(path.kind, &body, query.text("update_mask"))?;
+    let update = QueueUpdate::parse(path.kind, &body, query.update_mask(&parts.uri).as_deref())?;
     let own = path.name_of(&queue)?;
     if let Some(name) = update.body.name.as_ref().filter(|name| **name != own) {
         return Err(ApiError::field("name", name.to_string(), format!("name is {name}, expected {own}")));
@@ -126,7 +126,7 @@ impl Change {
 
 /// The header `If-Match`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum IfMatch {
+pub(super) enum IfMatch {
     Absent,
     /// Whatever is there.
     Any,
@@ -134,7 +134,7 @@ enum IfMatch {
 }
 
 impl IfMatch {
-    fn of(headers: &HeaderMap) -> Result<Self, ApiError> {
+    pub(super) fn of(headers: &HeaderMap) -> Result<Self, ApiError> {
         let mut values = headers.get_all(IF_MATCH).iter();
         let Some(value) = values.next() else { return Ok(Self::Absent) };
         let text = String::from_utf8_lossy(value.as_bytes());
@@ -146,7 +146,7 @@ impl IfMatch {
         }
     }
 
-    fn etag(&self) -> Option<&str> {
+    pub(super) fn etag(&self) -> Option<&str> {
         match self {
             Self::Etag(etag) => Some(etag),
             Self::Absent | Self::Any => None,

@@ -10,6 +10,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use millpond_api::access::Parent;
 use millpond_core::QueueReading;
 use millpond_core::row::CountersRow;
 use millpond_core::time::Timestamp;
@@ -91,11 +92,11 @@ struct RisenTotals {
 
 impl Queues {
     /// Looks at everything; `most` queues are shown singly.
-    pub(crate) async fn survey(engine: &Engine, most: usize, risen: &mut Risen) -> Self {
+    pub(crate) async fn survey(engine: &Engine, parent: &Parent, most: usize, risen: &mut Risen) -> Self {
         let until = Instant::now() + SURVEY_WAIT_MAX;
         // In this order: what is closed or opened meanwhile is in one of them, or in both.
         let names = engine.environments_remembered().into_iter().chain(engine.environments_open());
-        let names: BTreeSet<Box<str>> = names.collect();
+        let names: BTreeSet<Box<str>> = names.filter(|name| parent.contains(name)).collect();
         let mut seen = Self {
             now: engine.now(),
             environments: Vec::new(),
@@ -115,7 +116,9 @@ impl Queues {
             risen.raise(&environment.name, &mut environment.sums.totals);
             seen.environments.push(environment);
         }
-        risen.forget(&seen.environments);
+        if parent.is_server() {
+            risen.forget(&seen.environments);
+        }
         seen
     }
 

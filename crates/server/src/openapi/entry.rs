@@ -11,6 +11,7 @@ use millpond_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::errors;
+use crate::access::Permission;
 use crate::operations::Operation;
 
 pub(crate) const JSON: &str = "application/json";
@@ -21,7 +22,7 @@ const ANY: &str = "*/*";
 #[derive(Default)]
 pub(crate) struct Entry {
     id: &'static str,
-    tag: &'static str,
+    pub(crate) tag: &'static str,
     summary: &'static str,
     description: &'static str,
     parameters: Vec<Value>,
@@ -136,10 +137,19 @@ impl Operation {
 
 impl Entry {
     /// Renders the entry for a full path, adding its error responses to `components`.
-    pub(super) fn render(&self, path: &str, id_prefix: &str, components: &mut Map<String, Value>) -> Value {
+    pub(super) fn render(
+        &self,
+        permission: Permission,
+        path: &str,
+        id_prefix: &str,
+        components: &mut Map<String, Value>,
+    ) -> Value {
         let mut parameters = path_parameters(path);
         let mut codes = self.codes.clone();
         codes.extend(errors::EVERYWHERE);
+        if permission != Permission::Public {
+            codes.extend(errors::ACCESS);
+        }
         if !parameters.is_empty() {
             codes.extend(errors::PATH);
         }
@@ -164,6 +174,7 @@ impl Entry {
             "tags": [self.tag],
             "summary": self.summary,
             "description": self.description,
+            "security": security(permission),
             "parameters": parameters,
             "responses": responses,
         });
@@ -174,6 +185,14 @@ impl Entry {
     }
 }
 
+/// Lists the alternative sets of scopes. The empty requirement stands for a server without access keys.
+fn security(permission: Permission) -> Value {
+    let alternatives = permission.scopes().iter().filter(|_| permission != Permission::Public);
+    let named = alternatives
+        .map(|scopes| json!({ "bearer": scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>() }));
+    named.chain([json!({})]).collect()
+}
+
 fn content(media_type: &str, schema: &Value) -> (String, Value) {
     (media_type.to_owned(), json!({ "schema": schema }))
 }
@@ -182,7 +201,8 @@ fn path_parameters(path: &str) -> Vec<Value> {
     let names = path.split('{').skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
     let parameter = |name: &str| {
         let schema = match name {
-            "deployment" | "group" | "partition" | "topic" | "trigger" => topic_id(),
+            "deployment" | "event" | "group" | "key_id" | "partition" | "subscription" | "topic"
+            | "trigger" => topic_id(),
             "key" => text(1..=VERCEL_CACHE_KEY_BYTES_MAX),
             "message" => text(1..=MESSAGE_ID_BYTES_MAX),
             _ => id(),

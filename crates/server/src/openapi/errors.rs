@@ -5,6 +5,10 @@ use millpond_api::ErrorCode::{self, *};
 /// Any request: host and origin checks, and internal errors.
 pub(super) const EVERYWHERE: &[ErrorCode] = &[CrossOrigin, HostNotAllowed, Internal];
 
+/// Authentication, authorization and rate limits.
+pub(super) const ACCESS: &[ErrorCode] =
+    &[CredentialInvalid, CredentialScope, RateLimited, StorageUnavailable];
+
 /// Failures of the engine or its store.
 pub(super) const ENGINE: &[ErrorCode] = &[
     EnvironmentNotFound,

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::Mount::Server;
 use super::{DELETE, GET, Operation, POST};
+use crate::access::Permission::*;
 use crate::handlers::cache;
 use crate::openapi::{JSON, errors};
 
@@ -18,14 +19,14 @@ pub(super) fn all() -> Vec<Operation> {
         "maximum": VERCEL_CACHE_TTL_MAX.as_secs(),
     });
     vec![
-        Operation::new(GET, Server, "cache/{key}", "cache_get", handler!(cache::get))
+        Operation::new(GET, Server, "cache/{key}", "cache_get", Reads, handler!(cache::get))
             .named(CACHE, "cache.get", "Get a value")
             .description("Returns the bytes exactly as they were stored.")
             .returns_as(JSON, json!({}))
             .response_header("X-Vercel-Cache-State")
             .codes(errors::QUERY)
             .codes(&[ValueNotFound]),
-        Operation::new(POST, Server, "cache/{key}", "cache_set", handler!(cache::set))
+        Operation::new(POST, Server, "cache/{key}", "cache_set", Consumes, handler!(cache::set))
             .named(CACHE, "cache.set", "Set a value")
             .description(
                 "Replaces any value under the key. The body is up to 2 MiB of JSON and is not validated. \
@@ -41,18 +42,25 @@ pub(super) fn all() -> Vec<Operation> {
             .returns("Empty")
             .codes(errors::QUERY)
             .codes(&[MissingField]),
-        Operation::new(DELETE, Server, "cache/{key}", "cache_delete", handler!(cache::delete))
+        Operation::new(DELETE, Server, "cache/{key}", "cache_delete", Consumes, handler!(cache::delete))
             .named(CACHE, "cache.delete", "Delete a value")
             .description("Succeeds even if the key does not exist.")
             .returns("Empty")
             .codes(errors::QUERY),
-        Operation::new(POST, Server, "cache/revalidate", "cache_revalidate", handler!(cache::revalidate))
-            .named(CACHE, "cache.revalidate", "Delete values by tag")
-            .description("Deletes every value that has at least one of the tags.")
-            .query("tags", json!({ "type": "string", "minLength": 1 }), "Up to 128 comma-separated tags.")
-            .required()
-            .returns("Empty")
-            .codes(errors::QUERY)
-            .codes(&[NotFound]),
+        Operation::new(
+            POST,
+            Server,
+            "cache/revalidate",
+            "cache_revalidate",
+            Consumes,
+            handler!(cache::revalidate),
+        )
+        .named(CACHE, "cache.revalidate", "Delete values by tag")
+        .description("Deletes every value that has at least one of the tags.")
+        .query("tags", json!({ "type": "string", "minLength": 1 }), "Up to 128 comma-separated tags.")
+        .required()
+        .returns("Empty")
+        .codes(errors::QUERY)
+        .codes(&[NotFound]),
     ]
 }

@@ -79,25 +79,31 @@ impl Operation {
 
     /// Documents a send, given the one query parameter in which queues and topics differ.
     pub(super) fn sends(self, name: &str, schema: Value, description: &str) -> Self {
-        let attribute = || json!({ "type": "string" });
-        let binary = "Binary mode: the payload of one CloudEvent, of any type, with attributes in headers.";
-        let bodies = [
-            (JSON, component("SendInput")),
-            (structured::MEDIA_TYPE, component("CloudEventInput")),
-            (batch::MEDIA_TYPE, component("CloudEventBatchInput")),
-            ("application/octet-stream", json!({ "description": binary })),
-        ];
         self.description("Atomic. The content type and headers select one of four body formats.")
             .query("delay", duration_in(DELAY), "The delivery delay. Conflicts with `delay` in the body.")
             .query(name, schema, description)
             .query("ttl", duration_in(TTL), "The time to live of the messages.")
-            .header("ce-specversion", attribute(), "`1.0`. Selects binary mode: the body is one payload.")
+            .takes_events("SendInput")
+            .keyed()
+            .returns("Sent")
+            .codes(&[UploadLimit])
+    }
+
+    /// Documents the four formats of events, given the schema of the native one.
+    pub(super) fn takes_events(self, native: &str) -> Self {
+        let attribute = || json!({ "type": "string" });
+        let binary = "Binary mode: the payload of one CloudEvent, of any type, with attributes in headers.";
+        let bodies = [
+            (JSON, component(native)),
+            (structured::MEDIA_TYPE, component("CloudEventInput")),
+            (batch::MEDIA_TYPE, component("CloudEventBatchInput")),
+            ("application/octet-stream", json!({ "description": binary })),
+        ];
+        self.header("ce-specversion", attribute(), "`1.0`. Selects binary mode: the body is one payload.")
             .header("ce-id", attribute(), "The event id, in binary mode.")
             .header("ce-source", attribute(), "The event source, in binary mode.")
             .header("ce-type", attribute(), "The event type. Other attributes are also `ce-` headers.")
-            .keyed()
             .bodies(&bodies, true)
-            .returns("Sent")
-            .codes(&[ByteLimit, MessageLimit, MissingField, UploadLimit])
+            .codes(&[ByteLimit, MessageLimit, MissingField])
     }
 }

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::Mount::Environment;
 use super::parameters::{ATOMIC, DATA, DEFAULTS, GENERATED_ID, STALE, WHY};
 use super::{DELETE, GET, Operation, PATCH, POST};
+use crate::access::Permission::*;
 use crate::handlers::{data, dead_letters, lease, list_queues, messages, queues, send, settle, update_queue};
 use crate::openapi::errors;
 
@@ -16,18 +17,19 @@ const MESSAGES: &str = "messages";
 const DEAD_LETTERS: &str = "dead letters";
 
 pub(super) fn all() -> Vec<Operation> {
-    let on_one_queue = [management(), control(), delivery(), inspection(), dead()].into_iter().flatten();
+    let on_one_queue =
+        [management(), control(), delivery(), settlement(), inspection(), dead()].into_iter().flatten();
     let on_one_queue = on_one_queue.map(|operation| operation.codes(&[QueueNotFound]));
     collection().into_iter().chain(on_one_queue).map(Operation::uses_engine).collect()
 }
 
 fn collection() -> Vec<Operation> {
     vec![
-        Operation::new(GET, Environment, "queues", "list_queues", handler!(Queue, list_queues::list))
+        Operation::new(GET, Environment, "queues", "list_queues", Reads, handler!(Queue, list_queues::list))
             .named(QUEUES, "queues.list", "List queues")
             .lists()
             .returns("QueueList"),
-        Operation::new(POST, Environment, "queues", "create_queue", handler!(Queue, queues::create))
+        Operation::new(POST, Environment, "queues", "create_queue", Manages, handler!(Queue, queues::create))
             .named(QUEUES, "queues.create", "Create a queue")
             .description(DEFAULTS)
             .query("queue_id", id(), GENERATED_ID)
@@ -41,7 +43,7 @@ fn collection() -> Vec<Operation> {
 
 fn management() -> Vec<Operation> {
     vec![
-        Operation::new(GET, Environment, "queues/{queue}", "get_queue", handler!(Queue, queues::get))
+        Operation::new(GET, Environment, "queues/{queue}", "get_queue", Reads, handler!(Queue, queues::get))
             .named(QUEUES, "queues.get", "Get a queue")
             .description("Includes exact message counts.")
             .returns("Queue")
@@ -51,6 +53,7 @@ fn management() -> Vec<Operation> {
             Environment,
             "queues/{queue}",
             "delete_queue",
+            Manages,
             handler!(Queue, queues::delete),
         )
         .named(QUEUES, "queues.delete", "Delete a queue")
@@ -68,6 +71,7 @@ fn management() -> Vec<Operation> {
             Environment,
             "queues/{queue}",
             "update_queue",
+            Manages,
             handler!(Queue, update_queue::update),
         )
         .named(QUEUES, "queues.update", "Update a queue")
@@ -79,61 +83,116 @@ fn management() -> Vec<Operation> {
 
 fn control() -> Vec<Operation> {
     vec![
-        Operation::new(POST, Environment, "queues/{queue}:pause", "pause", handler!(Queue, queues::pause))
-            .named(QUEUES, "queues.pause", "Pause a queue")
-            .description("A paused queue accepts messages but delivers none.")
-            .keyed()
-            .optional_body("Empty")
-            .returns("Queue"),
-        Operation::new(POST, Environment, "queues/{queue}:resume", "resume", handler!(Queue, queues::resume))
-            .named(QUEUES, "queues.resume", "Resume a queue")
-            .keyed()
-            .optional_body("Empty")
-            .returns("Queue"),
-        Operation::new(GET, Environment, "queues/{queue}:why", "why", handler!(Queue, queues::why))
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:pause",
+            "pause",
+            Manages,
+            handler!(Queue, queues::pause),
+        )
+        .named(QUEUES, "queues.pause", "Pause a queue")
+        .description("A paused queue accepts messages but delivers none.")
+        .keyed()
+        .optional_body("Empty")
+        .returns("Queue"),
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:resume",
+            "resume",
+            Manages,
+            handler!(Queue, queues::resume),
+        )
+        .named(QUEUES, "queues.resume", "Resume a queue")
+        .keyed()
+        .optional_body("Empty")
+        .returns("Queue"),
+        Operation::new(GET, Environment, "queues/{queue}:why", "why", Reads, handler!(Queue, queues::why))
             .named(QUEUES, "queues.why", "Explain why a queue is not delivering")
             .description(WHY)
             .returns("QueueWhy"),
-        Operation::new(POST, Environment, "queues/{queue}:purge", "purge", handler!(Queue, queues::purge))
-            .named(QUEUES, "queues.purge", "Purge messages")
-            .description("Leased messages are removed when their leases end.")
-            .keyed()
-            .optional_body("PurgeInput")
-            .returns("Purged"),
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:purge",
+            "purge",
+            Manages,
+            handler!(Queue, queues::purge),
+        )
+        .named(QUEUES, "queues.purge", "Purge messages")
+        .description("Leased messages are removed when their leases end.")
+        .keyed()
+        .optional_body("PurgeInput")
+        .returns("Purged"),
     ]
 }
 
 fn delivery() -> Vec<Operation> {
     vec![
-        Operation::new(POST, Environment, "queues/{queue}:send", "send", handler!(Queue, send::send))
+        Operation::new(POST, Environment, "queues/{queue}:send", "send", Sends, handler!(Queue, send::send))
             .named(MESSAGES, "queues.send", "Send messages")
             .sends("priority", integer(i32::MIN..=i32::MAX), "Higher priorities are delivered first."),
-        Operation::new(POST, Environment, "queues/{queue}:lease", "lease", handler!(Queue, lease::lease))
-            .named(MESSAGES, "queues.lease", "Lease messages")
-            .description("Hides messages from other workers until the lease ends. Set `wait` to long-poll.")
-            .optional_body("LeaseInput")
-            .returns("Leased")
-            .returns_as(batch::MEDIA_TYPE, component("CloudEventBatch")),
-        Operation::new(POST, Environment, "queues/{queue}:ack", "ack", handler!(Queue, settle::ack))
-            .named(MESSAGES, "queues.ack", "Acknowledge messages")
-            .description(STALE)
-            .body("AckInput")
-            .returns("StaleLeases"),
-        Operation::new(POST, Environment, "queues/{queue}:nack", "nack", handler!(Queue, settle::nack))
-            .named(MESSAGES, "queues.nack", "Release failed messages for retry")
-            .description(STALE)
-            .body("NackInput")
-            .returns("StaleLeases"),
-        Operation::new(POST, Environment, "queues/{queue}:extend", "extend", handler!(Queue, settle::extend))
-            .named(MESSAGES, "queues.extend", "Extend leases")
-            .description("A lease lasts at most 12 hours in total. Exceeding that fails the whole request.")
-            .body("ExtendInput")
-            .returns("StaleLeases"),
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:lease",
+            "lease",
+            Consumes,
+            handler!(Queue, lease::lease),
+        )
+        .named(MESSAGES, "queues.lease", "Lease messages")
+        .description("Hides messages from other workers until the lease ends. Set `wait` to long-poll.")
+        .optional_body("LeaseInput")
+        .returns("Leased")
+        .returns_as(batch::MEDIA_TYPE, component("CloudEventBatch")),
+    ]
+}
+
+fn settlement() -> Vec<Operation> {
+    vec![
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:ack",
+            "ack",
+            Consumes,
+            handler!(Queue, settle::ack),
+        )
+        .named(MESSAGES, "queues.ack", "Acknowledge messages")
+        .description(STALE)
+        .body("AckInput")
+        .returns("StaleLeases"),
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:nack",
+            "nack",
+            Consumes,
+            handler!(Queue, settle::nack),
+        )
+        .named(MESSAGES, "queues.nack", "Release failed messages for retry")
+        .description(STALE)
+        .body("NackInput")
+        .returns("StaleLeases"),
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:extend",
+            "extend",
+            Consumes,
+            handler!(Queue, settle::extend),
+        )
+        .named(MESSAGES, "queues.extend", "Extend leases")
+        .description("A lease lasts at most 12 hours in total. Exceeding that fails the whole request.")
+        .body("ExtendInput")
+        .returns("StaleLeases"),
         Operation::new(
             POST,
             Environment,
             "queues/{queue}:settle",
             "settle",
+            Consumes,
             handler!(Queue, settle::together),
         )
         .named(MESSAGES, "queues.settle", "Ack, nack, extend and send in one commit")
@@ -149,16 +208,24 @@ fn delivery() -> Vec<Operation> {
 
 fn inspection() -> Vec<Operation> {
     vec![
-        Operation::new(POST, Environment, "queues/{queue}:peek", "peek", handler!(Queue, messages::peek))
-            .named(MESSAGES, "queues.peek", "Peek at messages")
-            .description("Takes no lease and counts no delivery. Returns at most 8 MiB of content.")
-            .optional_body("PeekInput")
-            .returns("MessageList"),
+        Operation::new(
+            POST,
+            Environment,
+            "queues/{queue}:peek",
+            "peek",
+            Reads,
+            handler!(Queue, messages::peek),
+        )
+        .named(MESSAGES, "queues.peek", "Peek at messages")
+        .description("Takes no lease and counts no delivery. Returns at most 8 MiB of content.")
+        .optional_body("PeekInput")
+        .returns("MessageList"),
         Operation::new(
             GET,
             Environment,
             "queues/{queue}/messages/{message}",
             "get_message",
+            Reads,
             handler!(Queue, messages::get),
         )
         .named(MESSAGES, "messages.get", "Get a message")
@@ -170,6 +237,7 @@ fn inspection() -> Vec<Operation> {
             Environment,
             "queues/{queue}/messages/{message}",
             "delete_message",
+            Manages,
             handler!(Queue, messages::delete),
         )
         .named(MESSAGES, "messages.delete", "Delete a message")
@@ -183,6 +251,7 @@ fn inspection() -> Vec<Operation> {
             Environment,
             "queues/{queue}/messages/{message}/data",
             "get_data",
+            Downloads,
             handler!(Queue, data::get),
         )
         .named(MESSAGES, "messages.data", "Download a message's payload")
@@ -206,6 +275,7 @@ fn dead() -> Vec<Operation> {
             Environment,
             "queues/{queue}/dead-letters",
             "list_dead_letters",
+            Reads,
             handler!(Queue, dead_letters::list),
         )
         .named(DEAD_LETTERS, "deadLetters.list", "List dead letters")
@@ -219,6 +289,7 @@ fn dead() -> Vec<Operation> {
             Environment,
             "queues/{queue}:replay",
             "replay",
+            Manages,
             handler!(Queue, dead_letters::replay),
         )
         .named(DEAD_LETTERS, "deadLetters.replay", "Replay dead letters")
@@ -235,6 +306,7 @@ fn dead() -> Vec<Operation> {
             Environment,
             "queues/{queue}:redrive",
             "redrive",
+            Manages,
             handler!(Queue, dead_letters::redrive),
         )
         .named(DEAD_LETTERS, "deadLetters.redrive", "Redrive dead letters")

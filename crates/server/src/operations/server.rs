@@ -1,58 +1,63 @@
-//! Operations on the server itself: health, metrics, the OpenAPI document, environments and backups.
+//! Operations on the server itself: health, metrics, the OpenAPI document and backups.
 
 use millpond_api::ErrorCode::*;
-use millpond_api::schema::id;
 use serde_json::json;
 
-use super::Mount::{Project, Root, Server};
+use super::Mount::{Root, Server};
 use super::{GET, Operation, POST};
-use crate::handlers::{backups, environments, health, metrics, openapi};
+use crate::access::Permission::*;
+use crate::handlers::{backups, health, metrics, openapi};
 use crate::openapi::{JSON, errors};
 
 const SERVER: &str = "server";
 
 pub(super) fn all() -> Vec<Operation> {
     vec![
-        Operation::new(GET, Root, "healthz", "health", handler!(health::get))
+        Operation::new(GET, Root, "healthz", "health", Public, handler!(health::get))
             .named(SERVER, "health", "Check liveness")
             .description("Succeeds until the server starts shutting down. It does not check the store.")
             .returns("Health")
             .codes(&[ShuttingDown]),
-        Operation::new(GET, Root, "metrics", "metrics", handler!(metrics::get))
+        Operation::new(GET, Root, "metrics", "metrics", Reads, handler!(metrics::get))
             .named(SERVER, "metrics", "Scrape metrics")
             .description("Prometheus text format. docs/reference/metrics.md lists every metric.")
             .returns_as(crate::metrics::MEDIA_TYPE, json!({ "type": "string" }))
             .codes(errors::QUERY),
-        Operation::new(GET, Root, "openapi.json", "openapi", handler!(openapi::get))
+        Operation::new(GET, Root, "openapi.json", "openapi", Authenticated, handler!(openapi::get))
             .named(SERVER, "openapi", "Get this OpenAPI document")
             .returns_as(JSON, json!({ "type": "object" })),
-        Operation::new(POST, Project, "envs", "create_environment", handler!(environments::create))
-            .named("environments", "environments.create", "Create an environment")
-            .description("Succeeds without changes if the environment already exists.")
-            .uses_engine()
-            .query("env_id", id(), "The id of the environment.")
-            .required()
-            .ignores_key("Not stored: the request is safe to repeat.")
-            .optional_body("Empty")
-            .returns("Environment"),
-        Operation::new(POST, Server, "backups", "create_backup", handler!(backups::create))
-            .named(SERVER, "backups.create", "Start a backup")
-            .description("Writes an online backup to the server's backup directory. One runs at a time.")
-            .uses_engine()
-            .query(
-                "environments",
-                json!({ "type": "string" }),
-                "Comma-separated full names. Default: all environments.",
-            )
-            .ignores_key("Not stored: a repeated request is refused while the first backup runs.")
-            .optional_body("Empty")
-            .returns("Backup")
-            .codes(&[InvalidState, NotFound]),
-        Operation::new(GET, Server, "backups/{backup}", "get_backup", handler!(backups::get))
-            .named(SERVER, "backups.get", "Get a backup")
-            .description("Returns its progress. Backups from before the last restart are not found.")
-            .returns("Backup")
-            .codes(errors::QUERY)
-            .codes(&[NotFound]),
+        Operation::new(
+            POST,
+            Server,
+            "backups",
+            "create_backup",
+            AdministersServer,
+            handler!(backups::create),
+        )
+        .named(SERVER, "backups.create", "Start a backup")
+        .description("Writes an online backup to the server's backup directory. One runs at a time.")
+        .uses_engine()
+        .query(
+            "environments",
+            json!({ "type": "string" }),
+            "Comma-separated full names. Default: all environments.",
+        )
+        .ignores_key("Not stored: a repeated request is refused while the first backup runs.")
+        .optional_body("Empty")
+        .returns("Backup")
+        .codes(&[InvalidState, NotFound]),
+        Operation::new(
+            GET,
+            Server,
+            "backups/{backup}",
+            "get_backup",
+            AdministersServer,
+            handler!(backups::get),
+        )
+        .named(SERVER, "backups.get", "Get a backup")
+        .description("Returns its progress. Backups from before the last restart are not found.")
+        .returns("Backup")
+        .codes(errors::QUERY)
+        .codes(&[NotFound]),
     ]
 }

@@ -2,11 +2,12 @@
 
 use millpond_api::ErrorCode::*;
 use millpond_api::event::batch;
-use millpond_api::schema::{component, topic_id};
+use millpond_api::schema::{boolean, component, topic_id};
 
 use super::Mount::Environment;
 use super::parameters::{ATOMIC, DATA, DEFAULTS, GENERATED_ID, STALE, WHY};
 use super::{DELETE, GET, Operation, PATCH, POST};
+use crate::access::Permission::*;
 use crate::handlers::{data, lease, list_queues, messages, queues, send, settle, update_queue};
 
 const TOPICS: &str = "topics";
@@ -21,11 +22,11 @@ pub(super) fn all() -> Vec<Operation> {
 
 fn topics() -> Vec<Operation> {
     vec![
-        Operation::new(GET, Environment, "topics", "list_topics", handler!(Topic, list_queues::list))
+        Operation::new(GET, Environment, "topics", "list_topics", Reads, handler!(Topic, list_queues::list))
             .named(TOPICS, "topics.list", "List topics")
             .lists()
             .returns("TopicList"),
-        Operation::new(POST, Environment, "topics", "create_topic", handler!(Topic, queues::create))
+        Operation::new(POST, Environment, "topics", "create_topic", Manages, handler!(Topic, queues::create))
             .named(TOPICS, "topics.create", "Create a topic")
             .description(DEFAULTS)
             .query("topic_id", topic_id(), GENERATED_ID)
@@ -34,7 +35,7 @@ fn topics() -> Vec<Operation> {
             .optional_body("TopicInput")
             .returns("Topic")
             .codes(&[QueueLimit, TopicAlreadyExists]),
-        Operation::new(GET, Environment, "topics/{topic}", "get_topic", handler!(Topic, queues::get))
+        Operation::new(GET, Environment, "topics/{topic}", "get_topic", Reads, handler!(Topic, queues::get))
             .named(TOPICS, "topics.get", "Get a topic")
             .description("Includes exact message counts across all partitions.")
             .returns("Topic")
@@ -44,17 +45,20 @@ fn topics() -> Vec<Operation> {
             Environment,
             "topics/{topic}",
             "delete_topic",
+            Manages,
             handler!(Topic, queues::delete),
         )
         .named(TOPICS, "topics.delete", "Delete a topic")
         .description("Also deletes its messages, groups and partitions.")
+        .query("force", boolean(), "Delete it even if it has subscriptions, and delete those too.")
         .deletes()
-        .codes(&[TopicNotFound]),
+        .codes(&[InvalidState, TopicNotFound]),
         Operation::new(
             PATCH,
             Environment,
             "topics/{topic}",
             "update_topic",
+            Manages,
             handler!(Topic, update_queue::update),
         )
         .named(TOPICS, "topics.update", "Update a topic")
@@ -72,6 +76,7 @@ fn groups() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups",
             "list_groups",
+            Reads,
             handler!(Group, list_queues::list),
         )
         .named(GROUPS, "groups.list", "List consumer groups")
@@ -83,6 +88,7 @@ fn groups() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups",
             "create_group",
+            Manages,
             handler!(Group, queues::create),
         )
         .named(GROUPS, "groups.create", "Create a consumer group")
@@ -98,6 +104,7 @@ fn groups() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups/{group}",
             "get_group",
+            Reads,
             handler!(Group, queues::get),
         )
         .named(GROUPS, "groups.get", "Get a consumer group")
@@ -109,6 +116,7 @@ fn groups() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups/{group}",
             "delete_group",
+            Manages,
             handler!(Group, queues::delete),
         )
         .named(GROUPS, "groups.delete", "Delete a consumer group")
@@ -120,6 +128,7 @@ fn groups() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups/{group}",
             "update_group",
+            Manages,
             handler!(Group, update_queue::update),
         )
         .named(GROUPS, "groups.update", "Update a consumer group")
@@ -137,6 +146,7 @@ fn group_control() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups/{group}:pause",
             "pause_group",
+            Manages,
             handler!(Group, queues::pause),
         )
         .named(GROUPS, "groups.pause", "Pause a consumer group")
@@ -150,6 +160,7 @@ fn group_control() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups/{group}:resume",
             "resume_group",
+            Manages,
             handler!(Group, queues::resume),
         )
         .named(GROUPS, "groups.resume", "Resume a consumer group")
@@ -162,6 +173,7 @@ fn group_control() -> Vec<Operation> {
             Environment,
             "topics/{topic}/groups/{group}:why",
             "why_group",
+            Reads,
             handler!(Group, queues::why),
         )
         .named(GROUPS, "groups.why", "Explain why a group receives no messages")
@@ -178,6 +190,7 @@ fn partitions() -> Vec<Operation> {
             Environment,
             "topics/{topic}/partitions",
             "list_partitions",
+            Reads,
             handler!(Partition, list_queues::list),
         )
         .named(TOPICS, "partitions.list", "List partitions")
@@ -189,6 +202,7 @@ fn partitions() -> Vec<Operation> {
             Environment,
             "topics/{topic}/partitions/{partition}",
             "delete_partition",
+            Manages,
             handler!(Partition, queues::delete),
         )
         .named(TOPICS, "partitions.delete", "Delete a partition")
@@ -200,15 +214,23 @@ fn partitions() -> Vec<Operation> {
 
 fn delivery() -> Vec<Operation> {
     vec![
-        Operation::new(POST, Environment, "topics/{topic}:send", "topic_send", handler!(Topic, send::send))
-            .named(MESSAGES, "topics.send", "Send messages to a topic")
-            .sends("partition", topic_id(), "The destination partition, created if it does not exist.")
-            .codes(&[PartitionNotFound, QueueLimit, TopicNotFound]),
+        Operation::new(
+            POST,
+            Environment,
+            "topics/{topic}:send",
+            "topic_send",
+            Sends,
+            handler!(Topic, send::send),
+        )
+        .named(MESSAGES, "topics.send", "Send messages to a topic")
+        .sends("partition", topic_id(), "The destination partition, created if it does not exist.")
+        .codes(&[PartitionNotFound, QueueLimit, TopicNotFound]),
         Operation::new(
             POST,
             Environment,
             "topics/{topic}:lease",
             "topic_lease",
+            Consumes,
             handler!(Topic, lease::lease),
         )
         .named(MESSAGES, "topics.lease", "Lease messages for a group")
@@ -225,23 +247,38 @@ fn delivery() -> Vec<Operation> {
 
 fn settlement() -> Vec<Operation> {
     vec![
-        Operation::new(POST, Environment, "topics/{topic}:ack", "topic_ack", handler!(Topic, settle::ack))
-            .named(MESSAGES, "topics.ack", "Acknowledge a group's messages")
-            .description(STALE)
-            .body("GroupAckInput")
-            .returns("GroupStaleLeases")
-            .codes(&[GroupNotFound]),
-        Operation::new(POST, Environment, "topics/{topic}:nack", "topic_nack", handler!(Topic, settle::nack))
-            .named(MESSAGES, "topics.nack", "Release a group's failed messages for retry")
-            .description(STALE)
-            .body("GroupNackInput")
-            .returns("GroupStaleLeases")
-            .codes(&[GroupNotFound]),
+        Operation::new(
+            POST,
+            Environment,
+            "topics/{topic}:ack",
+            "topic_ack",
+            Consumes,
+            handler!(Topic, settle::ack),
+        )
+        .named(MESSAGES, "topics.ack", "Acknowledge a group's messages")
+        .description(STALE)
+        .body("GroupAckInput")
+        .returns("GroupStaleLeases")
+        .codes(&[GroupNotFound]),
+        Operation::new(
+            POST,
+            Environment,
+            "topics/{topic}:nack",
+            "topic_nack",
+            Consumes,
+            handler!(Topic, settle::nack),
+        )
+        .named(MESSAGES, "topics.nack", "Release a group's failed messages for retry")
+        .description(STALE)
+        .body("GroupNackInput")
+        .returns("GroupStaleLeases")
+        .codes(&[GroupNotFound]),
         Operation::new(
             POST,
             Environment,
             "topics/{topic}:extend",
             "topic_extend",
+            Consumes,
             handler!(Topic, settle::extend),
         )
         .named(MESSAGES, "topics.extend", "Extend a group's leases")
@@ -254,6 +291,7 @@ fn settlement() -> Vec<Operation> {
             Environment,
             "topics/{topic}:settle",
             "topic_settle",
+            Consumes,
             handler!(Topic, settle::together),
         )
         .named(MESSAGES, "topics.settle", "Ack, nack, extend and send in one commit")
@@ -273,6 +311,7 @@ fn inspection() -> Vec<Operation> {
             Environment,
             "topics/{topic}:peek",
             "topic_peek",
+            Reads,
             handler!(Topic, messages::peek),
         )
         .named(MESSAGES, "topics.peek", "Peek at a topic's messages")
@@ -285,6 +324,7 @@ fn inspection() -> Vec<Operation> {
             Environment,
             "topics/{topic}/messages/{message}",
             "topic_get_message",
+            Reads,
             handler!(Topic, messages::get),
         )
         .named(MESSAGES, "topics.messages.get", "Get a topic's message")
@@ -296,6 +336,7 @@ fn inspection() -> Vec<Operation> {
             Environment,
             "topics/{topic}/messages/{message}/data",
             "topic_get_data",
+            Downloads,
             handler!(Topic, data::get),
         )
         .named(MESSAGES, "topics.messages.data", "Download a message's payload")

@@ -6,6 +6,7 @@ use millpond_api::schema::{deployment_id, topic_id};
 use super::Mount::Environment;
 use super::parameters::GENERATED_ID;
 use super::{DELETE, GET, Operation, POST};
+use crate::access::Permission::*;
 use crate::handlers::{deployments, signing_secret, triggers};
 use crate::openapi::errors;
 
@@ -21,11 +22,11 @@ pub(super) fn all() -> Vec<Operation> {
 
 fn triggers() -> Vec<Operation> {
     vec![
-        Operation::new(GET, Environment, "triggers", "list_triggers", handler!(triggers::list))
+        Operation::new(GET, Environment, "triggers", "list_triggers", Reads, handler!(triggers::list))
             .named(TRIGGERS, "triggers.list", "List triggers")
             .description("Returns all triggers, including those of deployments, sorted by id.")
             .returns("TriggerList"),
-        Operation::new(POST, Environment, "triggers", "create_trigger", handler!(triggers::create))
+        Operation::new(POST, Environment, "triggers", "create_trigger", Deploys, handler!(triggers::create))
             .named(TRIGGERS, "triggers.create", "Create a trigger")
             .description("It belongs to no deployment. Triggers are immutable: to change one, recreate it.")
             .query("trigger_id", topic_id(), GENERATED_ID)
@@ -34,7 +35,7 @@ fn triggers() -> Vec<Operation> {
             .body("TriggerInput")
             .returns("Trigger")
             .codes(CREATE_ERRORS),
-        Operation::new(GET, Environment, "triggers/{trigger}", "get_trigger", handler!(triggers::get))
+        Operation::new(GET, Environment, "triggers/{trigger}", "get_trigger", Reads, handler!(triggers::get))
             .named(TRIGGERS, "triggers.get", "Get a trigger")
             .description("Includes its delivery status.")
             .returns("Trigger")
@@ -44,6 +45,7 @@ fn triggers() -> Vec<Operation> {
             Environment,
             "triggers/{trigger}",
             "delete_trigger",
+            Manages,
             handler!(triggers::delete),
         )
         .named(TRIGGERS, "triggers.delete", "Delete a trigger")
@@ -58,6 +60,7 @@ fn triggers() -> Vec<Operation> {
             Environment,
             "triggers/{trigger}/pushes",
             "get_trigger_pushes",
+            Reads,
             handler!(triggers::pushes),
         )
         .named(TRIGGERS, "triggers.pushes", "List recent pushes")
@@ -69,11 +72,18 @@ fn triggers() -> Vec<Operation> {
 
 fn deployments() -> Vec<Operation> {
     vec![
-        Operation::new(GET, Environment, "deployments", "list_deployments", handler!(deployments::list))
-            .named(DEPLOYMENTS, "deployments.list", "List deployments")
-            .description("Sorted by id and not paged: an environment has at most 1,000 triggers.")
-            .returns("DeploymentList"),
-        Operation::new(POST, Environment, "deployments", "deploy", handler!(deployments::create))
+        Operation::new(
+            GET,
+            Environment,
+            "deployments",
+            "list_deployments",
+            Reads,
+            handler!(deployments::list),
+        )
+        .named(DEPLOYMENTS, "deployments.list", "List deployments")
+        .description("Sorted by id and not paged: an environment has at most 1,000 triggers.")
+        .returns("DeploymentList"),
+        Operation::new(POST, Environment, "deployments", "deploy", Deploys, handler!(deployments::create))
             .named(DEPLOYMENTS, "deployments.create", "Deploy")
             .description("Atomically replaces the deployment's triggers and makes it the current deployment.")
             .query("deployment_id", deployment_id(), "The id of the deployment and of its partition.")
@@ -88,6 +98,7 @@ fn deployments() -> Vec<Operation> {
             Environment,
             "deployments/{deployment}",
             "get_deployment",
+            Reads,
             handler!(deployments::get),
         )
         .named(DEPLOYMENTS, "deployments.get", "Get a deployment")
@@ -99,6 +110,7 @@ fn deployments() -> Vec<Operation> {
             Environment,
             "deployments/{deployment}",
             "delete_deployment",
+            Manages,
             handler!(deployments::delete),
         )
         .named(DEPLOYMENTS, "deployments.delete", "Delete a deployment")
@@ -121,6 +133,7 @@ fn signing_secret() -> Vec<Operation> {
             Environment,
             "signing-secret",
             "get_signing_secret",
+            Administers,
             handler!(signing_secret::get),
         )
         .named(TRIGGERS, "signingSecret.get", "Get the push signing secret")
@@ -131,6 +144,7 @@ fn signing_secret() -> Vec<Operation> {
             Environment,
             "signing-secret:rotate",
             "rotate_signing_secret",
+            Administers,
             handler!(signing_secret::rotate),
         )
         .named(TRIGGERS, "signingSecret.rotate", "Rotate the signing secret")

@@ -2,6 +2,7 @@
 
 use super::Mount::Vercel;
 use super::{DELETE, Operation, PATCH, POST};
+use crate::access::Permission::*;
 use crate::vercel::{batch, lease, receive, send};
 
 pub(super) fn all() -> Vec<Operation> {
@@ -11,6 +12,7 @@ pub(super) fn all() -> Vec<Operation> {
             Vercel,
             "topic/{topic}",
             "vercel_send",
+            Sends,
             handler!(PushToken::Allowed, send::send),
         ),
         Operation::new(
@@ -18,6 +20,7 @@ pub(super) fn all() -> Vec<Operation> {
             Vercel,
             "topic/{topic}/batch",
             "vercel_send_batch",
+            Sends,
             handler!(PushToken::Allowed, batch::send),
         ),
         Operation::new(
@@ -25,6 +28,7 @@ pub(super) fn all() -> Vec<Operation> {
             Vercel,
             "topic/{topic}/consumer/{group}",
             "vercel_receive",
+            Consumes,
             handler!(PushToken::Refused, receive::receive),
         ),
         Operation::new(
@@ -32,6 +36,7 @@ pub(super) fn all() -> Vec<Operation> {
             Vercel,
             "topic/{topic}/consumer/{group}/id/{message}",
             "vercel_receive_by_id",
+            Consumes,
             handler!(PushToken::Allowed, receive::receive_by_id),
         ),
         Operation::new(
@@ -39,6 +44,7 @@ pub(super) fn all() -> Vec<Operation> {
             Vercel,
             "topic/{topic}/consumer/{group}/lease/{handle}",
             "vercel_ack",
+            Consumes,
             handler!(PushToken::Allowed, lease::acknowledge),
         ),
         Operation::new(
@@ -46,6 +52,7 @@ pub(super) fn all() -> Vec<Operation> {
             Vercel,
             "topic/{topic}/consumer/{group}/lease/{handle}",
             "vercel_change",
+            Consumes,
             handler!(PushToken::Allowed, lease::change),
         ),
         Operation::new(
@@ -53,6 +60,7 @@ pub(super) fn all() -> Vec<Operation> {
             Vercel,
             "topic/{topic}/consumer/{group}/lease/{handle}/visibility",
             "vercel_change",
+            Consumes,
             handler!(PushToken::Allowed, lease::change),
         ),
     ]

@@ -22,7 +22,13 @@ fn no_row_shadows_another_or_reuses_its_label() {
         .filter(|label| rows(label.verb) > 1)
         .map(|label| (label.verb, label.route))
         .collect();
-    assert_eq!(shared, [("vercel_change", "topic/{topic}/consumer/{group}/lease/{handle}")]);
+    assert_eq!(
+        shared,
+        [
+            ("list_environments", "environments"),
+            ("vercel_change", "topic/{topic}/consumer/{group}/lease/{handle}")
+        ]
+    );
 }
 
 #[test]
@@ -79,7 +85,7 @@ const PATHS: &[(&str, &str, &str)] = &[
     ("POST", "/healthz", "other"),
     ("GET", "/", "other"),
     ("GET", "/v1/", "other"),
-    ("GET", "/v1/orgs/o/projects/p/envs", "other"),
+    ("GET", "/v1/orgs/o/projects/p/envs", "list_environments"),
     ("POST", "/v1/orgs/o/projects", "other"),
     ("POST", "Q/mail:explode", "other"),
     ("POST", "Q/mail", "other"),

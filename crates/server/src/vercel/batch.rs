@@ -50,7 +50,7 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
             return Err(Fault::new("multipart/mixed with a boundary").at("Content-Type", &shown).into());
         }
     };
-    let body = app.bodies.read_growing(body, VERCEL_BATCH_BYTES_MAX).await?;
+    let body = app.bodies.read(body, VERCEL_BATCH_BYTES_MAX).await?;
     let parts = multipart::parse(&body, &boundary)?;
     let orders = parts.iter().map(|part| order_of(call, &body, part));
     let mut batch = Batch { results: Vec::new(), stored: false };

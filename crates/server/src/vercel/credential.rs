@@ -1,13 +1,13 @@
-//! Authorization of push tokens. Other credentials are ignored, because the server has no access keys.
+//! Push tokens on an open server, which ignores every other credential. Otherwise `access` has checked them.
 //!
 //! A push token may receive by id, settle and send within its environment. It is not restricted to its group,
 //! because Vercel's Python client keeps one token per process, whichever push supplied it.
 
-use axum::http::header::AUTHORIZATION;
 use millpond_api::ErrorCode;
 use millpond_push::token;
 
 use super::{Call, Refusal};
+use crate::access::bearer;
 use crate::app::App;
 
 /// Whether an operation accepts the token that accompanies a push.
@@ -18,9 +18,8 @@ pub(crate) enum PushToken {
 }
 
 pub(super) async fn check(app: &App, call: &Call<'_>, push_token: PushToken) -> Result<(), Refusal> {
-    let Some(pushes) = &app.pushes else { return Ok(()) };
-    let value = call.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let Some(token) = value.and_then(bearer).filter(|token| token::is_ours(token)) else { return Ok(()) };
+    let Some(pushes) = app.pushes.as_ref().filter(|_| !app.access.is_enforced()) else { return Ok(()) };
+    let Some(token) = bearer(call.headers).filter(|token| token::is_ours(token)) else { return Ok(()) };
     let environment = &call.environment.text;
     let claims = pushes.verify(environment, token).await.map_err(|error| {
         Refusal::new(ErrorCode::CredentialInvalid, 401, format!("the push token is invalid: {error}"))
@@ -30,10 +29,4 @@ pub(super) async fn check(app: &App, call: &Call<'_>, push_token: PushToken) -> 
     }
     let text = "a push token may only receive by id, settle and send, within its own environment";
     Err(Refusal::new(ErrorCode::CredentialScope, 403, text))
-}
-
-/// The scheme is not case-sensitive (RFC 9110, section 11.1).
-fn bearer(value: &str) -> Option<&str> {
-    let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }

@@ -11,6 +11,7 @@ use millpond_api::vercel::answer::{self, Detail, JSON};
 use millpond_api::{ErrorCode, InputError};
 use millpond_core::Rejection;
 
+use crate::access::CALLER;
 use crate::error::ApiError;
 
 /// Seconds after which a client may try again, unless something says otherwise.
@@ -82,6 +83,12 @@ impl Refusal {
 fn status_of(code: ErrorCode) -> u16 {
     match code {
         ErrorCode::ShuttingDown | ErrorCode::StorageFull => 429,
+        // The credential names an environment that nobody has created, which no retry will change.
+        ErrorCode::EnvironmentNotFound
+            if CALLER.try_with(|caller| caller.environment.is_some()).unwrap_or(false) =>
+        {
+            403
+        }
         // A path names a region at most: that its environment is missing is a fault of the server's settings.
         ErrorCode::EnvironmentNotFound | ErrorCode::OutcomeUnknown | ErrorCode::StorageUnavailable => 500,
         other => other.status(),

@@ -14,7 +14,7 @@ use crate::gate::GatedDisk;
 use crate::harness::{HOME, Reply, Server, event};
 
 /// The log of this thread, as long as it lives.
-struct Log {
+pub(crate) struct Log {
     written: Arc<Mutex<Vec<u8>>>,
     _here: DefaultGuard,
 }
@@ -35,7 +35,7 @@ impl io::Write for Sink {
 
 impl Log {
     /// As `--log FILTER --log-format json` has it.
-    fn start(filter: &str) -> Self {
+    pub(crate) fn start(filter: &str) -> Self {
         let written = Arc::new(Mutex::new(Vec::new()));
         let sink = Sink(Arc::clone(&written));
         let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::new(filter));
@@ -43,12 +43,12 @@ impl Log {
         Self { written, _here: tracing::subscriber::set_default(log.finish()) }
     }
 
-    fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         String::from_utf8(self.written.lock().expect("no panic").clone()).expect("utf-8")
     }
 
     /// Lines with this message.
-    fn lines(&self, message: &str) -> Vec<Value> {
+    pub(crate) fn lines(&self, message: &str) -> Vec<Value> {
         let text = self.text();
         let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("json"));
         lines.filter(|line| line["message"] == message).collect()

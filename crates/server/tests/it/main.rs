@@ -1,5 +1,6 @@
 //! Black-box tests: through the router without a socket, and of connections over real ones.
 
+mod access;
 mod backups;
 mod cache;
 mod connections;
@@ -7,6 +8,7 @@ mod dead_letters;
 mod deployments;
 mod documented;
 mod errors;
+mod events;
 mod fake_pushes;
 mod gate;
 mod guards;
@@ -27,6 +29,7 @@ mod sends;
 mod settles;
 mod stops;
 mod sylphx;
+mod sylphx_wire;
 mod too_many;
 mod topic_messages;
 mod topic_resources;

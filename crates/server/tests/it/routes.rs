@@ -36,7 +36,7 @@ async fn a_route_says_which_methods_it_takes() {
         (Method::OPTIONS, "/v1/queues/q:why", "GET,HEAD"),
         (Method::DELETE, "/v1/queues", "GET,HEAD,POST"),
         (Method::POST, "/healthz", "GET,HEAD"),
-        (Method::GET, "/v1/orgs/a/projects/b/envs", "POST"),
+        (Method::PUT, "/v1/orgs/a/projects/b/envs", "GET,HEAD,POST"),
         (Method::POST, "/v1/queues/q", "GET,HEAD,DELETE,PATCH"),
         (Method::GET, "/v1/queues/q:send", "POST"),
         (Method::DELETE, "/v1/queues/q:purge", "POST"),

@@ -1,0 +1,169 @@
+//! Access control: who is calling, and whether they may.
+//!
+//! Every request is authenticated and authorized before its body is read, in this order:
+//!
+//! 1. a missing or invalid credential gets 401, whatever the path;
+//! 2. an environment outside the credential's parent gets 404, whether or not it exists;
+//! 3. a missing scope gets 403.
+//!
+//! No step consults the environment's contents, so a refused caller learns nothing about them. A server without
+//! any credential configured is open: every caller is [`Caller::anonymous`].
+
+mod audit;
+mod caller;
+mod jwks;
+mod keys;
+mod oidc;
+mod permission;
+mod rate;
+
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use millpond_api::ErrorCode;
+use millpond_api::access::{Parent, Scope};
+use millpond_engine::{Engine, EngineError};
+use millpond_push::token;
+use sha2::{Digest as _, Sha256};
+
+use crate::app::App;
+use crate::error::ApiError;
+pub use audit::AUDIT_TARGET;
+pub(crate) use audit::Audit;
+pub(crate) use caller::{CALLER, Caller, Kind, caller};
+pub(crate) use keys::{Keyring, state_of};
+use oidc::Oidc;
+pub use oidc::OidcSettings;
+pub(crate) use permission::Permission;
+
+type SecretHash = [u8; 32];
+
+/// The credentials that a server accepts.
+pub struct AccessControl {
+    /// `None` if the server is open.
+    keyring: Option<Arc<Keyring>>,
+    admin: Option<(SecretHash, Arc<Caller>)>,
+    oidc: Option<Oidc>,
+    anonymous: Arc<Caller>,
+}
+
+impl AccessControl {
+    pub(crate) fn open() -> Self {
+        Self { keyring: None, admin: None, oidc: None, anonymous: Arc::new(Caller::anonymous()) }
+    }
+
+    /// Loads the stored keys. The server stays open only if there is no admin key, no OIDC issuer and no stored
+    /// key. A revoked key counts, so that revoking the last one does not open the server.
+    ///
+    /// # Errors
+    /// The stored keys cannot be read.
+    pub async fn load(
+        engine: &Engine,
+        admin_key: Option<&str>,
+        oidc: Option<OidcSettings>,
+    ) -> Result<Self, EngineError> {
+        let keyring = Keyring::load(engine.clone()).await?;
+        let is_enforced = admin_key.is_some() || oidc.is_some() || !keyring.is_empty();
+        let admin =
+            || Arc::new(Caller::new(Kind::Key, "admin".to_owned(), Parent::server(), vec![Scope::Admin]));
+        Ok(Self {
+            keyring: is_enforced.then(|| Arc::new(keyring)),
+            admin: admin_key.map(|secret| (hash(secret), admin())),
+            oidc: oidc.map(Oidc::new),
+            ..Self::open()
+        })
+    }
+
+    /// Returns whether requests need a credential.
+    #[must_use]
+    pub fn is_enforced(&self) -> bool {
+        self.keyring.is_some()
+    }
+
+    pub(crate) fn keyring(&self) -> Option<&Arc<Keyring>> {
+        self.keyring.as_ref()
+    }
+
+    pub(crate) fn anonymous(&self) -> Arc<Caller> {
+        Arc::clone(&self.anonymous)
+    }
+
+    /// Identifies the caller and counts the request against its rate limit.
+    pub(crate) async fn authenticate(&self, app: &App, headers: &HeaderMap) -> Result<Arc<Caller>, ApiError> {
+        let Some(keyring) = &self.keyring else { return Ok(self.anonymous()) };
+        let Some(token) = bearer(headers) else {
+            return Err(invalid("this server requires an access key: send `Authorization: Bearer KEY`"));
+        };
+        let caller = match self.find_key(keyring, token).await? {
+            Some(caller) => caller,
+            // Boxed, so that requests with a key do not pay for the size of this future.
+            None => Box::pin(self.verify_token(app, keyring, token)).await?,
+        };
+        caller.admit(&app.engine)?;
+        Ok(caller)
+    }
+
+    async fn find_key(&self, keyring: &Arc<Keyring>, secret: &str) -> Result<Option<Arc<Caller>>, ApiError> {
+        let hash = hash(secret);
+        match &self.admin {
+            // Without the store, so that an operator can still scrape metrics during an outage.
+            Some((own, admin)) if *own == hash => Ok(Some(Arc::clone(admin))),
+            _ => keyring.find(&hash).await,
+        }
+    }
+
+    async fn verify_token(
+        &self,
+        app: &App,
+        keyring: &Arc<Keyring>,
+        token: &str,
+    ) -> Result<Arc<Caller>, ApiError> {
+        let unknown = || invalid("the access key is unknown");
+        let Some(signature) = token.splitn(3, '.').nth(2) else { return Err(unknown()) };
+        // Vercel's clients insist that VERCEL_OIDC_TOKEN looks like a JWT, so a key may stand in for the signature.
+        if let Some(caller) = self.find_key(keyring, signature).await? {
+            return Ok(caller);
+        }
+        match (token::claimed_environment(token), &self.oidc) {
+            (Some(environment), _) => push_caller(app, &environment, token).await,
+            (None, Some(oidc)) => oidc.verify(token, &app.engine).await,
+            (None, None) => {
+                Err(invalid("the token is not an access key, and this server has no OIDC issuer"))
+            }
+        }
+    }
+}
+
+/// Verifies the token that accompanies a push.
+async fn push_caller(app: &App, environment: &str, token: &str) -> Result<Arc<Caller>, ApiError> {
+    // One message for every cause: the claimed environment is unverified, and must not be probed for.
+    let refused = || invalid("the push token has expired or was not signed by this server");
+    let is_configured = app.configured_environments().any(|own| own.text == environment);
+    let pushes = app
+        .pushes
+        .as_ref()
+        .filter(|pushes| is_configured || pushes.knows(environment))
+        .ok_or_else(refused)?;
+    let claims = pushes.verify(environment, token).await.map_err(|_| refused())?;
+    let parent = Parent::parse("env", &claims.environment).map_err(|_| refused())?;
+    Ok(Arc::new(Caller::new(Kind::Push, "push".to_owned(), parent, vec![Scope::Publish, Scope::Write])))
+}
+
+/// Returns the bearer token. The scheme is not case-sensitive (RFC 9110, section 11.1).
+pub(crate) fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+/// Generated secrets have 256 random bits, so a fast, unsalted hash is enough.
+fn hash(secret: &str) -> SecretHash {
+    Sha256::digest(secret).into()
+}
+
+fn invalid(detail: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::CredentialInvalid, detail)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! An authenticated caller, and the checks of its parent, scopes, expiry and rate.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use millpond_api::access::{Parent, Scope};
+use millpond_api::{ErrorCode, time};
+use millpond_engine::Engine;
+
+use super::rate::RateLimit;
+use super::{Permission, invalid};
+use crate::error::ApiError;
+use crate::extract::{Environment, Target};
+use crate::operations::{Handler, Mount, Operation};
+use crate::vercel::PushToken;
+
+tokio::task_local! {
+    /// The caller of the running handler.
+    pub(crate) static CALLER: Arc<Caller>;
+}
+
+/// Returns the caller of the running handler.
+pub(crate) fn caller() -> Arc<Caller> {
+    CALLER.with(Arc::clone)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Kind {
+    /// Anyone, on an open server.
+    Anonymous,
+    /// An access key or an OIDC token.
+    Key,
+    /// The token that accompanies a push.
+    Push,
+}
+
+pub(crate) struct Caller {
+    pub(crate) kind: Kind,
+    /// The name in the audit log.
+    pub(crate) id: String,
+    pub(crate) parent: Parent,
+    /// The environment that short paths address, if the parent is exactly one.
+    pub(crate) environment: Option<Arc<Environment>>,
+    scopes: Vec<Scope>,
+    pub(super) expires_at_ms: Option<i64>,
+    pub(super) is_revoked: bool,
+    pub(super) rate_limit: Option<RateLimit>,
+    /// The bytes of request bodies that are buffered for this caller.
+    pub(crate) buffered: AtomicUsize,
+}
+
+impl Caller {
+    pub(super) fn new(kind: Kind, id: String, parent: Parent, scopes: Vec<Scope>) -> Self {
+        Self {
+            kind,
+            id,
+            environment: parent.environment().map(|name| Arc::new(Environment::new(name))),
+            parent,
+            scopes,
+            expires_at_ms: None,
+            is_revoked: false,
+            rate_limit: None,
+            buffered: AtomicUsize::new(0),
+        }
+    }
+
+    pub(super) fn anonymous() -> Self {
+        Self::new(Kind::Anonymous, String::new(), Parent::server(), vec![Scope::Admin])
+    }
+
+    /// Checks that the credential is still valid and within its rate limit.
+    pub(super) fn admit(&self, engine: &Engine) -> Result<(), ApiError> {
+        if self.is_revoked {
+            return Err(invalid(format!("the access key {} was revoked", self.id)));
+        }
+        if let Some(at) = self.expires_at_ms.filter(|at| *at <= engine.now().as_millis()) {
+            return Err(invalid(format!("the credential expired at {}", time::render(at))));
+        }
+        self.rate_limit.as_ref().map_or(Ok(()), |limit| limit.take(engine.monotonic()))
+    }
+
+    /// Checks everything that the table of operations requires.
+    pub(crate) fn authorize(&self, operation: &Operation, target: &Target<'_>) -> Result<(), ApiError> {
+        if self.kind == Kind::Push && !matches!(operation.handler, Handler::Vercel(PushToken::Allowed, _)) {
+            return Err(denied(
+                "a push token may only receive by id, settle and send, through the Vercel API",
+            ));
+        }
+        let environment = &target.environment.text;
+        match operation.mount {
+            Mount::Vercel => self.require_within(environment)?,
+            Mount::Environment => self.require_visible(environment)?,
+            Mount::Project if target.parameters.get("env").is_some() => self.require_visible(environment)?,
+            // Their handlers check or filter by the parent.
+            Mount::Project | Mount::Server | Mount::Root => {}
+        }
+        let alternatives = operation.permission.scopes();
+        if !alternatives.iter().any(|scopes| scopes.iter().all(|scope| self.has(*scope))) {
+            let names =
+                |scopes: &&[Scope]| scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>().join(" and ");
+            return Err(self
+                .lacks(&alternatives.iter().map(names).collect::<Vec<_>>().join(" or "), "this operation"));
+        }
+        if operation.permission == Permission::AdministersServer && !self.parent.is_server() {
+            return Err(denied(format!(
+                "this operation needs a key for the whole server; this one is bound to {}",
+                self.parent
+            )));
+        }
+        Ok(())
+    }
+
+    fn has(&self, scope: Scope) -> bool {
+        self.scopes.iter().any(|own| *own == scope || *own == Scope::Admin)
+    }
+
+    /// Checks a scope that only some requests to an operation need. `what` names them.
+    pub(crate) fn require(&self, scope: Scope, what: &str) -> Result<(), ApiError> {
+        if self.has(scope) { Ok(()) } else { Err(self.lacks(scope.name(), what)) }
+    }
+
+    fn lacks(&self, needed: &str, what: &str) -> ApiError {
+        let own = self.scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>().join(", ");
+        let own = if own.is_empty() { "none" } else { &own };
+        denied(format!("{what} needs the scope {needed}; the credential has {own}"))
+    }
+
+    /// Refuses an org, project or environment outside the parent with 403.
+    pub(crate) fn require_within(&self, name: &str) -> Result<(), ApiError> {
+        if self.parent.contains(name) {
+            return Ok(());
+        }
+        Err(denied(format!("{name} is outside {}, to which the credential is bound", self.parent)))
+    }
+
+    /// Refuses an environment outside the parent with 404.
+    fn require_visible(&self, environment: &str) -> Result<(), ApiError> {
+        if self.parent.contains(environment) {
+            return Ok(());
+        }
+        let detail = format!(
+            "environment {environment} does not exist within {}, to which the credential is bound",
+            self.parent
+        );
+        Err(ApiError::new(ErrorCode::EnvironmentNotFound, detail))
+    }
+}
+
+fn denied(detail: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::CredentialScope, detail)
+}

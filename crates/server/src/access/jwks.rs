@@ -1,0 +1,170 @@
+//! An OIDC issuer's signing keys, read from a file or fetched from a URL and cached.
+//!
+//! They are read on first use, again when they are [`REFRESH_AFTER`] old, and when a token names an unknown key.
+//! Reads are at least [`RETRY_AFTER`] apart, so forged tokens cannot make this server flood the issuer. If the
+//! issuer is unreachable, the cached keys stay in use.
+
+use std::error::Error;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use axum::http::Uri;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::TokioExecutor;
+use jsonwebtoken::DecodingKey;
+use jsonwebtoken::jwk::Jwk;
+use millpond_api::ErrorCode;
+use serde_json::Value;
+use tokio::sync::Mutex;
+
+use super::OidcSettings;
+use crate::error::ApiError;
+use crate::tls::Trust;
+
+const REFRESH_AFTER: Duration = Duration::from_secs(300);
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+const READ_MAX: Duration = Duration::from_secs(5);
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+
+type Failure = Box<dyn Error + Send + Sync>;
+type SigningKeys = Vec<(Option<String>, DecodingKey)>;
+
+pub(super) enum KeySource {
+    /// The issuer's URL.
+    Discovery(String),
+    Url(String),
+    File(String),
+}
+
+impl KeySource {
+    pub(super) fn of(settings: &OidcSettings) -> Self {
+        match settings.jwks.clone() {
+            None => Self::Discovery(settings.issuer.clone()),
+            Some(url) if url.contains("://") => Self::Url(url),
+            Some(path) => Self::File(path),
+        }
+    }
+
+    /// Checks what can be checked at startup, without the network.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let (flag, value, checked) = match self {
+            Self::Discovery(url) => ("oidc-issuer", url, secure_url(url).map(drop)),
+            Self::Url(url) => ("oidc-jwks", url, secure_url(url).map(drop)),
+            Self::File(path) => ("oidc-jwks", path, read_file(path).map(drop)),
+        };
+        checked.map_err(|error| format!("{flag} is {value:?}: {error}"))
+    }
+}
+
+pub(super) struct Jwks {
+    source: KeySource,
+    http: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
+    cached: Mutex<Cached>,
+}
+
+#[derive(Default)]
+struct Cached {
+    keys: SigningKeys,
+    /// The monotonic times before which the keys are not read again: in any case, and for a known key.
+    retry_at: Duration,
+    refresh_at: Duration,
+}
+
+impl Jwks {
+    pub(super) fn new(source: KeySource, trust: &Trust) -> Self {
+        let connector = HttpsConnectorBuilder::new().with_tls_config(trust.client_config()).https_or_http();
+        let http = Client::builder(TokioExecutor::new())
+            .pool_max_idle_per_host(0)
+            .build(connector.enable_http1().build());
+        Self { source, http, cached: Mutex::default() }
+    }
+
+    /// Returns the keys with this ID, or all keys if the token names none.
+    pub(super) async fn keys_for(
+        &self,
+        id: Option<&str>,
+        now: Duration,
+    ) -> Result<Vec<DecodingKey>, ApiError> {
+        let fits =
+            |(own, _): &&(Option<String>, DecodingKey)| id.is_none() || own.is_none() || own.as_deref() == id;
+        let mut cached = self.cached.lock().await;
+        let is_wanted = now >= cached.refresh_at || !cached.keys.iter().any(|key| fits(&key));
+        if is_wanted && now >= cached.retry_at {
+            cached.retry_at = now + RETRY_AFTER;
+            match tokio::time::timeout(READ_MAX, self.read()).await.unwrap_or_else(|late| Err(late.into())) {
+                Ok(keys) => (cached.keys, cached.refresh_at) = (keys, now + REFRESH_AFTER),
+                Err(error) => {
+                    let causes =
+                        std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
+                    let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+                    tracing::warn!(error, "cannot read the OIDC issuer's signing keys");
+                }
+            }
+        }
+        if cached.keys.is_empty() {
+            let detail = "the OIDC issuer's signing keys are unavailable; see the server log".to_owned();
+            return Err(ApiError::retryable(ErrorCode::StorageUnavailable, detail));
+        }
+        Ok(cached.keys.iter().filter(fits).map(|(_, key)| key.clone()).collect())
+    }
+
+    async fn read(&self) -> Result<SigningKeys, Failure> {
+        match &self.source {
+            KeySource::File(path) => read_file(path),
+            KeySource::Url(url) => signing_keys(&self.fetch(url).await?),
+            KeySource::Discovery(issuer) => {
+                let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+                let document = self.fetch(&url).await?;
+                let url = document["jwks_uri"].as_str().ok_or("the discovery document has no jwks_uri")?;
+                signing_keys(&self.fetch(url).await?)
+            }
+        }
+    }
+
+    async fn fetch(&self, url: &str) -> Result<Value, Failure> {
+        let response = self.http.get(secure_url(url)?).await?;
+        if !response.status().is_success() {
+            return Err(format!("{url} returned {}", response.status()).into());
+        }
+        let body = Limited::new(response.into_body(), DOCUMENT_BYTES_MAX).collect().await?;
+        Ok(serde_json::from_slice(&body.to_bytes())?)
+    }
+}
+
+fn read_file(path: &str) -> Result<SigningKeys, Failure> {
+    let text = crate::config::read_text(path.as_ref())?;
+    signing_keys(&serde_json::from_str(&text)?)
+}
+
+/// Skips the keys that are not for signatures or cannot be decoded, as RFC 7517 asks.
+fn signing_keys(document: &Value) -> Result<SigningKeys, Failure> {
+    let decode = |key: &Value| {
+        let jwk: Jwk = serde_json::from_value(key.clone())
+            .ok()
+            .filter(|_| key["use"] != "enc" && key["kty"] != "oct")?;
+        Some((jwk.common.key_id.clone(), DecodingKey::from_jwk(&jwk).ok()?))
+    };
+    let keys: SigningKeys = document["keys"].as_array().into_iter().flatten().filter_map(decode).collect();
+    if keys.is_empty() {
+        Err("expected a JWKS with at least one public signing key".into())
+    } else {
+        Ok(keys)
+    }
+}
+
+/// Anyone who could alter a plain HTTP response could supply their own keys.
+fn secure_url(text: &str) -> Result<Uri, Failure> {
+    let url: Uri = text.parse()?;
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback =
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
+    match url.scheme_str() {
+        Some("https") => Ok(url),
+        Some("http") if is_loopback => Ok(url),
+        _ => Err("expected an https URL, or an http URL on loopback".into()),
+    }
+}

@@ -1,0 +1,195 @@
+//! The stored access keys, cached by the hash of their secret.
+//!
+//! Invariants:
+//! - a change made through this server applies before its response is sent;
+//! - a cache older than [`CACHE_MAX`] is never used. If the store cannot refresh it, requests fail.
+
+use std::collections::HashMap;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use millpond_api::ErrorCode;
+use millpond_api::access::{KeyRequest, Parent, Scope};
+use millpond_api::limits::ACCESS_KEYS_MAX;
+use millpond_engine::{Engine, EngineError};
+use millpond_store::AccessKey;
+use tokio::sync::Mutex;
+
+use super::rate::RateLimit;
+use super::{Caller, Kind, SecretHash, hash};
+use crate::error::ApiError;
+
+const CACHE_MAX: Duration = Duration::from_secs(5);
+/// The age at which a request starts a refresh in the background, so that a busy server never waits for one.
+const REFRESH_AFTER: Duration = Duration::from_secs(3);
+/// Lets secret scanners recognize a key.
+const SECRET_PREFIX: &str = "mpk_";
+
+pub(crate) struct Keyring {
+    engine: Engine,
+    cache: RwLock<Cache>,
+    /// Held across each read or write of the store, so that an older read cannot overwrite a newer revocation.
+    turn: Arc<Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Cache {
+    keys: HashMap<SecretHash, (AccessKey, Arc<Caller>)>,
+    /// The monotonic time at which the keys were read; `None` if they must be read again.
+    read_at: Option<Duration>,
+}
+
+impl Keyring {
+    pub(super) async fn load(engine: Engine) -> Result<Self, EngineError> {
+        let keyring = Self { engine, cache: RwLock::default(), turn: Arc::default() };
+        keyring.reload().await?;
+        Ok(keyring)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.cache().keys.is_empty()
+    }
+
+    pub(super) async fn find(self: &Arc<Self>, hash: &SecretHash) -> Result<Option<Arc<Caller>>, ApiError> {
+        let age = self.age();
+        if age >= CACHE_MAX {
+            Box::pin(self.refresh()).await?;
+        } else if age >= REFRESH_AFTER
+            && let Ok(turn) = Arc::clone(&self.turn).try_lock_owned()
+        {
+            let keyring = Arc::clone(self);
+            // A failure is reported by the request that finds the cache too old.
+            tokio::spawn(async move { drop((keyring.reload().await, turn)) });
+        }
+        Ok(self.cache().keys.get(hash).map(|(_, caller)| Arc::clone(caller)))
+    }
+
+    /// Returns all keys, ordered by ID.
+    pub(crate) async fn list(&self) -> Result<Vec<AccessKey>, ApiError> {
+        Ok(self.engine.access_keys().await?)
+    }
+
+    /// Creates a key and returns it with its secret.
+    pub(crate) async fn create(
+        &self,
+        request: KeyRequest,
+        parent: &Parent,
+    ) -> Result<(AccessKey, String), ApiError> {
+        let _turn = self.turn.lock().await;
+        let now = self.engine.now().as_millis();
+        if self.cache().keys.values().filter(|(key, _)| state_of(key, now) == "active").count()
+            >= ACCESS_KEYS_MAX
+        {
+            let detail = format!("the server has {ACCESS_KEYS_MAX} active keys, which is the limit");
+            return Err(ApiError::limited(ErrorCode::KeyLimit, detail, ACCESS_KEYS_MAX));
+        }
+        let secret = format!("{SECRET_PREFIX}{}", URL_SAFE_NO_PAD.encode(random::<32>()?));
+        let mut key = AccessKey::default();
+        key.id = format!("key_{}", hex(&random::<8>()?));
+        key.sha256 = hex(&hash(&secret));
+        key.display_name = request.display_name;
+        key.parent = parent.to_string();
+        key.scopes = request.scopes.iter().map(|scope| scope.name().to_owned()).collect();
+        (key.rate_limit, key.created_at_ms, key.expires_at_ms) =
+            (request.rate_limit, now, request.expire_time);
+        self.put(key.clone()).await?;
+        Ok((key, secret))
+    }
+
+    /// Revokes the keys that `selects` picks and returns them. A key that was already revoked is unchanged.
+    pub(crate) async fn revoke(
+        &self,
+        selects: impl Fn(&AccessKey) -> bool,
+    ) -> Result<Vec<AccessKey>, ApiError> {
+        let _turn = self.turn.lock().await;
+        let mut keys = self.list().await?;
+        keys.retain(selects);
+        for key in keys.iter_mut().filter(|key| key.revoked_at_ms.is_none()) {
+            key.revoked_at_ms = Some(self.engine.now().as_millis());
+            self.put(key.clone()).await?;
+        }
+        Ok(keys)
+    }
+
+    /// The cache is invalidated first, because the write may succeed even if this future fails or is dropped.
+    async fn put(&self, key: AccessKey) -> Result<(), ApiError> {
+        self.cache.write().unwrap_or_else(PoisonError::into_inner).read_at = None;
+        self.engine.put_access_key(key).await?;
+        // On failure the next request reloads.
+        let _ = self.reload().await;
+        Ok(())
+    }
+
+    async fn refresh(&self) -> Result<(), ApiError> {
+        // Bounded, or requests would queue up here, each to wait out the store's timeout in turn.
+        let refresh = async {
+            let _turn = self.turn.lock().await;
+            if self.age() < CACHE_MAX { Ok(()) } else { self.reload().await }
+        };
+        let late = |_| Err(EngineError::Unavailable("timed out reading the access keys".to_owned()));
+        Ok(tokio::time::timeout(2 * CACHE_MAX, refresh).await.unwrap_or_else(late)?)
+    }
+
+    async fn reload(&self) -> Result<(), EngineError> {
+        let read_at = Some(self.engine.monotonic());
+        let stored = self.engine.access_keys().await?;
+        let cache = self.cache();
+        let entry = |key: AccessKey| {
+            let hash = unhex(&key.sha256)?;
+            // An unchanged key keeps its rate limit and its share of the body budget.
+            let unchanged = cache.keys.get(&hash).filter(|(own, _)| *own == key);
+            let caller = unchanged.map_or_else(|| caller_of(&key), |(_, caller)| Some(Arc::clone(caller)))?;
+            Some((hash, (key, caller)))
+        };
+        let keys = stored.into_iter().map(entry).collect::<Option<_>>();
+        let keys = keys.ok_or_else(|| EngineError::Corrupt("an access key cannot be decoded".to_owned()))?;
+        drop(cache);
+        *self.cache.write().unwrap_or_else(PoisonError::into_inner) = Cache { keys, read_at };
+        Ok(())
+    }
+
+    fn age(&self) -> Duration {
+        self.cache().read_at.map_or(Duration::MAX, |read_at| self.engine.monotonic().saturating_sub(read_at))
+    }
+
+    fn cache(&self) -> RwLockReadGuard<'_, Cache> {
+        self.cache.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns `active`, `expired` or `revoked`.
+pub(crate) fn state_of(key: &AccessKey, now_ms: i64) -> &'static str {
+    match (key.revoked_at_ms, key.expires_at_ms) {
+        (Some(_), _) => "revoked",
+        (None, Some(at)) if at <= now_ms => "expired",
+        (None, _) => "active",
+    }
+}
+
+fn caller_of(key: &AccessKey) -> Option<Arc<Caller>> {
+    let scopes = key.scopes.iter().filter_map(|name| Scope::named(name)).collect();
+    let mut caller =
+        Caller::new(Kind::Key, key.id.clone(), Parent::parse("parent", &key.parent).ok()?, scopes);
+    caller.expires_at_ms = key.expires_at_ms;
+    caller.is_revoked = key.revoked_at_ms.is_some();
+    caller.rate_limit = key.rate_limit.map(RateLimit::new);
+    Some(Arc::new(caller))
+}
+
+fn random<const N: usize>() -> Result<[u8; N], ApiError> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes)
+        .map_err(|error| ApiError::internal(format!("cannot generate a key: {error}")))?;
+    Ok(bytes)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn unhex(text: &str) -> Option<SecretHash> {
+    let bytes = (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok());
+    bytes.collect::<Option<Vec<_>>>()?.try_into().ok()
+}
