@@ -11,9 +11,9 @@ const server = (env.MILLPOND_VERCEL_URL || 'http://127.0.0.1:8400').replace(/\/+
 const untouched = globalThis.fetch
 
 env.VERCEL_REGION ||= 'iad1'
-// The client reads the expiry and checks no signature.
+// The client reads the expiry and checks no signature. The server accepts an access key in the signature's place.
 const encoded = (part) => Buffer.from(JSON.stringify(part)).toString('base64url')
-env.VERCEL_OIDC_TOKEN ||= `${encoded({ alg: 'none' })}.${encoded({ exp: 253402300799 })}.none`
+env.VERCEL_OIDC_TOKEN ||= `${encoded({ alg: 'none' })}.${encoded({ exp: 253402300799 })}.${env.MILLPOND_API_KEY?.trim() || 'none'}`
 // Without a deployment the client refuses to send, except in development. The name stays here: messages are not pinned.
 if (env.NODE_ENV !== 'development') env.VERCEL_DEPLOYMENT_ID ||= NO_DEPLOYMENT
 

@@ -3,6 +3,8 @@
 //! The test that checks for a flush before each response must fail on this binary. It is an example so that
 //! no feature or flag of the product can turn flushing off.
 
+#[path = "../src/access_arguments.rs"]
+mod access_arguments;
 #[path = "../src/descriptors.rs"]
 mod descriptors;
 #[path = "../src/log.rs"]

@@ -8,17 +8,22 @@ use crate::commands::config::ConfigCommand;
 use crate::commands::dead::DeadCommand;
 use crate::commands::deploy::Deploy;
 use crate::commands::deployment::DeploymentCommand;
+use crate::commands::environment::EnvironmentCommand;
+use crate::commands::event::EventCommand;
 use crate::commands::export::Export;
 use crate::commands::group::GroupCommand;
 use crate::commands::import::Import;
+use crate::commands::key::KeyCommand;
 use crate::commands::lease::Lease;
 use crate::commands::message::MessageCommand;
 use crate::commands::peek::Peek;
+use crate::commands::publish::Publish;
 use crate::commands::queue::QueueCommand;
 use crate::commands::restore::Restore;
 use crate::commands::send::Send;
 use crate::commands::settle::{Ack, Extend, Nack};
 use crate::commands::signing_secret::SigningSecretCommand;
+use crate::commands::subscription::SubscriptionCommand;
 use crate::commands::topic::TopicCommand;
 use crate::commands::trigger::TriggerCommand;
 use crate::commands::why::Why;
@@ -46,7 +51,7 @@ pub(crate) enum Command {
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Inspect a queue's dead letters
+    /// Inspect a queue's dead letters (to retry them, use `queue replay`)
     #[command(subcommand)]
     Dead(DeadCommand),
     /// Register a Vercel project's triggers for push delivery
@@ -54,6 +59,12 @@ pub(crate) enum Command {
     /// Manage deployments (sets of triggers)
     #[command(subcommand)]
     Deployment(DeploymentCommand),
+    /// Manage environments
+    #[command(subcommand)]
+    Environment(EnvironmentCommand),
+    /// Inspect published events
+    #[command(subcommand)]
+    Event(EventCommand),
     /// Export an environment as JSON Lines
     Export(Export),
     /// Extend leases
@@ -63,6 +74,9 @@ pub(crate) enum Command {
     Group(GroupCommand),
     /// Import an export into an empty environment
     Import(Import),
+    /// Manage access keys
+    #[command(subcommand)]
+    Key(KeyCommand),
     /// Lease messages from a queue or consumer group
     Lease(Lease),
     /// Show or delete a single message
@@ -72,6 +86,8 @@ pub(crate) enum Command {
     Nack(Nack),
     /// List messages without leasing them
     Peek(Peek),
+    /// Publish an event to a topic and its subscriptions
+    Publish(Publish),
     /// Manage queues
     #[command(subcommand)]
     Queue(QueueCommand),
@@ -84,6 +100,9 @@ pub(crate) enum Command {
     /// Show or rotate the secret that signs push requests
     #[command(subcommand)]
     SigningSecret(SigningSecretCommand),
+    /// Manage subscriptions, which copy a topic's events into queues
+    #[command(subcommand)]
+    Subscription(SubscriptionCommand),
     /// Manage topics
     #[command(subcommand)]
     Topic(TopicCommand),

@@ -6,21 +6,26 @@ pub(crate) mod config;
 pub(crate) mod dead;
 pub(crate) mod deploy;
 pub(crate) mod deployment;
+pub(crate) mod environment;
+pub(crate) mod event;
 pub(crate) mod export;
 pub(crate) mod group;
 pub(crate) mod import;
+pub(crate) mod key;
 pub(crate) mod lease;
 pub(crate) mod message;
 mod moved;
 pub(crate) mod offline;
 pub(crate) mod peek;
 pub(crate) mod policies;
+pub(crate) mod publish;
 pub(crate) mod queue;
 pub(crate) mod reader;
 pub(crate) mod restore;
 pub(crate) mod send;
 pub(crate) mod settle;
 pub(crate) mod signing_secret;
+pub(crate) mod subscription;
 pub(crate) mod topic;
 pub(crate) mod trigger;
 pub(crate) mod why;
@@ -29,7 +34,7 @@ pub(crate) mod work;
 use clap::Args;
 use millpond_client::{Client, Error, ErrorCode};
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Trust};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Format;
 
@@ -39,17 +44,19 @@ pub(crate) struct Common {
     #[command(flatten)]
     connection: Connection,
     #[command(flatten)]
+    trust: Trust,
+    #[command(flatten)]
     pub(crate) format: Format,
 }
 
 impl Common {
     /// Variables by which another run of this program finds the same server.
     pub(crate) fn environment(&self) -> Vec<(&'static str, String)> {
-        self.connection.variables()
+        self.connection.variables().into_iter().chain(self.trust.variable()).collect()
     }
 
     pub(crate) fn client(&self) -> Outcome<Client> {
-        self.connection.client()
+        self.connection.client(&self.trust)
     }
 }
 

@@ -22,6 +22,11 @@ millpond deploy . --app http://127.0.0.1:3000 --deployment dpl_1 --dry-run
 millpond deployment list
 millpond deployment show dpl_1
 millpond deployment remove dpl_1
+millpond environment create orgs/acme/projects/shop/envs/staging
+millpond environment list
+millpond environment delete orgs/acme/projects/shop/envs/staging --force
+millpond event list --filter 'type = "order.paid"'
+millpond event show evt_…
 millpond export --data-dir ./backup --to shop.jsonl
 millpond extend mail msg_…@1048577 --visibility-timeout 10m
 millpond group create billing --topic orders --start latest
@@ -31,12 +36,17 @@ millpond group pause billing --topic orders
 millpond group resume billing --topic orders
 millpond group delete billing --topic orders
 millpond import --from shop.jsonl --database-url postgres://millpond@127.0.0.1/shop
+millpond key create --scope events:publish --name checkout --ttl 90d
+millpond key create --scope events:write --scope events:read --name mail-worker
+millpond key list
+millpond key revoke key_…
 millpond lease mail --max 10 --wait 20s
 millpond lease --topic orders --group billing
 millpond message show mail msg_…
 millpond message delete mail msg_…
 millpond nack mail msg_…@1048577 --delay 5m
 millpond peek mail --state delayed
+millpond publish '{"order": 7}' --type order.paid --source /checkout --id order-7
 millpond queue create mail --set max_deliveries=5 --set backoff.initial=1s
 millpond queue list --filter 'paused = true'
 millpond queue show mail
@@ -52,9 +62,16 @@ millpond send mail '{"to": "ada@example.com"}' --delay 5m
 millpond send mail --file customers.jsonl --idempotency-key welcome-1
 millpond send --topic orders '{"order": 7}'
 millpond serve --data-dir ./data
+millpond serve --listen 0.0.0.0:8400 --admin-key-file admin.key --tls-cert cert.pem --tls-key key.pem
 millpond serve --database-url postgres://millpond@127.0.0.1/shop
 millpond signing-secret show
 millpond signing-secret rotate --grace 12h
+millpond subscription create receipts --queue mail --type order.paid
+millpond subscription list
+millpond subscription show receipts
+millpond subscription update receipts --type order.paid --type order.refunded
+millpond subscription update receipts --paused true
+millpond subscription delete receipts
 millpond topic create orders --set retention=2d
 millpond topic list
 millpond topic show orders

@@ -95,6 +95,12 @@ impl Failure {
         self
     }
 
+    /// Like [`Failure::call`], with specific advice if the server answered `invalid_state`.
+    pub(crate) fn call_in_state(what: &str, error: &Error, advice: &str) -> Self {
+        let failure = Self::call(what, error);
+        if error.code() == Some(&ErrorCode::InvalidState) { failure.advise(advice) } else { failure }
+    }
+
     /// Says it, and returns the exit code.
     pub(crate) fn report(&self) -> Exit {
         if self.exit != Exit::Done {
@@ -127,6 +133,12 @@ fn advice(error: &Error) -> Option<String> {
         Error::Unexpected { .. } => {
             Some("check that --server or MILLPOND_URL is the address of a Millpond server".to_owned())
         }
+        Error::Unreachable { reason, .. } if reason.contains("certificate") => {
+            Some("use a host name that the certificate covers; for a private authority, pass --ca-file or set MILLPOND_CA_FILE".to_owned())
+        }
+        Error::Unreachable { url, reason } if url.starts_with("https:") && reason.contains("corrupt message") => {
+            Some("the server does not speak TLS: use http://, or start it with --tls-cert and --tls-key".to_owned())
+        }
         Error::Unreachable { .. } => Some(
             "start a server with `millpond serve`, or select another with --server URL or MILLPOND_URL"
                 .to_owned(),
@@ -142,6 +154,16 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
             "delete unneeded messages or queues, or restart the server with higher limits (--max-…)"
         }
         ErrorCode::BeyondExpiry => "request a lease that ends before the message expires",
+        ErrorCode::CredentialInvalid => "set MILLPOND_API_KEY to a valid access key",
+        ErrorCode::CredentialScope => {
+            "use a key with that access; an admin creates one with `millpond key create`"
+        }
+        ErrorCode::EventConflict => "give the new event its own --id",
+        ErrorCode::EventNotFound => "list events with `millpond event list`",
+        ErrorCode::KeyNotFound => "list keys with `millpond key list`",
+        ErrorCode::RateLimited => "slow down, or use a key with a higher --rate-limit",
+        ErrorCode::SubscriptionAlreadyExists => "change it with `millpond subscription update`",
+        ErrorCode::SubscriptionNotFound => "list subscriptions with `millpond subscription list`",
         ErrorCode::DeploymentNotFound => "list deployments with `millpond deployment list`",
         ErrorCode::EnvironmentNotFound => "check --environment or MILLPOND_ENVIRONMENT",
         ErrorCode::EtagMismatch => {

@@ -1,5 +1,6 @@
 //! The `millpond` binary: reads arguments, runs a command, decides the exit code (`exit`, `docs/reference/cli.md`).
 
+mod access_arguments;
 mod arguments;
 mod bench;
 mod commands;
@@ -42,18 +43,23 @@ fn main() -> ExitCode {
         Command::Dead(command) => run(command.run()),
         Command::Deploy(command) => run(command.run()),
         Command::Deployment(command) => run(command.run()),
+        Command::Environment(command) => run(command.run()),
+        Command::Event(command) => run(command.run()),
         Command::Export(command) => command.run(),
         Command::Extend(command) => run(command.run()),
         Command::Group(command) => run(command.run()),
         Command::Import(command) => command.run(),
+        Command::Key(command) => run(command.run()),
         Command::Lease(command) => run(command.run()),
         Command::Message(command) => run(command.run()),
         Command::Nack(command) => run(command.run()),
         Command::Peek(command) => run(command.run()),
+        Command::Publish(command) => run(command.run()),
         Command::Queue(command) => run(command.run()),
         Command::Restore(command) => run(command.run()),
         Command::Send(command) => run_to_end(command.run()),
         Command::SigningSecret(command) => run(command.run()),
+        Command::Subscription(command) => run(command.run()),
         Command::Topic(command) => run(command.run()),
         Command::Trigger(command) => run(command.run()),
         Command::Why(command) => run(command.run()),

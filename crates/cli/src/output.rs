@@ -25,6 +25,16 @@ impl Format {
     pub(crate) fn show<T: Serialize>(self, value: &T, for_people: impl FnOnce() -> String) -> Outcome<()> {
         if self.json { print_json(value) } else { print(&for_people()) }
     }
+
+    /// Prints a list as JSON lines or as its table. People are told `empty` if there is nothing.
+    pub(crate) fn list<T: Serialize>(self, items: &[T], table: &Table, empty: &str) -> Outcome {
+        match (self.json, items) {
+            (true, _) => items.iter().try_for_each(print_json)?,
+            (false, []) => tell(empty),
+            (false, _) => print(&table.render())?,
+        }
+        Ok(Exit::Done)
+    }
 }
 
 /// Tells people something, on stderr. If nobody can hear it, that is no reason to fail.

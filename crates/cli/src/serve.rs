@@ -2,14 +2,16 @@
 
 use std::fmt::{self, Display};
 use std::io::Write as _;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
 use clap::ArgMatches;
 use millpond_engine::{Engine, EngineSettings};
 use millpond_push::{PushSettings, Pusher};
-use millpond_server::{AllowedHosts, App, DRAIN_MAX, Settings, Shutdown, StopSignals, app, bind, serve};
+use millpond_server::{
+    AccessControl, AllowedHosts, App, DRAIN_MAX, Listener, OidcSettings, Settings, SettingsError, Shutdown,
+    StopSignals, Tls, app, bind, serve,
+};
 use millpond_store::StoreError;
 
 use crate::serve_arguments::ServeArguments;
@@ -32,12 +34,13 @@ pub(crate) fn run(arguments: ServeArguments, matches: &ArgMatches) -> anyhow::Re
     runtime.block_on(serve_until_stopped(settings, signals))
 }
 
-async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> anyhow::Result<()> {
+/// Opens the store and creates the environments that the settings name. Also returns where the data is.
+async fn start_engine(settings: &Settings) -> anyhow::Result<(Engine, String)> {
     let location = || match &settings.database {
         Some(database) => database.to_string(),
         None => settings.data_dir.display().to_string(),
     };
-    let store = wiring::open_store(&settings).map_err(|error| {
+    let store = wiring::open_store(settings).map_err(|error| {
         let what = format!("cannot serve {}", location());
         // What the store says by itself says what to do.
         let is_databases = settings.database.is_some() && error.source.is_some();
@@ -47,21 +50,50 @@ async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> an
     let engine_settings = settings.quotas.lay_over(EngineSettings::default());
     let engine = Engine::start_with_clock(engine_settings, store.factory, store.clock);
     let of_regions = settings.vercel_regions.iter().map(|(_, name)| name);
-    for name in std::iter::once(&settings.default_environment).chain(of_regions) {
+    let of_tokens = settings.access.oidc.as_ref().and_then(OidcSettings::fixed_environment);
+    for name in std::iter::once(&settings.default_environment).chain(of_regions).chain(&of_tokens) {
         let name = name.to_string();
         engine
             .create_environment(&name)
             .await
             .with_context(|| format!("cannot create {name} in {}", store.location))?;
     }
+    Ok((engine, store.location))
+}
+
+/// Loads the keys, and refuses to face a network without any.
+async fn load_access(engine: &Engine, settings: &Settings) -> anyhow::Result<AccessControl> {
+    let admin_key = settings.access.admin_key.as_ref().map(|key| key.0.as_str());
+    let access = AccessControl::load(engine, admin_key, settings.access.oidc.clone()).await;
+    let access = access.context("cannot read the access keys")?;
+    if !settings.listen.ip().is_loopback() {
+        if !access.is_enforced() {
+            engine.shut_down().await;
+            return Err(SettingsError::NotLoopback(settings.listen).into());
+        }
+        if settings.access.tls.is_none() {
+            tracing::warn!(
+                "access keys travel unencrypted: pass --tls-cert and --tls-key, or terminate TLS in a proxy"
+            );
+        }
+    }
+    Ok(access)
+}
+
+async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> anyhow::Result<()> {
+    let tls = settings.access.tls.clone().map(Tls::load).transpose().map_err(SettingsError::Access)?;
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    let (engine, location) = start_engine(&settings).await?;
+    let access = load_access(&engine, &settings).await?;
     let listener =
         bind(settings.listen).await.with_context(|| format!("cannot listen on {}", settings.listen))?;
     let address = listener.local_addr().context("cannot determine the listen address")?;
 
     let shutdown = Shutdown::default();
     let hosts = AllowedHosts::new(address, settings.allow_hosts.clone());
-    let pusher = Pusher::start(engine.clone(), push_settings(&settings));
+    let pusher = Pusher::start(engine.clone(), push_settings(&settings)?);
     let mut served = App::new(engine.clone(), hosts, settings.default_environment, shutdown.watch())
+        .with_access(access)
         .with_pushes(Arc::new(pusher.clone()))
         .with_backups(settings.backup_dir.clone())
         .with_metrics_queues(settings.metrics_queues)
@@ -72,7 +104,7 @@ async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> an
     }
     let connections = served.connections(descriptors::connections_that_fit(settings.max_connections));
     let router = app(served);
-    if let Err(error) = announce(address, &store.location) {
+    if let Err(error) = announce(&format!("{scheme}://{address}"), &location) {
         engine.shut_down().await;
         return Err(error).context("cannot write to stdout to announce the listen address");
     }
@@ -81,7 +113,7 @@ async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> an
         signals.received().await;
         pusher.stop(DRAIN_MAX).await;
     };
-    serve(listener, router, &connections, &shutdown, stop).await;
+    serve(Listener::new(listener, tls), router, &connections, &shutdown, stop).await;
     engine.shut_down().await;
     Ok(())
 }
@@ -104,21 +136,25 @@ fn told(error: StoreError) -> anyhow::Error {
     }
 }
 
-fn push_settings(settings: &Settings) -> PushSettings {
+fn push_settings(settings: &Settings) -> anyhow::Result<PushSettings> {
     let mut push = PushSettings::default();
     push.call.allowed = settings.push_allow.clone();
     push.calls = Some(settings.push_concurrency);
     let regions = settings.vercel_regions.iter();
     push.regions = regions.map(|(region, name)| (name.to_string(), region.clone())).collect();
-    push
+    if let Some(pem) = settings.access.trust.private_pem() {
+        push.call
+            .trust(pem.as_bytes())
+            .map_err(|fault| SettingsError::Access(format!("ca-file is invalid: {fault:?}")))?;
+    }
+    Ok(push)
 }
 
 /// Scripts wait for the first line; with port 0 nothing else tells where the server is. They may hang up once they have read it, so
 /// both lines are one write.
-fn announce(address: SocketAddr, location: &str) -> std::io::Result<()> {
+fn announce(url: &str, location: &str) -> std::io::Result<()> {
     let location = location.replace(char::is_control, " ");
     let mut stdout = std::io::stdout().lock();
-    stdout
-        .write_all(format!("listening on http://{address}\nserving the data in {location}\n").as_bytes())?;
+    stdout.write_all(format!("listening on {url}\nserving the data in {location}\n").as_bytes())?;
     stdout.flush()
 }

@@ -7,8 +7,10 @@ use clap::{ArgMatches, Args, ValueEnum};
 use millpond_server::config::{
     ALLOWED_DEFAULT, DEFAULT_DATA_DIR, DEFAULT_ENVIRONMENT, DEFAULT_LISTEN, DEFAULT_SCHEMA, Database, PUSHES,
 };
-use millpond_server::{CONNECTIONS, DATA_BYTES, METRICS_QUEUES, QUEUES, Quotas, RawSettings};
+use millpond_server::{AUDIT_TARGET, CONNECTIONS, DATA_BYTES, METRICS_QUEUES, QUEUES, Quotas, RawSettings};
 use tracing_subscriber::EnvFilter;
+
+use crate::access_arguments::AccessArguments;
 
 /// The variable that many programs take their log filter from.
 pub(crate) const RUST_LOG: &str = "RUST_LOG";
@@ -17,7 +19,7 @@ const LOG_DEFAULT: &str = "warn";
 
 #[derive(Debug, Args)]
 pub(crate) struct ServeArguments {
-    /// Loopback address to listen on; port 0 picks a free port
+    /// Address to listen on; any but a loopback address needs an admin key; port 0 picks a free port
     #[arg(long, env = "MILLPOND_LISTEN", default_value = DEFAULT_LISTEN, value_name = "ADDRESS:PORT")]
     listen: String,
 
@@ -97,6 +99,9 @@ pub(crate) struct ServeArguments {
     /// Maximum pushes in flight across all environments, up to 100000
     #[arg(long, env = "MILLPOND_PUSH_CONCURRENCY", default_value_t = PUSHES, value_name = "COUNT")]
     push_concurrency: usize,
+
+    #[command(flatten)]
+    access: AccessArguments,
 }
 
 /// The database that holds the data, in place of a directory.
@@ -164,7 +169,12 @@ impl ServeArguments {
         let (name, filter) = self.log_in_force();
         let refuse =
             |error| ArgumentError(format!("{name} is {filter:?}, expected a level or a filter: {error}"));
-        EnvFilter::try_new(&filter).map_err(refuse)
+        let parsed = EnvFilter::try_new(&filter).map_err(refuse)?;
+        // Administrative actions are logged at any level, unless the filter names their target.
+        if filter.contains(AUDIT_TARGET) {
+            return Ok(parsed);
+        }
+        Ok(parsed.add_directive(format!("{AUDIT_TARGET}=info").parse().map_err(refuse)?))
     }
 
     /// The filter that counts, and what it is called where it comes from.
@@ -179,6 +189,7 @@ impl ServeArguments {
 
     pub(crate) fn settings(self) -> RawSettings {
         RawSettings {
+            access: self.access.settings(&self.default_environment),
             listen: self.listen,
             data_dir: self.data_dir,
             backup_dir: self.backup_dir,

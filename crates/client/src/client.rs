@@ -1,14 +1,17 @@
-//! The client and its configuration: server URL, environment and retry policy.
+//! The client and its configuration: server URL, access key, environment and retry policy.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::call::{Call, encode};
 use crate::error::Error;
 use crate::retry::RetryPolicy;
+use crate::security::Security;
 use crate::transport::{Reply, Transport};
 
 /// A client for one Millpond server. Requires a Tokio runtime. Clones are cheap and share a connection pool.
@@ -33,9 +36,24 @@ pub struct ClientBuilder {
     url: String,
     retry: RetryPolicy,
     environment: Option<String>,
+    security: Security,
 }
 
 impl ClientBuilder {
+    /// Sets the access key or OIDC token; an empty one sends none. Default: `MILLPOND_API_KEY`.
+    #[must_use]
+    pub fn api_key(mut self, key: impl Into<String>) -> Self {
+        self.security.api_key = Some(key.into());
+        self
+    }
+
+    /// Trusts the certificate authorities in a PEM file as well as the public ones. Default: `MILLPOND_CA_FILE`.
+    #[must_use]
+    pub fn ca_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.security.ca_file = Some(path.into());
+        self
+    }
+
     /// Sets the retry policy. Default: three attempts with exponential backoff.
     #[must_use]
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
@@ -44,7 +62,7 @@ impl ClientBuilder {
     }
 
     /// Sets the environment in which IDs are resolved, as `orgs/{org}/projects/{project}/envs/{env}`.
-    /// Default: the server's default environment.
+    /// Default: the environment that the key is bound to, or else the server's default environment.
     #[must_use]
     pub fn environment(mut self, name: impl Into<String>) -> Self {
         self.environment = Some(name.into());
@@ -54,37 +72,33 @@ impl ClientBuilder {
     /// Builds the client without connecting to the server.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the URL or the environment name is invalid.
+    /// [`Error::InvalidArgument`] if the URL, key, CA file or environment name is invalid.
     pub fn build(self) -> Result<Client, Error> {
-        if let Some(name) = &self.environment
-            && !is_environment(name)
-        {
-            return Err(Error::InvalidArgument {
-                field: "environment",
-                value: name.clone(),
-                expected: "orgs/{org}/projects/{project}/envs/{env}",
-            });
-        }
-        let transport = Transport::new(&self.url)?;
+        self.environment.as_deref().map(environment_path).transpose()?;
+        let transport = Transport::new(&self.url, &self.security)?;
         let shared = Shared { transport, retry: self.retry, environment: self.environment };
         Ok(Client { shared: Arc::new(shared) })
     }
 }
 
 impl Client {
-    /// Creates a client with default settings for the server at `http://HOST:PORT`.
-    ///
-    /// HTTPS is not supported. Use a local proxy to reach a server behind TLS.
+    /// Creates a client with default settings for the server at `http://HOST:PORT` or `https://HOST:PORT`.
+    /// It reads the access key from `MILLPOND_API_KEY` and a private certificate authority from `MILLPOND_CA_FILE`.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the URL is invalid.
+    /// [`Error::InvalidArgument`] if the URL or one of those variables is invalid.
     pub fn new(url: impl Into<String>) -> Result<Self, Error> {
         Self::builder(url).build()
     }
 
     /// Returns a builder for a client of the server at `url`.
     pub fn builder(url: impl Into<String>) -> ClientBuilder {
-        ClientBuilder { url: url.into(), retry: RetryPolicy::default(), environment: None }
+        ClientBuilder {
+            url: url.into(),
+            retry: RetryPolicy::default(),
+            environment: None,
+            security: Security::from_env(),
+        }
     }
 
     /// Returns the server's URL.
@@ -145,6 +159,25 @@ impl Client {
         call.send(&self.shared.transport, &self.shared.retry).await
     }
 
+    /// Returns the items under `field` from every page of a list.
+    pub(crate) async fn fetch_all<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        field: &str,
+    ) -> Result<Vec<T>, Error> {
+        let (mut items, mut token) = (Vec::new(), None);
+        loop {
+            let mut page: Value =
+                self.fetch(Call::get(path).query_option("page_token", token.as_deref())).await?;
+            let own = Vec::<T>::deserialize(page.get_mut(field).map(Value::take).unwrap_or_default());
+            items.extend(own.map_err(|error| self.shared.transport.misunderstood(&error))?);
+            token = page["next_page_token"].as_str().filter(|token| !token.is_empty()).map(str::to_owned);
+            if token.is_none() {
+                return Ok(items);
+            }
+        }
+    }
+
     /// Makes a call and reads its JSON: one try, for callers that try by themselves.
     pub(crate) async fn fetch_once<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
         call.send(&self.shared.transport, &RetryPolicy::never()).await
@@ -166,6 +199,18 @@ impl Client {
 fn is_member(collection: &str, name: &str) -> bool {
     let rest = name.rsplit_once('/').filter(|(_, id)| !id.is_empty());
     rest.and_then(|(rest, _)| rest.strip_suffix(collection)?.strip_suffix('/')).is_some_and(is_environment)
+}
+
+/// Checks a full environment name and returns it encoded for a path.
+pub(crate) fn environment_path(name: &str) -> Result<String, Error> {
+    if is_environment(name) {
+        return Ok(format!("/v1/{}", encode_name(name)));
+    }
+    Err(Error::InvalidArgument {
+        field: "environment",
+        value: name.to_owned(),
+        expected: "orgs/{org}/projects/{project}/envs/{env}",
+    })
 }
 
 fn is_environment(name: &str) -> bool {

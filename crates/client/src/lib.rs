@@ -22,7 +22,7 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
-//! | [`client`], [`triggers`], [`backups`] | API methods |
+//! | [`client`], [`publish`], [`subscriptions`], [`triggers`], [`keys`], [`backups`] | API methods |
 //! | [`worker`] | A worker that leases messages, runs a handler and settles them |
 //! | [`event`], [`message`], [`queue`], [`topic`], [`trigger`], [`request`] | Request and response types |
 //! | [`source`] | Sources and destinations of messages |
@@ -34,15 +34,20 @@
 pub mod backups;
 mod call;
 pub mod client;
+mod environments;
 pub mod error;
 pub mod event;
+pub mod keys;
 pub mod message;
 mod messages;
+pub mod publish;
 pub mod queue;
 mod queues;
 pub mod request;
 pub mod retry;
+mod security;
 pub mod source;
+pub mod subscriptions;
 pub mod topic;
 mod topics;
 mod transport;
@@ -61,7 +66,9 @@ pub fn new_idempotency_key() -> String {
 pub use client::{Client, ClientBuilder};
 pub use error::{Effect, Error, ErrorCode, Problem};
 pub use event::{AttributeValue, Data, Event};
+pub use keys::{CreatedKey, Key, NewKey};
 pub use message::{Lease, LeasedMessage, Message, MessageData, MessagePage, MessageState};
+pub use publish::{DEFAULT_TOPIC, EventPage, StoredEvent};
 pub use queue::{Queue, QueueMeta, QueuePage, QueueSpec, QueueStatus, Why};
 pub use request::{
     DeadLetterQuery, DeleteQueue, GroupUpdate, LeaseOptions, NewGroup, NewQueue, NewTopic, PurgeTarget,
@@ -69,6 +76,9 @@ pub use request::{
 };
 pub use retry::RetryPolicy;
 pub use source::{Destination, GroupReader, Source, Start};
+pub use subscriptions::{
+    NewSubscription, Subscription, SubscriptionPage, SubscriptionSpec, SubscriptionUpdate,
+};
 pub use topic::{
     Group, GroupPage, GroupSpec, GroupStatus, Partition, PartitionPage, Topic, TopicPage, TopicSpec,
 };

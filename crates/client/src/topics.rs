@@ -47,7 +47,7 @@ impl Client {
         self.fetch(update.to_call(&self.topic_path(topic))).await
     }
 
-    /// Deletes a topic with its messages, groups and partitions.
+    /// Deletes a topic with its messages, groups and partitions. If it has subscriptions, set `force` to delete them too.
     ///
     /// # Errors
     /// `topic_not_found`, `etag_mismatch`.

@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use hyper::header::{HeaderMap, RETRY_AFTER};
+use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
+use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
 use crate::error::{Error, Problem};
+use crate::security::Security;
 
 /// How long a connection may take to be made.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -22,7 +24,8 @@ const SHOWN_CHARS: usize = 100;
 /// Connections to one server.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
-    http: Client<HttpConnector, Full<Bytes>>,
+    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    authorization: Option<HeaderValue>,
     /// Scheme, host, port and path, without a slash at the end.
     base: String,
 }
@@ -35,24 +38,33 @@ pub(crate) struct Reply {
 }
 
 impl Transport {
-    pub(crate) fn new(url: &str) -> Result<Self, Error> {
+    pub(crate) fn new(url: &str, security: &Security) -> Result<Self, Error> {
         let refuse = || Error::InvalidArgument {
             field: "url",
             value: url.to_owned(),
-            expected: "http://HOST:PORT (for https, go through a proxy on this machine)",
+            expected: "http://HOST:PORT or https://HOST:PORT",
         };
         let uri: Uri = url.parse().map_err(|_| refuse())?;
-        if uri.scheme_str() != Some("http") || uri.authority().is_none() || uri.query().is_some() {
+        if !matches!(uri.scheme_str(), Some("http" | "https"))
+            || uri.authority().is_none()
+            || uri.query().is_some()
+        {
             return Err(refuse());
         }
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_MAX));
         connector.set_nodelay(true);
+        connector.enforce_http(false);
+        let connector = HttpsConnector::from((connector, security.tls()?));
         let http = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)
             .build(connector);
-        Ok(Self { http, base: url.trim_end_matches('/').to_owned() })
+        Ok(Self {
+            http,
+            authorization: security.authorization()?,
+            base: url.trim_end_matches('/').to_owned(),
+        })
     }
 
     pub(crate) fn base(&self) -> &str {
@@ -71,7 +83,8 @@ impl Transport {
         }
     }
 
-    async fn answer(&self, request: Request<Full<Bytes>>) -> Result<Reply, Error> {
+    async fn answer(&self, mut request: Request<Full<Bytes>>) -> Result<Reply, Error> {
+        request.headers_mut().extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
         let response = self.http.request(request).await.map_err(|error| {
             let reason = root_cause(&error);
             if error.is_connect() {
@@ -137,12 +150,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_plain_http_addresses_are_taken() {
-        for url in ["http://127.0.0.1:8400", "http://localhost", "http://[::1]:8400/", "http://host/mount/"] {
-            assert!(Transport::new(url).is_ok(), "{url}");
+    fn only_http_and_https_urls_are_accepted() {
+        for url in ["http://127.0.0.1:8400", "https://localhost", "http://[::1]:8400/", "http://host/mount/"]
+        {
+            assert!(Transport::new(url, &Security::default()).is_ok(), "{url}");
         }
-        for url in ["", "127.0.0.1:8400", "localhost:8400", "https://host", "http://", "http://h/?q=1"] {
-            assert!(matches!(Transport::new(url), Err(Error::InvalidArgument { .. })), "{url}");
+        for url in ["", "127.0.0.1:8400", "localhost:8400", "ftp://host", "http://", "http://h/?q=1"] {
+            assert!(
+                matches!(Transport::new(url, &Security::default()), Err(Error::InvalidArgument { .. })),
+                "{url}"
+            );
         }
     }
 

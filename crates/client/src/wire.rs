@@ -82,7 +82,7 @@ pub(crate) mod time {
         }
     }
 
-    pub(super) fn parse<E: de::Error>(text: &str) -> Result<SystemTime, E> {
+    pub(crate) fn parse<E: de::Error>(text: &str) -> Result<SystemTime, E> {
         let refuse = |_| E::invalid_value(de::Unexpected::Str(text), &"an RFC 3339 time in UTC");
         humantime::parse_rfc3339(text).map_err(refuse)
     }

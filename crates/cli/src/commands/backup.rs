@@ -11,7 +11,7 @@ use millpond_store::{BackedUp, RowKind, StoreError};
 use serde::Serialize;
 
 use super::offline::{environment_name, store_failure};
-use crate::connection::DEFAULT_URL;
+use crate::connection::{DEFAULT_URL, Trust};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, Table, print, print_json};
 use crate::{progress, wiring};
@@ -31,7 +31,7 @@ pub(crate) struct Backup {
     data_dir: Option<PathBuf>,
 
     /// New directory for an offline backup; a running server writes to its own --backup-dir
-    #[arg(long, value_name = "DIR", requires = "data_dir")]
+    #[arg(long, value_name = "DIR")]
     to: Option<PathBuf>,
 
     /// Server URL
@@ -44,6 +44,9 @@ pub(crate) struct Backup {
 
     #[command(flatten)]
     format: Format,
+
+    #[command(flatten)]
+    trust: Trust,
 }
 
 /// What was made.
@@ -57,6 +60,13 @@ impl Backup {
     pub(crate) async fn run(&self) -> Outcome {
         let made = match (&self.data_dir, &self.to) {
             (Some(from), Some(to)) => self.of_directory(from, to)?,
+            (None, Some(_)) => {
+                return Err(Failure::usage(
+                    format!("cannot {WHAT}"),
+                    "--to is only for the --data-dir of a stopped server",
+                )
+                .advise("omit --to: a running server writes the backup to its own --backup-dir"));
+            }
             _ => self.by_server().await?,
         };
         if self.format.json {
@@ -114,7 +124,7 @@ impl Backup {
 
     async fn by_server(&self) -> Outcome<Made> {
         let failed = |error: &Error| Failure::call(WHAT, error);
-        let client = Client::new(&self.server).map_err(|error| failed(&error))?;
+        let client = self.trust.build(Client::builder(&self.server))?;
         let mut backup = client.begin_backup(&self.environments).await.map_err(|error| failed(&error))?;
         let bar = progress::of_pages();
         while backup.state == BackupState::Running {

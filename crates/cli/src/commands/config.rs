@@ -3,10 +3,12 @@
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, CommandFactory as _, Subcommand};
+use millpond_server::Tls;
 use serde::Serialize;
 
+use crate::access_arguments::ADMIN_KEY;
 use crate::arguments::Arguments;
-use crate::connection::Connection;
+use crate::connection::{Connection, Trust};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, Table, print, print_json};
 use crate::serve_arguments::{RUST_LOG, ServeArguments};
@@ -51,10 +53,15 @@ impl ConfigCommand {
         }
         let refuse =
             |error: &dyn std::fmt::Display| Failure::usage("cannot use these settings", error.to_string());
-        command.connection.client()?;
+        command.connection.client(&Trust::default())?;
         own.map_or(Ok(()), |own| command.serve.check_location(own)).map_err(|error| refuse(&error))?;
         command.serve.log_filter().map_err(|error| refuse(&error))?;
-        command.serve.settings().resolve().map_err(|error| refuse(&error))?;
+        let tls = command.serve.settings().resolve().map_err(|error| refuse(&error))?.access.tls;
+        tls.map(Tls::load).transpose().map_err(|error| refuse(&error))?;
+        settings.extend([
+            secret("admin-key", ADMIN_KEY, "serve"),
+            secret("api-key", "MILLPOND_API_KEY", "other commands"),
+        ]);
         if command.format.json {
             settings.iter().try_for_each(print_json)?;
             return Ok(Exit::Done);
@@ -71,6 +78,13 @@ impl ConfigCommand {
         print(&table.render())?;
         Ok(Exit::Done)
     }
+}
+
+/// Reports whether a secret's variable is set, without its value.
+fn secret(name: &str, variable: &str, used_by: &'static str) -> Setting {
+    let value = std::env::var_os(variable).map(|_| "***".to_owned());
+    let source = if value.is_some() { "environment" } else { "default" };
+    Setting { name: name.to_owned(), value, source, variable: variable.to_owned(), used_by }
 }
 
 /// A connection string whose password is not shown.

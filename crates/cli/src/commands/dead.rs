@@ -68,6 +68,13 @@ impl List {
             tell("more dead letters exist; raise --max COUNT to list them");
         } else if messages.is_empty() && !self.common.format.json {
             tell(&format!("no dead letters in {}", self.queue));
+            let queue = client.get_queue(&self.queue).await.ok();
+            if let Some(name) = queue.and_then(|queue| queue.spec.dead_letter_queue) {
+                let id = name.rsplit('/').next().unwrap_or_default();
+                tell(&format!(
+                    "its failed messages move to the queue {id}: list them with `millpond peek {id}`"
+                ));
+            }
         }
         Ok(Exit::Done)
     }

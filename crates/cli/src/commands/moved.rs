@@ -23,7 +23,9 @@ struct Told {
 }
 
 pub(super) fn show(format: Format, file: &Path, moved: &Moved) -> Outcome {
-    let rows = moved.counts.iter().map(|(kind, count)| (kind.word(), count.to_string()));
+    // Output for data that an earlier release could hold still fits that release's schema.
+    let counts = moved.counts.iter().filter(|(kind, count)| *kind != RowKind::Record || *count > 0);
+    let rows = counts.map(|(kind, count)| (kind.word(), count.to_string()));
     let told = Told {
         environment: moved.environment.clone(),
         file: file.display().to_string(),

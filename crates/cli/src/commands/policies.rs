@@ -159,7 +159,10 @@ fn spec_of<Spec: DeserializeOwned>(fields: Map<String, Value>) -> Outcome<Spec> 
         let alone = Map::from_iter([(name.clone(), value.clone())]);
         if let Err(error) = serde_json::from_value::<Spec>(Value::Object(alone)) {
             let what = format!("cannot set {name} to {value}");
-            let advice = "docs/reference/queues.md and docs/reference/topics.md list every field";
+            let advice = match name.as_str() {
+                "backoff" => "set its parts, with units: --set backoff.initial=10s --set backoff.max=5m",
+                _ => "docs/reference/queues.md and docs/reference/topics.md list every field",
+            };
             return Err(Failure::usage(what, error.to_string()).advise(advice));
         }
     }

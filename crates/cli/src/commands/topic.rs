@@ -189,6 +189,10 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "ETAG")]
     etag: Option<String>,
 
+    /// Also delete the topic's subscriptions
+    #[arg(long)]
+    force: bool,
+
     /// Succeed if the topic does not exist
     #[arg(long)]
     allow_missing: bool,
@@ -207,7 +211,8 @@ impl Delete {
             self.confirm.check(&what)?;
         }
         let client = self.common.client()?;
-        let failed = |error| Failure::call(&what, &error);
+        let failed =
+            |error| Failure::call_in_state(&what, &error, "add --force to delete its subscriptions too");
         if !self.confirm.is_given() {
             match client.get_topic(&self.topic).await {
                 Ok(Topic { status, .. }) => {
@@ -226,6 +231,7 @@ impl Delete {
         let how = DeleteQueue {
             etag: self.etag.clone(),
             allow_missing: self.allow_missing,
+            force: self.force,
             ..DeleteQueue::default()
         };
         client.delete_topic(&self.topic, &how).await.map_err(failed)?;

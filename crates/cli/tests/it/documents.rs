@@ -49,7 +49,7 @@ fn every_command_has_its_section_in_the_document_and_no_other() {
 #[test]
 fn every_option_is_named_in_the_section_of_its_command() {
     let page = include_str!("../../../../docs/reference/cli.md");
-    let everywhere = ["--help", "--server", "--environment", "--json", "--version"];
+    let everywhere = ["--help", "--server", "--environment", "--ca-file", "--json", "--version"];
     for (name, help) in commands() {
         let heading = format!("\n### millpond {name}\n");
         let (_, section) = page.split_once(&heading).unwrap_or_else(|| panic!("{name} has a section"));

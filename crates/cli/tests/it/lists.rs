@@ -144,7 +144,10 @@ fn dead_letters_are_moved() {
     assert_eq!(status(&server, "again")["ready_count"], "1");
     // What died in its own queue has no other home.
     let skipped = server.run(&["queue", "redrive", "mail", "--yes"]).done();
-    assert_eq!(skipped, "moved 0 messages, skipped 1 with no source queue (move them with --to QUEUE)\n");
+    assert_eq!(
+        skipped,
+        "moved 0 messages, skipped 1 with no source queue (move them with --to QUEUE); to retry a queue's own dead letters, use `queue replay`\n"
+    );
     assert_eq!(status(&server, "mail")["dead_letter_count"], "1");
 }
 

@@ -1,9 +1,11 @@
 //! Tests of the binary itself.
 
+mod access;
 mod connecting;
 mod database;
 mod deploys;
 mod documents;
+mod events;
 mod examples;
 mod json;
 mod lists;

@@ -57,6 +57,8 @@ impl Ran {
 pub(crate) struct Server {
     child: Child,
     pub(crate) address: String,
+    /// Variables for the commands that call it.
+    pub(crate) variables: Vec<(&'static str, String)>,
 }
 
 impl Server {
@@ -78,16 +80,17 @@ impl Server {
         let mut line = String::new();
         let stdout = child.stdout.take().expect("it is piped");
         BufReader::new(stdout).read_line(&mut line).expect("a line");
-        let Some(address) = line.trim_end().strip_prefix("listening on http://") else {
+        let url = line.trim_end().strip_prefix("listening on ").unwrap_or_default();
+        let Some((_, address)) = url.split_once("://") else {
             panic!("{line:?}: {}", rest(child.stderr.take()));
         };
-        Self { address: address.to_owned(), child }
+        Self { address: address.to_owned(), child, variables: vec![("MILLPOND_URL", url.to_owned())] }
     }
 
     /// `millpond` with this server in its environment.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = millpond();
-        command.args(arguments).env("MILLPOND_URL", format!("http://{}", self.address));
+        command.args(arguments).envs(self.variables.iter().cloned());
         command
     }
 

@@ -145,6 +145,11 @@ fn the_topic_guide_works() {
 }
 
 #[test]
+fn the_subscription_guide_works() {
+    follow("route-events-to-queues");
+}
+
+#[test]
 fn the_push_guide_delivers_and_acks() {
     let (page, directory) = (guide("push-to-an-endpoint"), checkout());
     let server = Server::start(&directory.path().join("data"));

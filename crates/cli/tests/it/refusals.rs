@@ -78,7 +78,7 @@ fn settings_that_serve_would_refuse_are_not_printed() {
         ("--listen", "0.0.0.0:1", 2),
         ("--default-environment", "home", 2),
         ("--log", "a=b=c", 2),
-        ("--server", "https://h", 2),
+        ("--server", "ftp://h", 2),
     ] {
         let ran = Ran::of(run(millpond().args(["config", "print", option, value])));
         assert_eq!(ran.stdout, "", "{option}");
@@ -146,7 +146,7 @@ fn wrong_usage_is_told_before_anything_is_sent() {
         (&["queue", "create", "mail", "--set", "max_deliveries"], "expected KEY=VALUE"),
         (&["queue", "update", "mail"], "no changes were specified"),
         (&["queue", "show", "mail", "--environment", "prod"], "orgs/{org}/projects/{project}/envs/{env}"),
-        (&["queue", "show", "mail", "--server", "https://example.com"], "expected http://HOST:PORT"),
+        (&["queue", "show", "mail", "--server", "ftp://localhost"], "expected http://HOST:PORT"),
         (&["send", "mail"], "required"),
         (&["send", "mail", "1", "--file", "x"], "cannot be used with"),
         (&["send", "mail", "1", "--delay", "soon"], "expected a duration like 30s"),

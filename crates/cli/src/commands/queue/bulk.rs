@@ -212,7 +212,9 @@ impl Replay {
         let what = format!("replay dead letters of queue {}", self.queue);
         self.confirm.check(&what)?;
         let client = self.common.client()?;
-        let failed = |error| Failure::call(&what, &error);
+        let failed = |error| {
+            Failure::call_in_state(&what, &error, "run `millpond queue redrive` on the dead-letter queue")
+        };
         let question =
             |queue: &Queue| format!("Replay {} of queue {}?", self.which.describe(queue), self.queue);
         ask_about(&client, &self.queue, self.confirm, &what, question).await?;
@@ -272,7 +274,7 @@ impl Redrive {
             match moved.skipped_count {
                 0 => done,
                 skipped => {
-                    format!("{done}, skipped {skipped} with no source queue (move them with --to QUEUE)")
+                    format!("{done}, skipped {skipped} with no source queue (move them with --to QUEUE); to retry a queue's own dead letters, use `queue replay`")
                 }
             }
         })?;

@@ -122,6 +122,7 @@ impl Runner {
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_of_one_message(name)) {
             command.env_remove(name);
         }
+        command.env_remove(crate::access_arguments::ADMIN_KEY);
         command.arg("-c").arg(&self.command).envs(self.environment.iter().cloned());
         command.envs(variables(&self.reader, message));
         command.stdin(Stdio::piped()).process_group(0).kill_on_drop(true);

@@ -1,0 +1,120 @@
+//! `millpond key`: creates, lists and revokes access keys.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use millpond_client::NewKey;
+
+use super::Common;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::{Table, tell, when};
+use crate::value::duration;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeyCommand {
+    /// Create a key and print its secret, which is shown only once
+    Create(Create),
+    /// List keys, without their secrets
+    List(Common),
+    /// Revoke a key permanently
+    Revoke(Revoke),
+}
+
+impl KeyCommand {
+    pub(crate) async fn run(&self) -> Outcome {
+        match self {
+            KeyCommand::Create(command) => command.run().await,
+            KeyCommand::List(common) => list(common).await,
+            KeyCommand::Revoke(command) => command.run().await,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// What the key may do; can be repeated. A worker needs events:write and events:read
+    #[arg(long = "scope", required = true, value_delimiter = ',', value_name = "SCOPE",
+        value_parser = ["events:publish", "events:write", "events:read", "admin"])]
+    scopes: Vec<String>,
+
+    /// Bind the key to orgs/ORG, orgs/ORG/projects/PROJECT, an environment, or '*' for the whole server
+    /// [default: --environment]
+    #[arg(long, value_name = "NAME")]
+    parent: Option<String>,
+
+    /// Description shown by `key list`
+    #[arg(long, visible_alias = "display-name", value_name = "TEXT")]
+    name: Option<String>,
+
+    /// Time until the key expires, such as 90d [default: never]
+    #[arg(long, value_name = "DURATION", value_parser = duration)]
+    ttl: Option<Duration>,
+
+    /// Maximum requests per second [default: no limit]
+    #[arg(long, value_name = "COUNT")]
+    rate_limit: Option<u32>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Create {
+    async fn run(&self) -> Outcome {
+        let mut new = NewKey::with_scopes(&self.scopes);
+        new.parent = self.parent.as_deref().or(self.common.connection.environment()).map(str::to_owned);
+        (new.display_name, new.ttl, new.rate_limit) = (self.name.clone(), self.ttl, self.rate_limit);
+        let created = self.common.client()?.create_key(&new).await;
+        let created = created.map_err(|error| {
+            Failure::call_in_state("create a key", &error, "see docs/guides/secure-a-server.md")
+        })?;
+        if !self.common.format.json {
+            let key = &created.key;
+            tell(&format!("created {} for {}; its secret is shown only once", key.key_id, key.parent));
+        }
+        self.common.format.show(&created, || created.secret.clone())?;
+        Ok(Exit::Done)
+    }
+}
+
+async fn list(common: &Common) -> Outcome {
+    let keys = common.client()?.list_keys().await.map_err(|error| Failure::call("list keys", &error))?;
+    let mut table = Table::new(&["KEY", "NAME", "STATE", "SCOPES", "PARENT", "RATE LIMIT", "EXPIRES"]);
+    for key in &keys {
+        table.row([
+            key.key_id.clone(),
+            key.display_name.clone(),
+            key.state.clone(),
+            key.scopes.join(","),
+            key.parent.clone(),
+            key.rate_limit.map(|limit| format!("{limit}/s")).unwrap_or_default(),
+            key.expire_time.map(when).unwrap_or_default(),
+        ]);
+    }
+    common.format.list(&keys, &table, "no keys; create one with `millpond key create --scope SCOPE`")
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Revoke {
+    /// Key ID, as shown by `key list`
+    key: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Revoke {
+    async fn run(&self) -> Outcome {
+        // It would end up in the URL, and so in logs.
+        if self.key.starts_with("mpk_") {
+            return Err(Failure::usage(
+                "cannot revoke the key",
+                "the argument is a secret, expected a key ID",
+            )
+            .advise("find the ID with `millpond key list`"));
+        }
+        let key = self.common.client()?.revoke_key(&self.key).await;
+        let key = key.map_err(|error| Failure::call("revoke the key", &error))?;
+        self.common.format.show(&key, || format!("revoked {}", key.key_id))?;
+        Ok(Exit::Done)
+    }
+}

@@ -1,0 +1,113 @@
+//! Keys, TLS and environments from the command line.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::json;
+
+use crate::process::{Ran, Server, millpond, run};
+
+const ADMIN: &str = "the-admin-key-of-tests";
+
+fn serve(data: &Path) -> Command {
+    let mut command = millpond();
+    command
+        .args(["serve", "--listen", "127.0.0.1:0", "--data-dir"])
+        .arg(data)
+        .env("MILLPOND_ADMIN_KEY", ADMIN);
+    command
+}
+
+fn start(command: &mut Command) -> Server {
+    let mut server = Server::start_by(command);
+    server.variables.push(("MILLPOND_API_KEY", ADMIN.to_owned()));
+    server
+}
+
+fn run_with(server: &Server, key: &str, arguments: &[&str]) -> Ran {
+    Ran::of(run(server.command(arguments).env("MILLPOND_API_KEY", key)))
+}
+
+/// Creates a key, and returns its ID and secret.
+fn create_key(server: &Server, scopes: &str) -> [String; 2] {
+    let key = server.json_one(
+        "key-create",
+        &["--scope", scopes, "--ttl", "90d", "--rate-limit", "1000", "--name", "app"],
+    );
+    ["key_id", "secret"].map(|field| key[field].as_str().expect("a string").to_owned())
+}
+
+#[test]
+fn a_producer_and_a_worker_use_their_own_keys_over_tls() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let request = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key.pem -out cert.pem -subj /CN=test \
+                   -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE";
+    assert!(run(Command::new("openssl").args(request.split(' ')).current_dir(&directory)).status.success());
+    let mut command = serve(&directory.path().join("data"));
+    let mut server =
+        start(command.current_dir(&directory).args(["--tls-cert", "cert.pem", "--tls-key", "key.pem"]));
+    assert!(server.run(&["queue", "list"]).failed(3).contains("--ca-file"));
+    server.variables.push(("MILLPOND_CA_FILE", directory.path().join("cert.pem").display().to_string()));
+
+    server.run(&["queue", "create", "mail"]).done();
+    let ([id, producer], [_, worker]) =
+        (create_key(&server, "events:publish"), create_key(&server, "events:write,events:read"));
+    assert!(run_with(&server, "", &["send", "mail", "hello"]).failed(1).contains("MILLPOND_API_KEY"));
+    assert!(run_with(&server, &worker, &["send", "mail", "hello"]).failed(1).contains("events:publish"));
+    run_with(&server, &producer, &["send", "mail", "hello"]).done();
+    let worked = run_with(&server, &worker, &["work", "mail", "--exec", "cat", "--drain"]);
+    assert!(worked.code == Some(0) && worked.stdout.contains("hello"), "{worked:?}");
+    assert_eq!(server.json_one("key-revoke", &[&id])["state"], "revoked");
+    assert!(run_with(&server, &producer, &["send", "mail", "hello"]).failed(1).contains("revoked"));
+    assert_eq!(server.json("key-list", &[]).len(), 2);
+
+    server.signal(libc::SIGTERM);
+    let (_, log) = server.ended();
+    assert!(log.contains(&id) && !log.contains(&producer) && !log.contains(ADMIN), "{log}");
+}
+
+#[test]
+fn a_network_address_is_refused_without_a_key_even_for_existing_data() {
+    let directory = tempfile::tempdir().expect("a directory");
+    drop(Server::start(directory.path()));
+    let mut command = millpond();
+    command.args(["serve", "--listen", "0.0.0.0:0", "--data-dir"]).arg(directory.path());
+    assert!(Ran::of(run(&mut command)).failed(2).contains("MILLPOND_ADMIN_KEY"));
+    assert!(Ran::of(run(command.env("MILLPOND_ADMIN_KEY", ""))).failed(2).contains("0 characters"));
+    let mut print = millpond();
+    print.args(["config", "print", "--listen", "0.0.0.0:8400"]).env("MILLPOND_ADMIN_KEY", ADMIN);
+    assert!(!Ran::of(run(&mut print)).done().contains(ADMIN));
+}
+
+#[test]
+fn a_restore_brings_back_keys_but_undoes_no_revocation() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (data, fresh) = (directory.path().join("data"), directory.path().join("fresh"));
+    let server = start(&mut serve(&data));
+    let ([id, revoked], [_, kept]) = (create_key(&server, "events:read"), create_key(&server, "events:read"));
+    let backup = server.json_one("backup", &[])["directory"].as_str().expect("a path").to_owned();
+    server.run(&["key", "revoke", &id]).done();
+    drop(server);
+    for (target, code) in [(data, 1), (fresh, 0)] {
+        let restored =
+            run(millpond().args(["restore", "--yes", "--from", &backup, "--data-dir"]).arg(&target));
+        assert!(restored.status.success(), "{restored:?}");
+        let server = Server::start(&target);
+        let codes = [kept.as_str(), &revoked, ""].map(|key| run_with(&server, key, &["queue", "list"]).code);
+        assert_eq!(codes, [0, code, 1].map(Some), "{target:?}");
+    }
+}
+
+#[test]
+fn environments_are_created_listed_and_deleted() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = start(&mut serve(directory.path()));
+    let name = "orgs/a/projects/b/envs/c";
+    assert_eq!(server.json_one("environment-create", &[name]), json!({ "name": name }));
+    assert_eq!(server.json_one("key-create", &["--scope", "admin", "--environment", name])["parent"], name);
+    server.run(&["queue", "create", "mail", "--environment", name]).done();
+    assert!(server.run(&["environment", "delete", name, "--yes"]).failed(1).contains("force"));
+    assert_eq!(server.json("environment-list", &[]).len(), 2);
+    server.json_one("environment-delete", &[name, "--force", "--yes"]);
+    assert_eq!(server.json("environment-list", &[]).len(), 1);
+}

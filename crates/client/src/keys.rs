@@ -1,0 +1,112 @@
+//! Access keys. Managing them needs the `admin` scope.
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+
+use crate::call::{Call, encode};
+use crate::client::Client;
+use crate::error::Error;
+use crate::wire;
+
+/// A request for a new access key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct NewKey {
+    /// Any of `events:publish`, `events:write`, `events:read` and `admin`.
+    pub scopes: Vec<String>,
+    /// The org, project or environment to bind the key to, or `*` for the whole server. Default: the environment of
+    /// the caller's key, or else the server's default environment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub parent: Option<String>,
+    /// A description for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub display_name: Option<String>,
+    /// How long the key is valid. Default: until it is revoked.
+    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Duration>,
+    /// The maximum number of requests per second. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<u32>,
+}
+
+impl NewKey {
+    /// Creates a request for a key with these scopes.
+    pub fn with_scopes(scopes: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        Self { scopes: scopes.into_iter().map(Into::into).collect(), ..Self::default() }
+    }
+}
+
+/// An access key, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Key {
+    /// `keys/{key_id}`.
+    pub name: String,
+    /// The public ID.
+    pub key_id: String,
+    /// A description for people.
+    pub display_name: String,
+    /// What the key is bound to.
+    pub parent: String,
+    /// Its scopes.
+    pub scopes: Vec<String>,
+    /// `active`, `expired` or `revoked`.
+    pub state: String,
+    /// The maximum number of requests per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate_limit: Option<u32>,
+    /// When it was created.
+    #[serde(with = "wire::time")]
+    pub create_time: SystemTime,
+    /// When it expires.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub expire_time: Option<SystemTime>,
+    /// When it was revoked.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub revoke_time: Option<SystemTime>,
+}
+
+/// A new access key. The server never returns its secret again.
+#[derive(Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CreatedKey {
+    /// The key.
+    #[serde(flatten)]
+    pub key: Key,
+    /// The bearer token.
+    pub secret: String,
+}
+
+impl std::fmt::Debug for CreatedKey {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("CreatedKey").field("key", &self.key).finish_non_exhaustive()
+    }
+}
+
+impl Client {
+    /// Creates an access key. The request is never retried, because a retry would create a second key.
+    ///
+    /// # Errors
+    /// `key_limit`; `invalid_state` if the server does not require keys.
+    pub async fn create_key(&self, key: &NewKey) -> Result<CreatedKey, Error> {
+        self.fetch_once(Call::harmless("/v1/keys").json(key)).await
+    }
+
+    /// Returns every key within the caller's parent, including expired and revoked ones.
+    ///
+    /// # Errors
+    /// `credential_scope`.
+    pub async fn list_keys(&self) -> Result<Vec<Key>, Error> {
+        self.fetch_all("/v1/keys", "keys").await
+    }
+
+    /// Revokes a key by its ID or name. Revoking it again changes nothing.
+    ///
+    /// # Errors
+    /// `key_not_found`.
+    pub async fn revoke_key(&self, key: &str) -> Result<Key, Error> {
+        let id = key.strip_prefix("keys/").unwrap_or(key);
+        self.fetch(Call::harmless(&format!("/v1/keys/{}:revoke", encode(id)))).await
+    }
+}
