@@ -4,6 +4,7 @@
 //! in processes of their own, in rounds, so that pairs are interleaved, and prints medians and spread.
 
 mod load;
+mod overheads;
 mod report;
 mod scenarios;
 
@@ -20,6 +21,8 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Measure, over HTTP, what access keys and non-matching subscriptions cost.
+    Overheads(overheads::Options),
     /// Measure one scenario once.
     Run {
         /// Which.
@@ -62,6 +65,10 @@ struct Options {
 
 fn main() -> anyhow::Result<()> {
     match Cli::parse().command {
+        Command::Overheads(options) => {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            println!("{}", runtime.block_on(overheads::run(&options))?);
+        }
         Command::Run { scenario, options } => {
             let runtime =
                 tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;

@@ -5,7 +5,7 @@ use super::{Finding, SourceFile};
 /// Which of our crates each crate may name under `[dependencies]`. A new entry is a change of architecture.
 const ALLOWED: [(&str, &[&str]); 20] = [
     ("api", &[]),
-    ("bench", &["core", "engine", "load", "store", "store-sqlite"]),
+    ("bench", &["client", "core", "engine", "load", "store", "store-sqlite"]),
     ("blackbox", &["api", "core", "store", "store-sqlite", "test-postgres", "test-wait"]),
     (
         "cli",
