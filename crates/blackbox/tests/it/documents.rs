@@ -24,6 +24,7 @@ fn s24_the_lines_of_the_documents_work() {
     let mut shell = Shell::new();
     for (document, commands_min) in [
         ("docs/guides/use-the-http-api.md", 8),
+        ("docs/reference/events.md", 5),
         ("docs/reference/http.md", 4),
         ("docs/reference/queues.md", 5),
         ("docs/reference/topics.md", 5),

@@ -2,6 +2,7 @@
 
 mod backups;
 mod bench;
+mod both_stores;
 mod disk_full;
 mod documents;
 mod fencing;
@@ -17,6 +18,8 @@ mod python;
 mod real_senders;
 mod refusals;
 mod restores;
+mod scopes;
+mod subscriptions;
 mod sylphx;
 mod terminals;
 mod vercel;

@@ -42,6 +42,17 @@ fn subscribers_of_the_client_for_python_are_pushed_to() {
 }
 
 #[test]
+fn the_client_for_node_works_with_keys_and_oidc_over_tls() {
+    let text = node_tests(&["secure.test.mjs"]);
+    assert!(passed(&text) >= 37, "every test ran: {text}");
+}
+
+#[test]
+fn the_client_for_python_works_with_keys_over_tls() {
+    assert!(python_tests("secure_test") >= 15, "every test ran");
+}
+
+#[test]
 fn signatures_verify_in_python() {
     assert!(python_tests("signatures_test") >= 2, "every test ran");
 }
