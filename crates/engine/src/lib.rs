@@ -217,10 +217,12 @@ impl Engine {
     /// Deletes an environment and everything in it. Accepted commands finish first, and long polls end with empty
     /// results. Dropping the future does not stop the deletion.
     ///
+    /// Without `force`, an environment that has a queue or topic is only closed, and this returns `false`.
+    ///
     /// # Errors
     /// `EnvironmentNotFound`, `Unavailable`.
-    pub async fn delete_environment(&self, environment: &str) -> Result<(), EngineError> {
-        self.shared.delete_environment(environment).await
+    pub async fn delete_environment(&self, environment: &str, force: bool) -> Result<bool, EngineError> {
+        self.shared.delete_environment(environment, force).await
     }
 
     /// Returns all stored access keys. The engine only stores them; the server checks them.

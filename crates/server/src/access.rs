@@ -25,6 +25,7 @@ use millpond_api::ErrorCode;
 use millpond_api::access::{Parent, Scope};
 use millpond_engine::{Engine, EngineError};
 use millpond_push::token;
+use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
 
 use crate::app::App;
@@ -39,18 +40,28 @@ pub(crate) use permission::Permission;
 
 type SecretHash = [u8; 32];
 
+const PUSH_CALLERS_MAX: usize = 1_000;
+
 /// The credentials that a server accepts.
 pub struct AccessControl {
     /// `None` if the server is open.
     keyring: Option<Arc<Keyring>>,
     admin: Option<(SecretHash, Arc<Caller>)>,
     oidc: Option<Oidc>,
+    /// One caller for all the push tokens of an environment, so that they share one body budget.
+    push_callers: Cache<String, Arc<Caller>>,
     anonymous: Arc<Caller>,
 }
 
 impl AccessControl {
     pub(crate) fn open() -> Self {
-        Self { keyring: None, admin: None, oidc: None, anonymous: Arc::new(Caller::anonymous()) }
+        Self {
+            keyring: None,
+            admin: None,
+            oidc: None,
+            push_callers: Cache::new(PUSH_CALLERS_MAX),
+            anonymous: Arc::new(Caller::anonymous()),
+        }
     }
 
     /// Loads the stored keys. The server stays open only if there is no admin key, no OIDC issuer and no stored
@@ -147,7 +158,10 @@ async fn push_caller(app: &App, environment: &str, token: &str) -> Result<Arc<Ca
         .ok_or_else(refused)?;
     let claims = pushes.verify(environment, token).await.map_err(|_| refused())?;
     let parent = Parent::parse("env", &claims.environment).map_err(|_| refused())?;
-    Ok(Arc::new(Caller::new(Kind::Push, "push".to_owned(), parent, vec![Scope::Publish, Scope::Write])))
+    let new = || {
+        Ok(Arc::new(Caller::new(Kind::Push, "push".to_owned(), parent, vec![Scope::Publish, Scope::Write])))
+    };
+    app.access.push_callers.get_or_insert_with(environment, new)
 }
 
 /// Returns the bearer token. The scheme is not case-sensitive (RFC 9110, section 11.1).

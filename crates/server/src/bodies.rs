@@ -78,7 +78,7 @@ impl Bodies {
 }
 
 impl Share<'_> {
-    fn grow_to(&mut self, bytes: usize) -> Result<(), ApiError> {
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), ApiError> {
         let more = bytes.saturating_sub(self.bytes);
         if more == 0 {
             return Ok(());

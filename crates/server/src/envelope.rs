@@ -81,7 +81,7 @@ async fn run_for_sylphx(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    sylphx::prepare(app, operation, &target.environment).await?;
+    sylphx::prepare(app, operation, &target).await?;
     sylphx::translate(operation, run(app, operation, target, parts, body).await?).await
 }
 

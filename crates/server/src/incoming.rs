@@ -18,6 +18,7 @@ use millpond_core::{Command, Outcome};
 use millpond_engine::Answer;
 
 use crate::app::App;
+use crate::bodies::Share;
 use crate::convert::message::{content_of, new_message};
 use crate::error::ApiError;
 use crate::extract::{self, Environment};
@@ -109,10 +110,12 @@ impl Upload<'_> {
     /// Nobody said how long it is: it may still fit into one chunk.
     async fn run_untold(mut self) -> Result<Sent, ApiError> {
         let app = self.app;
-        let share = app.bodies.share(2 * CHUNK_BYTES)?;
-        let first = next(app, &mut self.pieces).await?;
+        let mut share = app.bodies.share(0)?;
+        let first = next(app, &mut self.pieces, Some(&mut share)).await?;
         let second = match &first {
-            Some(first) if first.len() == CHUNK_BYTES => next(app, &mut self.pieces).await?,
+            Some(first) if first.len() == CHUNK_BYTES => {
+                next(app, &mut self.pieces, Some(&mut share)).await?
+            }
             _ => None,
         };
         if second.is_none() {
@@ -121,6 +124,7 @@ impl Upload<'_> {
             draft.digest = pieces.digest;
             return draft.send_whole(app, data).await;
         }
+        share.grow_to(2 * CHUNK_BYTES)?;
         let sent = self.run(first.into_iter().chain(second).collect()).await;
         drop(share);
         sent
@@ -142,7 +146,7 @@ impl Upload<'_> {
         let Outcome::UploadBegun(upload) = outcome else { return Err(unexpected(&outcome)) };
         match upload {
             Some(upload) => self.store(upload, read).await?,
-            None => while next(self.app, &mut self.pieces).await?.is_some() {},
+            None => while next(self.app, &mut self.pieces, None).await?.is_some() {},
         }
         let Self { app, mut draft, mut message, pieces } = self;
         message.content = Arc::new(MessageContent {
@@ -176,17 +180,21 @@ impl Upload<'_> {
         for data in read {
             append(data).await?;
         }
-        let mut piece = next(app, &mut self.pieces).await?;
+        let mut piece = next(app, &mut self.pieces, None).await?;
         while let Some(data) = piece {
-            let ((), following) = tokio::try_join!(append(data), next(app, &mut self.pieces))?;
+            let ((), following) = tokio::try_join!(append(data), next(app, &mut self.pieces, None))?;
             piece = following;
         }
         Ok(())
     }
 }
 
-async fn next(app: &App, pieces: &mut Pieces) -> Result<Option<Arc<[u8]>>, ApiError> {
-    let piece = pieces.next().await?;
+async fn next(
+    app: &App,
+    pieces: &mut Pieces,
+    share: Option<&mut Share<'_>>,
+) -> Result<Option<Arc<[u8]>>, ApiError> {
+    let piece = pieces.next(share).await?;
     app.bodies.came(piece.as_ref().map_or(0, |piece| piece.len()));
     Ok(piece)
 }

@@ -14,6 +14,7 @@ use http_body::Body as _;
 use millpond_api::ErrorCode;
 use millpond_core::limits::{CHUNK_BYTES, UPLOAD_STALL_MAX};
 
+use crate::bodies::Share;
 use crate::error::ApiError;
 use crate::idempotency::CallDigest;
 use crate::request::Phases;
@@ -41,8 +42,12 @@ impl Pieces {
     }
 
     /// The next piece: a whole chunk, or what is left; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<Arc<[u8]>>, ApiError> {
-        let filled = Phases::body(tokio::time::timeout(PIECE_READ_MAX, self.fill())).await;
+    /// `share` is charged for all the bytes that have arrived whenever more are awaited.
+    pub(crate) async fn next(
+        &mut self,
+        share: Option<&mut Share<'_>>,
+    ) -> Result<Option<Arc<[u8]>>, ApiError> {
+        let filled = Phases::body(tokio::time::timeout(PIECE_READ_MAX, self.fill(share))).await;
         filled.unwrap_or_else(|_| {
             let detail = format!(
                 "timed out after {PIECE_READ_MAX:?} waiting for the next {CHUNK_BYTES} bytes of the body"
@@ -54,9 +59,12 @@ impl Pieces {
         Ok((!piece.is_empty()).then_some(piece))
     }
 
-    async fn fill(&mut self) -> Result<(), ApiError> {
+    async fn fill(&mut self, mut share: Option<&mut Share<'_>>) -> Result<(), ApiError> {
         while self.piece.len() < CHUNK_BYTES {
             if self.rest.is_empty() {
+                if let Some(share) = &mut share {
+                    share.grow_to(usize::try_from(self.bytes).unwrap_or(usize::MAX))?;
+                }
                 let Some(data) = self.read_frame().await? else { return Ok(()) };
                 self.rest = data;
                 continue;
@@ -111,7 +119,7 @@ mod tests {
 
     async fn lengths(mut pieces: Pieces) -> Result<Vec<usize>, ErrorCode> {
         let mut lengths = Vec::new();
-        while let Some(piece) = pieces.next().await.map_err(|error| error.code())? {
+        while let Some(piece) = pieces.next(None).await.map_err(|error| error.code())? {
             lengths.push(piece.len());
         }
         Ok(lengths)
@@ -146,8 +154,8 @@ mod tests {
         let begun = tokio::time::Instant::now();
         let stalled = stream::iter(frames(&[CHUNK_BYTES, 1])).chain(stream::pending());
         let mut pieces = pieces(Body::from_stream(stalled), usize::MAX);
-        assert!(pieces.next().await.is_ok_and(|piece| piece.is_some()));
-        let error = pieces.next().await.expect_err("the rest never comes");
+        assert!(pieces.next(None).await.is_ok_and(|piece| piece.is_some()));
+        let error = pieces.next(None).await.expect_err("the rest never comes");
         assert_eq!((error.code(), begun.elapsed().as_secs()), (ErrorCode::RequestTimeout, 60));
         assert!(error.problem("id").retry_after_ms.is_some());
     }

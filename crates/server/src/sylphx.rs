@@ -5,24 +5,22 @@ use axum::body::{Body, to_bytes};
 use axum::http::{HeaderName, Method};
 use axum::response::Response;
 use millpond_api::name::Kind;
+use millpond_api::publish::DEFAULT_TOPIC;
 use millpond_api::sylphx::translate_resources;
 
 use crate::app::App;
 use crate::error::ApiError;
-use crate::extract::Environment;
+use crate::extract::Target;
 use crate::operations::{Handler, Operation};
 
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("sylphx-request-id");
 
-/// In Sylphx the default topic always exists, so it is created before a topic is read or updated.
-pub(crate) async fn prepare(
-    app: &App,
-    operation: &Operation,
-    environment: &Environment,
-) -> Result<(), ApiError> {
+/// In Sylphx the default topic always exists, so it is created before it is listed, read or updated.
+pub(crate) async fn prepare(app: &App, operation: &Operation, target: &Target<'_>) -> Result<(), ApiError> {
     let reads_topic = matches!(operation.handler, Handler::Resource(Kind::Topic, _))
-        && [Method::GET, Method::PATCH].contains(&operation.method);
-    if reads_topic { app.ensure_default_topic(environment).await } else { Ok(()) }
+        && [Method::GET, Method::PATCH].contains(&operation.method)
+        && target.parameters.get("topic").is_none_or(|topic| topic == DEFAULT_TOPIC);
+    if reads_topic { app.ensure_default_topic(&target.environment).await } else { Ok(()) }
 }
 
 /// Translates a successful response.

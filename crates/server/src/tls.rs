@@ -43,6 +43,12 @@ impl TlsFiles {
     }
 
     fn configure(&self, (chain, key): &Pem) -> Result<Arc<ServerConfig>, String> {
+        if chain.contains("PRIVATE KEY") && !key.contains("PRIVATE KEY") {
+            return Err(format!(
+                "tls-cert {} holds the private key: swap tls-cert and tls-key",
+                self.certificate.display()
+            ));
+        }
         let chain = certificates(chain, "tls-cert", &self.certificate)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| {
             format!("tls-key is {}, expected an unencrypted private key in PEM", self.key.display())
@@ -52,7 +58,7 @@ impl TlsFiles {
             builder.with_safe_default_protocol_versions().expect("the provider supports these versions");
         let mut config = builder.with_no_client_auth().with_single_cert(chain, key).map_err(|error| {
             format!(
-                "tls-key {} does not fit tls-cert {}: {error}",
+                "tls-key {} does not match the first certificate in tls-cert {}: {error}",
                 self.key.display(),
                 self.certificate.display()
             )

@@ -46,6 +46,7 @@ pub(crate) struct NewBackup {
     entries: Vec<Entry>,
     /// All environments when the backup began.
     all: Vec<String>,
+    has_all_keys: bool,
 }
 
 /// An environment in a backup.
@@ -69,19 +70,17 @@ impl NewBackup {
         }
         let all = shared.catalogue.names()?;
         make_private(&unfinished).map_err(of_file(format!("creating {}", unfinished.display())))?;
-        Ok(Self { shared, to: to.to_owned(), unfinished, entries: Vec::new(), all })
+        Ok(Self { shared, to: to.to_owned(), unfinished, entries: Vec::new(), all, has_all_keys: false })
     }
 
     fn next_name(&self) -> String {
         format!("{}.sqlite", self.entries.len() + 1)
     }
 
-    /// A backup of only some environments must not grant access to others, so it has only the keys bound to those.
     fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
         let has = |name: &String| self.entries.iter().any(|entry| entry.of.environment == *name);
         let mut keys = self.shared.catalogue.access_keys()?;
-        let is_whole = self.all.iter().all(has);
-        keys.retain(|key| is_whole || has(&key.parent));
+        keys.retain(|key| self.has_all_keys || has(&key.parent));
         Ok(keys)
     }
 
@@ -106,6 +105,10 @@ impl NewBackup {
 }
 
 impl Backup for NewBackup {
+    fn include_all_keys(&mut self) {
+        self.has_all_keys = true;
+    }
+
     fn environments(&self) -> Result<Vec<String>, StoreError> {
         Ok(self.all.clone())
     }

@@ -24,6 +24,7 @@ pub struct SqliteBackup {
     directory: PathBuf,
     entries: Vec<Entry>,
     access_keys: Vec<AccessKey>,
+    restores_all_keys: bool,
 }
 
 impl SqliteBackup {
@@ -33,7 +34,12 @@ impl SqliteBackup {
     /// `Unavailable`: it cannot be read. `Corrupt`: it is no backup, or one of another version.
     pub fn open(directory: &Path) -> Result<Self, StoreError> {
         let (entries, access_keys) = manifest(directory)?;
-        Ok(Self { directory: directory.to_owned(), entries, access_keys })
+        Ok(Self { directory: directory.to_owned(), entries, access_keys, restores_all_keys: false })
+    }
+
+    /// Makes a restore add every access key, including those for an org, a project or the whole server.
+    pub fn include_all_keys(&mut self) {
+        self.restores_all_keys = true;
     }
 
     /// The environments in it.
@@ -60,7 +66,7 @@ impl SqliteFactory {
     /// Puts environments of a backup in place of what the data directory has under their names, all of them or none. What
     /// is given from then on is of incarnations above `after`. `done` is told of each that was copied.
     ///
-    /// Restoring every environment adds all the backup's access keys. Restoring some adds only the keys bound to those.
+    /// Adds the access keys that are bound to these environments, or all after [`SqliteBackup::include_all_keys`].
     /// A key that is revoked in either place stays revoked.
     ///
     /// # Errors
@@ -84,8 +90,10 @@ impl SqliteFactory {
         let files = std::mem::take(&mut new.files);
         let named: Vec<(&str, &str)> =
             environments.iter().map(String::as_str).zip(files.iter().map(String::as_str)).collect();
-        let is_whole = backup.environments().all(|of| environments.contains(&of.environment));
-        let keys = backup.access_keys.iter().filter(|key| is_whole || environments.contains(&key.parent));
+        let keys = backup
+            .access_keys
+            .iter()
+            .filter(|key| backup.restores_all_keys || environments.contains(&key.parent));
         for file in self.shared().catalogue.replace(&named, &keys.collect::<Vec<_>>())? {
             self.remove_files(&file);
         }

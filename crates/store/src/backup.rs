@@ -55,6 +55,10 @@ pub trait Backup: Send {
     /// `Unavailable`, `Full`; `Corrupt` if the copy, and therefore its source, is inconsistent.
     fn add(&mut self, environment: &str) -> Result<BackedUp, StoreError>;
 
+    /// Marks this as a backup of the whole server, which holds every access key. Otherwise it holds only the keys
+    /// that are bound to its environments, so that it grants no access to others.
+    fn include_all_keys(&mut self) {}
+
     /// Publishes the backup.
     ///
     /// # Errors

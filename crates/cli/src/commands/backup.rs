@@ -108,6 +108,9 @@ impl Backup {
             .detail(known)
             .advise("choose one of the environments above, or omit --environment for all"));
         }
+        if self.environments.is_empty() {
+            backup.include_all_keys();
+        }
         let names = if self.environments.is_empty() { &known } else { &self.environments };
         let bar = progress::of_pages();
         let mut environments = Vec::new();

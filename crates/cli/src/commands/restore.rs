@@ -67,7 +67,7 @@ impl Restore {
     pub(crate) async fn run(&self) -> Outcome {
         let failed = |error: StoreError| store_failure(WHAT, &error);
         let after = self.after.map(incarnation).transpose()?.unwrap_or_default();
-        let backup = wiring::open_backup(&self.from).map_err(|error| {
+        let mut backup = wiring::open_backup(&self.from).map_err(|error| {
             match self.from.join("backup.json").try_exists() {
                 _ if self.from.is_file() => {
                     failed(error).advise("a backup is a directory; load an export with `millpond import`")
@@ -77,6 +77,9 @@ impl Restore {
                 _ => failed(error),
             }
         })?;
+        if self.environments.is_empty() {
+            backup.include_all_keys();
+        }
         let held: Vec<&BackedUp> = backup.environments().collect();
         let names: Vec<String> = if self.environments.is_empty() {
             held.iter().map(|of| of.environment.clone()).collect()

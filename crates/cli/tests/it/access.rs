@@ -99,6 +99,26 @@ fn a_restore_brings_back_keys_but_undoes_no_revocation() {
 }
 
 #[test]
+fn selecting_the_only_environment_does_not_carry_server_wide_keys() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = start(&mut serve(&directory.path().join("data")));
+    let [bound, _] = create_key(&server, "admin");
+    server.json_one("key-create", &["--scope", "admin", "--parent", "*"]);
+    let only = ["--environment", "orgs/default/projects/default/envs/default"];
+    for (case, (in_backup, in_restore, count)) in
+        [(&only[..], &[][..], 1), (&[], &only, 1), (&[], &[], 2)].into_iter().enumerate()
+    {
+        let backup = server.json_one("backup", in_backup)["directory"].as_str().expect("a path").to_owned();
+        let target = directory.path().join(case.to_string());
+        let restored =
+            run(millpond().args(["restore", "--from", &backup, "--data-dir"]).arg(&target).args(in_restore));
+        assert!(restored.status.success(), "{restored:?}");
+        let keys = start(&mut serve(&target)).json("key-list", &[]);
+        assert!(keys.len() == count && keys.iter().any(|key| key["key_id"] == bound), "{case}: {keys:?}");
+    }
+}
+
+#[test]
 fn environments_are_created_listed_and_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
     let server = start(&mut serve(directory.path()));

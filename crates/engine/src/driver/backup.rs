@@ -121,18 +121,20 @@ impl Shared {
         if let Some(name) = environments.iter().find(|name| !known.contains(name)) {
             return Err(EngineError::EnvironmentNotFound(name.clone()));
         }
+        if environments.is_empty() {
+            backup.include_all_keys();
+        }
         let names = if environments.is_empty() { known } else { environments.to_vec() };
         let (mut backed_up, total) = (Vec::new(), names.len());
         for (done, name) in names.into_iter().enumerate() {
-            let mut steps = self.begin_copy(&name, backup.next_file()).await?;
-            let mut is_whole = false;
-            while let Some(step) = steps.recv().await {
-                let copy = step.map_err(|error| unavailable(&error))?;
-                is_whole = copy.pages_left == 0;
-                progress(BackupProgress { environment: name.clone(), done, total, copy });
-            }
-            if !is_whole {
-                return Err(EngineError::Unavailable(format!("{name} was closed during the backup")));
+            let report = |copy| progress(BackupProgress { environment: name.clone(), done, total, copy });
+            if let Err(error) = self.copy(&name, backup.next_file(), report).await {
+                if !environments.is_empty() || !self.was_deleted(&name).await {
+                    return Err(error);
+                }
+                // A backup of everything goes on without it. The next copy reuses the file name.
+                let _: std::io::Result<()> = std::fs::remove_file(backup.next_file());
+                continue;
             }
             let added = apart(backup, move |backup| backup.add(&name)).await?;
             backed_up.push(added.1);
@@ -141,6 +143,33 @@ impl Shared {
         let finished = aside(move || backup.finish()).await?;
         finished.map_err(|error| unavailable(&error))?;
         Ok(backed_up)
+    }
+
+    async fn copy(
+        self: &Arc<Self>,
+        name: &str,
+        to: PathBuf,
+        mut report: impl FnMut(CopyProgress),
+    ) -> Result<(), EngineError> {
+        let mut steps = self.begin_copy(name, to).await?;
+        let mut is_whole = false;
+        while let Some(step) = steps.recv().await {
+            let copy = step.map_err(|error| unavailable(&error))?;
+            is_whole = copy.pages_left == 0;
+            report(copy);
+        }
+        if is_whole {
+            Ok(())
+        } else {
+            Err(EngineError::Unavailable(format!("{name} was closed during the backup")))
+        }
+    }
+
+    async fn was_deleted(self: &Arc<Self>, name: &str) -> bool {
+        match self.slot(name).await {
+            Ok(slot) => slot.is_deleted(),
+            Err(error) => matches!(error, EngineError::EnvironmentNotFound(_)),
+        }
     }
 
     /// Opens an environment and has it copied; the steps are told as they are made.

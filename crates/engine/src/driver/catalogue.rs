@@ -121,7 +121,11 @@ impl Shared {
     }
 
     /// Closes and deletes an environment on a thread of its own, which finishes even if the caller goes away.
-    pub(crate) async fn delete_environment(self: &Arc<Self>, environment: &str) -> Result<(), EngineError> {
+    pub(crate) async fn delete_environment(
+        self: &Arc<Self>,
+        environment: &str,
+        force: bool,
+    ) -> Result<bool, EngineError> {
         if self.is_closing() {
             return Err(EngineError::ShuttingDown);
         }
@@ -131,16 +135,16 @@ impl Shared {
         }
         let (sender, receiver) = oneshot::channel();
         let shared = Arc::clone(self);
-        super::pools::start("delete", move || drop(sender.send(shared.close_and_delete(&slot))));
+        super::pools::start("delete", move || drop(sender.send(shared.close_and_delete(&slot, force))));
         receiver.await.unwrap_or(Err(EngineError::ShuttingDown))
     }
 
-    fn close_and_delete(&self, slot: &Arc<Slot>) -> Result<(), EngineError> {
+    fn close_and_delete(&self, slot: &Arc<Slot>, force: bool) -> Result<bool, EngineError> {
         let (sender, closed) = oneshot::channel();
         slot.close(sender);
         // An error means that the slot is gone, and so closed.
         let _ = closed.blocking_recv();
-        let deleted = self.factory.delete_environment(&slot.name);
+        let deleted = self.delete_closed(&slot.name, force);
         // Also after an error: the next request asks the store whether the environment still exists.
         let mut slots = lock(&self.slots);
         let mut known = lock(&self.catalogue.known);
@@ -150,6 +154,18 @@ impl Shared {
         drop((known, slots));
         self.closed.forget(&slot.name);
         self.notify_pushers(&slot.name, PushNotice::Triggers);
-        deleted.map(drop).map_err(|error| unavailable(&error))
+        deleted.map_err(|error| unavailable(&error))
+    }
+
+    /// Emptiness is checked here, where no command can be running.
+    fn delete_closed(&self, name: &str, force: bool) -> Result<bool, StoreError> {
+        if !force {
+            let (store, opened) = self.factory.open(name)?;
+            store.close()?;
+            if opened.queues.iter().any(|(queue, _)| !queue.deleted) {
+                return Ok(false);
+            }
+        }
+        self.factory.delete_environment(name).map(|_| true)
     }
 }

@@ -156,3 +156,22 @@ async fn what_an_import_has_not_finished_is_not_served() {
     let refused = world.engine.submit(ENVIRONMENT, send("mail", "x")).await.expect_err("it is refused");
     assert!(matches!(&refused, EngineError::Corrupt(why) if why.contains("import")), "{refused}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_everything_goes_on_without_an_environment_that_is_deleted_meanwhile() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let world = World::over(sqlite(&directory.path().join("data"))).await;
+    let [deleted, last] = ["orgs/z/projects/z/envs/a", "orgs/z/projects/z/envs/b"];
+    for name in [deleted, last] {
+        world.engine.create_environment(name).await.expect("it is created");
+    }
+    let mut deletion = Some(world.engine.delete_environment(deleted, true));
+    let mut delete = |_| {
+        let Some(deletion) = deletion.take() else { return };
+        let done = tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(deletion));
+        assert!(done.expect("it is deleted"));
+    };
+    let made =
+        world.engine.back_up(&directory.path().join("backup"), &[], &mut delete).await.expect("it is made");
+    assert_eq!(made.iter().map(|of| &*of.environment).collect::<Vec<_>>(), [ENVIRONMENT, last]);
+}

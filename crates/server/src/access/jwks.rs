@@ -6,6 +6,7 @@
 
 use std::error::Error;
 use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::http::Uri;
@@ -19,7 +20,6 @@ use jsonwebtoken::DecodingKey;
 use jsonwebtoken::jwk::Jwk;
 use millpond_api::ErrorCode;
 use serde_json::Value;
-use tokio::sync::Mutex;
 
 use super::OidcSettings;
 use crate::error::ApiError;
@@ -64,13 +64,13 @@ pub(super) struct Jwks {
     source: KeySource,
     http: Client<HttpsConnector<HttpConnector>, Empty<Bytes>>,
     cached: Mutex<Cached>,
+    /// The monotonic time before which the keys are not read again. It is locked during a read.
+    retry_at: tokio::sync::Mutex<Duration>,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Cached {
-    keys: SigningKeys,
-    /// The monotonic times before which the keys are not read again: in any case, and for a known key.
-    retry_at: Duration,
+    keys: Arc<SigningKeys>,
     refresh_at: Duration,
 }
 
@@ -80,36 +80,48 @@ impl Jwks {
         let http = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(0)
             .build(connector.enable_http1().build());
-        Self { source, http, cached: Mutex::default() }
+        Self { source, http, cached: Mutex::default(), retry_at: tokio::sync::Mutex::default() }
     }
 
     /// Returns the keys with this ID, or all keys if the token names none.
     pub(super) async fn keys_for(
-        &self,
+        self: &Arc<Self>,
         id: Option<&str>,
         now: Duration,
     ) -> Result<Vec<DecodingKey>, ApiError> {
         let fits =
             |(own, _): &&(Option<String>, DecodingKey)| id.is_none() || own.is_none() || own.as_deref() == id;
-        let mut cached = self.cached.lock().await;
-        let is_wanted = now >= cached.refresh_at || !cached.keys.iter().any(|key| fits(&key));
-        if is_wanted && now >= cached.retry_at {
-            cached.retry_at = now + RETRY_AFTER;
-            match tokio::time::timeout(READ_MAX, self.read()).await.unwrap_or_else(|late| Err(late.into())) {
-                Ok(keys) => (cached.keys, cached.refresh_at) = (keys, now + REFRESH_AFTER),
-                Err(error) => {
-                    let causes =
-                        std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
-                    let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
-                    tracing::warn!(error, "cannot read the OIDC issuer's signing keys");
-                }
-            }
+        let current = || self.cached.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut cached = current();
+        if now >= cached.refresh_at || !cached.keys.iter().any(|key| fits(&key)) {
+            // In a task, so that a client that disconnects cannot cancel the read that others are waiting for.
+            let _ = tokio::spawn(Arc::clone(self).refresh(now)).await;
+            cached = current();
         }
         if cached.keys.is_empty() {
             let detail = "the OIDC issuer's signing keys are unavailable; see the server log".to_owned();
             return Err(ApiError::retryable(ErrorCode::StorageUnavailable, detail));
         }
         Ok(cached.keys.iter().filter(fits).map(|(_, key)| key.clone()).collect())
+    }
+
+    async fn refresh(self: Arc<Self>, now: Duration) {
+        let mut retry_at = self.retry_at.lock().await;
+        if now < *retry_at {
+            return;
+        }
+        *retry_at = now + RETRY_AFTER;
+        match tokio::time::timeout(READ_MAX, self.read()).await.unwrap_or_else(|late| Err(late.into())) {
+            Ok(keys) => {
+                let cached = Cached { keys: Arc::new(keys), refresh_at: now + REFRESH_AFTER };
+                *self.cached.lock().unwrap_or_else(PoisonError::into_inner) = cached;
+            }
+            Err(error) => {
+                let causes = std::iter::successors(Some(&*error as &dyn Error), |error| (*error).source());
+                let error = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
+                tracing::warn!(error, "cannot read the OIDC issuer's signing keys");
+            }
+        }
     }
 
     async fn read(&self) -> Result<SigningKeys, Failure> {
@@ -137,7 +149,7 @@ impl Jwks {
 
 fn read_file(path: &str) -> Result<SigningKeys, Failure> {
     let text = crate::config::read_text(path.as_ref())?;
-    signing_keys(&serde_json::from_str(&text)?)
+    signing_keys(&serde_json::from_str(&text).map_err(|error| format!("invalid JSON: {error}"))?)
 }
 
 /// Skips the keys that are not for signatures or cannot be decoded, as RFC 7517 asks.

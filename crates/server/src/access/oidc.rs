@@ -67,13 +67,13 @@ impl OidcSettings {
 
 pub(super) struct Oidc {
     settings: OidcSettings,
-    jwks: Jwks,
+    jwks: Arc<Jwks>,
     verified: Cache<SecretHash, (Duration, Arc<Caller>)>,
 }
 
 impl Oidc {
     pub(super) fn new(settings: OidcSettings) -> Self {
-        let jwks = Jwks::new(KeySource::of(&settings), &settings.trust);
+        let jwks = Arc::new(Jwks::new(KeySource::of(&settings), &settings.trust));
         Self { settings, jwks, verified: Cache::new(VERIFIED_TOKENS_MAX) }
     }
 

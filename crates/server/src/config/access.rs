@@ -134,6 +134,9 @@ fn admin_key(given: Option<Secret>, file: Option<&Path>) -> Result<Option<Secret
         _ if !key.bytes().all(|byte| byte.is_ascii_graphic()) => {
             "contains whitespace or non-ASCII characters".to_owned()
         }
+        _ if key.starts_with(['"', '\'']) || key.starts_with("MILLPOND_ADMIN_KEY=") => {
+            "starts with a quote or a variable name".to_owned()
+        }
         length if !ADMIN_KEY_CHARS.contains(&length) => format!("has {length} characters"),
         _ => return Ok(Some(Secret(key.to_owned()))),
     };
@@ -143,7 +146,10 @@ fn admin_key(given: Option<Secret>, file: Option<&Path>) -> Result<Option<Secret
     ))
 }
 
-/// Reads a UTF-8 file, without the byte order mark that some editors add.
+/// Reads a UTF-8 file without the byte order marks that some editors add. A concatenated file may have several.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    Ok(std::fs::read_to_string(path)?.trim_start_matches('\u{feff}').to_owned())
+    let text = String::from_utf8(std::fs::read(path)?);
+    let text =
+        text.map_err(|_| io::Error::other("expected UTF-8 text, not UTF-16 or a binary format such as DER"))?;
+    Ok(text.replace('\u{feff}', ""))
 }

@@ -80,18 +80,20 @@ async fn delete_environment(app: &App, environment: &Environment, force: bool) -
     if app.configured_environments().any(|own| own.text == *name) {
         return refuse("is the server's default environment or that of a Vercel region");
     }
-    if !force && !is_empty(app, environment).await? {
-        return refuse("has queues or topics; use force to delete them with it");
+    let not_empty = || refuse("has queues or topics; use force to delete them with it");
+    // Also fails if it does not exist. The engine checks again, but by then the keys are revoked.
+    if !is_empty(app, environment).await? && !force {
+        return not_empty();
     }
     // First, so that no failure can leave a key that would open a later environment of the same name.
     if let Some(keyring) = app.access.keyring() {
         keyring.revoke(|key| key.parent == *name).await?;
     }
-    app.engine.delete_environment(name).await?;
+    let is_deleted = app.engine.delete_environment(name, force).await?;
     if let Some(pushes) = &app.pushes {
         pushes.changed(name).await;
     }
-    Ok(())
+    if is_deleted { Ok(()) } else { not_empty() }
 }
 
 async fn is_empty(app: &App, environment: &Environment) -> Result<bool, ApiError> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes};
 use axum::http::Method;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use millpond_engine::{Engine, EngineSettings};
 use millpond_server::{AccessControl, CONNECTIONS};
 use millpond_test_stores::new_store;
@@ -130,6 +131,44 @@ async fn deleting_an_environment_removes_its_data_and_revokes_its_keys() {
 }
 
 #[tokio::test]
+async fn a_deletion_that_finds_nothing_or_finds_data_changes_nothing() {
+    let locked = Locked::start().await;
+    let key = locked.key(json!({ "scopes": ["events:write"], "parent": OTHER })).await;
+    assert_eq!(locked.bare(ADMIN, &format!("DELETE /v1/{OTHER}?force=true")).await.status, 404);
+    locked.create_other().await;
+    locked.bare(&key, "POST /v1/queues?queue_id=q").await.ok();
+    // As if the queue had been created just after the handler's own check.
+    assert!(!locked.server.engine.delete_environment(OTHER, false).await.expect("it is checked"));
+    locked.bare(&key, "DELETE /v1/queues/q").await.ok();
+    locked.bare(ADMIN, &format!("DELETE /v1/{OTHER}")).await.ok();
+}
+
+#[tokio::test]
+async fn stalled_sends_without_a_length_are_charged_only_for_their_bytes() {
+    let locked = Locked::start().await;
+    let bearer = format!("Bearer {ADMIN}");
+    let headers = [
+        ("authorization", &*bearer),
+        ("ce-specversion", "1.0"),
+        ("ce-id", "1"),
+        ("ce-source", "/s"),
+        ("ce-type", "t"),
+    ];
+    let mut sends = Vec::new();
+    for _ in 0..200 {
+        let body = stream::iter([std::io::Result::Ok(Bytes::from("x"))]).chain(stream::pending());
+        let mut send = Box::pin(locked.server.call(
+            Method::POST,
+            "/v1/queues/q:send",
+            &headers,
+            Body::from_stream(body),
+        ));
+        assert!(send.as_mut().now_or_never().is_none(), "send {} was refused", sends.len());
+        sends.push(send);
+    }
+}
+
+#[tokio::test]
 async fn a_rate_limit_applies_to_one_key_and_says_when_to_retry() {
     let locked = Locked::start().await;
     let limited = locked.key(json!({ "scopes": ["events:read"], "rate_limit": 2 })).await;
@@ -153,7 +192,7 @@ async fn a_refused_request_is_answered_without_reading_its_body() {
     let locked = Locked::start().await;
     let reader = format!("Bearer {}", locked.key(json!({ "scopes": ["events:read"] })).await);
     for (authorization, status) in [("Bearer wrong", 401), (&reader, 403)] {
-        let body = futures_util::stream::poll_fn(|_| -> std::task::Poll<Option<std::io::Result<Bytes>>> {
+        let body = stream::poll_fn(|_| -> std::task::Poll<Option<std::io::Result<Bytes>>> {
             panic!("the body was read")
         });
         let headers = [("authorization", authorization), ("content-type", "application/json")];
