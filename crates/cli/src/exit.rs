@@ -130,9 +130,11 @@ fn advice(error: &Error) -> Option<String> {
         Error::Unanswered { .. } => {
             Some("check whether the request took effect before retrying; see also the server log".to_owned())
         }
+        Error::Unexpected { reason, .. } if reason.contains("serves TLS") => Some("use https:// in --server or MILLPOND_URL".to_owned()),
         Error::Unexpected { .. } => {
             Some("check that --server or MILLPOND_URL is the address of a Millpond server".to_owned())
         }
+        Error::Unreachable { reason, .. } if reason.contains("certificate expired") => Some("renew the server's certificate".to_owned()),
         Error::Unreachable { reason, .. } if reason.contains("certificate") => {
             Some("use a host name that the certificate covers; for a private authority, pass --ca-file or set MILLPOND_CA_FILE".to_owned())
         }
@@ -159,13 +161,15 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
             "use a key with that access; an admin creates one with `millpond key create`"
         }
         ErrorCode::EventConflict => "give the new event its own --id",
-        ErrorCode::EventNotFound => "list events with `millpond event list`",
+        ErrorCode::EventNotFound => "use the UID (evt_…) that `millpond event list` shows",
         ErrorCode::KeyNotFound => "list keys with `millpond key list`",
         ErrorCode::RateLimited => "slow down, or use a key with a higher --rate-limit",
         ErrorCode::SubscriptionAlreadyExists => "change it with `millpond subscription update`",
         ErrorCode::SubscriptionNotFound => "list subscriptions with `millpond subscription list`",
         ErrorCode::DeploymentNotFound => "list deployments with `millpond deployment list`",
-        ErrorCode::EnvironmentNotFound => "check --environment or MILLPOND_ENVIRONMENT",
+        ErrorCode::EnvironmentNotFound => {
+            "list environments with `millpond environment list`, and check --environment or MILLPOND_ENVIRONMENT"
+        }
         ErrorCode::EtagMismatch => {
             "review the current state, for example with `millpond queue show`, and retry with its etag"
         }
@@ -178,7 +182,7 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
             "use another --idempotency-key, or repeat the original request exactly"
         }
         ErrorCode::InvalidField | ErrorCode::MissingField | ErrorCode::UnknownField => {
-            "fix the field; see docs/reference/queues.md, docs/reference/topics.md and docs/reference/triggers.md for valid values"
+            "fix the field; see docs/reference/queues.md, or topics.md, events.md, triggers.md or access.md beside it"
         }
         ErrorCode::MessageNotFound => {
             "check the queue and ID; the message may have been acked or deleted, or have expired"

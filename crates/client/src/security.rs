@@ -34,7 +34,12 @@ impl Security {
 
     /// Returns the `Authorization` header, if there is a key.
     pub(crate) fn authorization(&self) -> Result<Option<HeaderValue>, Error> {
-        let Some(key) = self.api_key.as_deref().map(str::trim).filter(|key| !key.is_empty()) else {
+        let Some(key) = self
+            .api_key
+            .as_deref()
+            .map(|key| key.trim_start_matches('\u{feff}').trim())
+            .filter(|key| !key.is_empty())
+        else {
             return Ok(None);
         };
         let header = HeaderValue::try_from(format!("Bearer {key}")).ok();
@@ -59,8 +64,9 @@ impl Security {
                 expected,
             };
             let pem = std::fs::read(path).map_err(|_| refuse("a readable file"))?;
-            let pem = pem.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&pem);
-            let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
+            // Concatenated files may each start with a byte order mark.
+            let pem = String::from_utf8_lossy(&pem).replace('\u{feff}', "");
+            let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
             if !matches!(roots.add_parsable_certificates(certificates.unwrap_or_default()), (1.., 0)) {
                 return Err(refuse("one or more certificates in PEM"));
             }

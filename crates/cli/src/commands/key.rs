@@ -63,13 +63,19 @@ impl Create {
         let mut new = NewKey::with_scopes(&self.scopes);
         new.parent = self.parent.as_deref().or(self.common.connection.environment()).map(str::to_owned);
         (new.display_name, new.ttl, new.rate_limit) = (self.name.clone(), self.ttl, self.rate_limit);
-        let created = self.common.client()?.create_key(&new).await;
+        let client = self.common.client()?;
+        let created = client.create_key(&new).await;
         let created = created.map_err(|error| {
             Failure::call_in_state("create a key", &error, "see docs/guides/secure-a-server.md")
         })?;
         if !self.common.format.json {
             let key = &created.key;
             tell(&format!("created {} for {}; its secret is shown only once", key.key_id, key.parent));
+        }
+        if let Some(parent) = new.parent.filter(|parent| parent.contains("/envs/"))
+            && client.list_environments().await.is_ok_and(|names| !names.contains(&parent))
+        {
+            tell(&format!("warning: {parent} does not exist; create it with `millpond environment create`"));
         }
         self.common.format.show(&created, || created.secret.clone())?;
         Ok(Exit::Done)

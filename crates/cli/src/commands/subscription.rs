@@ -2,7 +2,8 @@
 
 use clap::{Args, Subcommand};
 use millpond_client::{
-    DeleteQueue, NewSubscription, QueueQuery, Subscription, SubscriptionSpec, SubscriptionUpdate,
+    Client, DeleteQueue, Error, NewSubscription, QueueQuery, Subscription, SubscriptionSpec,
+    SubscriptionUpdate,
 };
 use serde_json::json;
 
@@ -41,11 +42,11 @@ impl SubscriptionCommand {
 #[derive(Debug, Args)]
 struct Filter {
     /// Event type to match, or a prefix ending in *; can be repeated; '*' matches all
-    #[arg(long = "type", value_name = "TYPE")]
+    #[arg(long = "type", value_delimiter = ',', value_name = "TYPE")]
     types: Option<Vec<String>>,
 
     /// Source to match exactly; can be repeated; '' matches all
-    #[arg(long = "source", value_name = "SOURCE")]
+    #[arg(long = "source", value_delimiter = ',', value_name = "SOURCE")]
     sources: Option<Vec<String>>,
 }
 
@@ -118,19 +119,22 @@ fn columns(subscription: &Subscription) -> [String; 6] {
     ]
 }
 
-async fn list(common: &Common) -> Outcome {
-    let client = common.client()?;
+/// Returns every subscription of the environment.
+pub(super) async fn all(client: &Client) -> Result<Vec<Subscription>, Error> {
     let mut query = QueueQuery { page_size: Some(PAGE), ..QueueQuery::default() };
     let mut all = Vec::new();
     loop {
-        let page = client.list_subscriptions(&query).await;
-        let page = page.map_err(|error| Failure::call("list subscriptions", &error))?;
+        let page = client.list_subscriptions(&query).await?;
         all.extend(page.subscriptions);
         query.page_token = page.next_page_token;
         if query.page_token.is_empty() {
-            break;
+            return Ok(all);
         }
     }
+}
+
+async fn list(common: &Common) -> Outcome {
+    let all = all(&common.client()?).await.map_err(|error| Failure::call("list subscriptions", &error))?;
     let mut table = Table::new(&["SUBSCRIPTION", "TOPIC", "QUEUE", "TYPES", "SOURCES", "STATE", "PENDING"]);
     for subscription in &all {
         table.row([subscription.id().to_owned()].into_iter().chain(columns(subscription)));

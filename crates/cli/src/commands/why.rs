@@ -1,11 +1,11 @@
 //! `millpond why`: explains why a queue or group is not delivering, suggests a fix and reports dead letters.
 
 use clap::Args;
-use millpond_client::{Client, Why as Reason};
+use millpond_client::{Client, Queue, Why as Reason};
 use serde::Serialize;
 
-use super::Common;
 use super::reader::{GroupArguments, Reader};
+use super::{Common, subscription};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, safe};
 
@@ -49,28 +49,39 @@ impl Why {
             Reader::Queue(queue) => (Some(queue.as_str()), None, None),
         };
         let answer = Answer { queue, topic, group, why: &why, advice: advice(&reader, &why.reason) };
-        let dead = if self.common.format.json { None } else { dead_letters(&client, &reader, &why).await? };
-        self.common.format.show(&answer, || {
-            std::iter::once(sentence(&reader, &why)).chain(dead).collect::<Vec<_>>().join("\n")
-        })?;
+        let mut lines = vec![sentence(&reader, &why)];
+        if let (false, Reader::Queue(queue)) = (self.common.format.json, &reader) {
+            let found = client.get_queue(queue).await;
+            let found = found.map_err(|error| Failure::call(&format!("read queue {queue}"), &error))?;
+            let notes = notes(&client, queue, &found, &why).await;
+            lines.extend(notes.iter().map(|note| format!("{}: {note}", reader.called())));
+        }
+        self.common.format.show(&answer, || lines.join("\n"))?;
         Ok(Exit::Done)
     }
 }
 
-/// Returns a line with the dead-letter count. The server's reason omits it because dead letters do not block
-/// delivery.
-async fn dead_letters(client: &Client, reader: &Reader, why: &Reason) -> Outcome<Option<String>> {
-    let Reader::Queue(queue) = reader else { return Ok(None) };
-    if why.reason == "all_dead" {
-        return Ok(None);
+/// Returns where missing messages may be. The server's reason omits this because none of it blocks delivery.
+async fn notes(client: &Client, id: &str, queue: &Queue, why: &Reason) -> Vec<String> {
+    let mut notes = Vec::new();
+    if queue.status.dead_letter_count > 0 && why.reason != "all_dead" {
+        notes.push(format!(
+            "{}: `millpond dead list {id}`",
+            count_of(queue.status.dead_letter_count, "dead letter")
+        ));
     }
-    let looked_at = client.get_queue(queue).await;
-    let looked_at = looked_at.map_err(|error| Failure::call(&format!("read queue {queue}"), &error))?;
-    let dead = match looked_at.status.dead_letter_count {
-        0 => return Ok(None),
-        count => count_of(count, "dead letter"),
-    };
-    Ok(Some(format!("{}: {dead}: `millpond dead list {queue}`", reader.called())))
+    if let (Some(name), "empty") = (&queue.spec.dead_letter_queue, why.reason.as_str()) {
+        let other = name.rsplit('/').next().unwrap_or_default();
+        notes.push(format!("failed messages move to the queue {other}: `millpond peek {other}`"));
+    }
+    // An older server has no subscriptions, and the diagnosis stands without them.
+    for own in subscription::all(client).await.unwrap_or_default() {
+        if own.spec.paused == Some(true) && own.spec.queue.as_ref() == Some(&queue.name) {
+            let id = own.id();
+            notes.push(format!("subscription {id} is paused and skips events: `millpond subscription update {id} --paused false`"));
+        }
+    }
+    notes
 }
 
 fn asked(reader: &Reader) -> String {

@@ -11,10 +11,13 @@ fn a_published_event_reaches_the_queue_of_its_subscription() {
     server.run(&["queue", "create", "mail"]).done();
     server.json_one(
         "subscription-create",
-        &["receipts", "--queue", "mail", "--type", "order.*", "--source", "/shop"],
+        &["receipts", "--queue", "mail", "--type", "order.*,refund", "--source", "/shop"],
     );
     let updated = server.json_one("subscription-update", &["receipts", "--source", ""]);
-    assert_eq!((&updated["spec"]["types"], &updated["spec"]["sources"]), (&json!(["order.*"]), &json!([])));
+    assert_eq!(
+        (&updated["spec"]["types"], &updated["spec"]["sources"]),
+        (&json!(["order.*", "refund"]), &json!([]))
+    );
     assert_eq!(server.json_one("subscription-show", &["receipts"]), updated);
     assert_eq!(server.json("subscription-list", &[]), [updated]);
 
@@ -36,6 +39,8 @@ fn a_published_event_reaches_the_queue_of_its_subscription() {
     assert_eq!(server.json("event-list", &[]).len(), 2);
     assert_eq!(server.json("event-list", &["--topic", "default", "--filter", r#"type = "order.*""#]), [paid]);
     assert_eq!(server.json_one("peek", &["mail"])["event"]["id"], "7");
+    server.run(&["subscription", "update", "receipts", "--paused", "true"]).done();
+    assert!(server.run(&["why", "mail"]).done().contains("subscription receipts is paused"));
     server.json_one("subscription-delete", &["receipts", "--yes"]);
     server.run(&["subscription", "show", "receipts"]).failed(1);
 }
