@@ -131,14 +131,14 @@ async fn measure(options: &Options, feature: Feature) -> anyhow::Result<Value> {
         let [without, with] = &pair;
         rounds.push([
             without.per_second(),
-            with.per_second() / without.per_second(),
-            with.cpu_per_message() / without.cpu_per_message(),
+            100.0 * with.per_second() / without.per_second(),
+            100.0 * with.cpu_per_message() / without.cpu_per_message(),
         ]);
     }
     let summary =
         |at: usize| Summary::of(rounds.iter().map(|round| round[at]).collect()).map(|summary| summary.json());
     Ok(
-        json!({ "baseline_per_second": summary(0), "throughput_ratio": summary(1), "server_cpu_ratio": summary(2) }),
+        json!({ "baseline_per_second": summary(0), "throughput_percent": summary(1), "server_cpu_percent": summary(2) }),
     )
 }
 

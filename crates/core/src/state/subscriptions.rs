@@ -1,19 +1,18 @@
 //! An environment's subscriptions, indexed by topic, event type and source.
 //!
-//! Matching looks up the candidates by type and by source and checks the smaller set, so subscriptions that
-//! cannot match cost nothing.
+//! Each subscription has a slot, and each type and source maps to a bit set of slots. Matching intersects those
+//! sets, so it never visits a subscription that does not match.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::event::SubscriptionSpec;
 use crate::record::SubscriptionRow;
-
-type Ids = BTreeSet<Box<str>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
-    rows: BTreeMap<Box<str>, Arc<SubscriptionRow>>,
+    /// The slot of each ID.
+    slots: BTreeMap<Box<str>, usize>,
+    rows: Vec<Option<Arc<SubscriptionRow>>>,
     /// The subscriptions that are not paused, by topic ID.
     topics: BTreeMap<Box<str>, Filters>,
 }
@@ -27,18 +26,18 @@ struct Filters {
     sources: Index,
 }
 
+/// A bit set of slots for each key.
 #[derive(Debug, Default)]
-struct Index(BTreeMap<Box<str>, Ids>);
+struct Index(BTreeMap<Box<str>, Vec<u64>>);
 
 impl Index {
-    fn set(&mut self, key: &str, id: &str, present: bool) {
-        let ids = self.0.entry(key.into()).or_default();
-        if present {
-            ids.insert(id.into());
-        } else {
-            ids.remove(id);
+    fn set(&mut self, key: &str, slot: usize, present: bool) {
+        let words = self.0.entry(key.into()).or_default();
+        words.resize(words.len().max(slot / 64 + 1), 0);
+        if let Some(word) = words.get_mut(slot / 64) {
+            *word = *word & !(1 << (slot % 64)) | u64::from(present) << (slot % 64);
         }
-        if ids.is_empty() {
+        if words.iter().all(|word| *word == 0) {
             self.0.remove(key);
         }
     }
@@ -46,15 +45,20 @@ impl Index {
 
 impl Subscriptions {
     pub(crate) fn get(&self, id: &str) -> Option<&Arc<SubscriptionRow>> {
-        self.rows.get(id)
+        self.at(*self.slots.get(id)?)
+    }
+
+    fn at(&self, slot: usize) -> Option<&Arc<SubscriptionRow>> {
+        self.rows.get(slot)?.as_ref()
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.rows.len()
+        self.slots.len()
     }
 
+    /// Iterates in the order of the IDs.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<SubscriptionRow>> {
-        self.rows.values()
+        self.slots.values().filter_map(|slot| self.at(*slot))
     }
 
     /// Returns the IDs of a topic's subscriptions, including paused ones.
@@ -68,17 +72,24 @@ impl Subscriptions {
 
     pub(crate) fn put(&mut self, row: Arc<SubscriptionRow>) {
         self.remove(&row.id);
-        self.index(&row, true);
-        self.rows.insert(row.id.clone(), row);
-    }
-
-    pub(crate) fn remove(&mut self, id: &str) {
-        if let Some(row) = self.rows.remove(id) {
-            self.index(&row, false);
+        let slot = self.rows.iter().position(Option::is_none).unwrap_or(self.rows.len());
+        self.index(&row, slot, true);
+        self.slots.insert(row.id.clone(), slot);
+        match self.rows.get_mut(slot) {
+            Some(free) => *free = Some(row),
+            None => self.rows.push(Some(row)),
         }
     }
 
-    fn index(&mut self, row: &SubscriptionRow, present: bool) {
+    pub(crate) fn remove(&mut self, id: &str) {
+        if let Some(slot) = self.slots.remove(id)
+            && let Some(row) = self.rows.get_mut(slot).and_then(Option::take)
+        {
+            self.index(&row, slot, false);
+        }
+    }
+
+    fn index(&mut self, row: &SubscriptionRow, slot: usize, present: bool) {
         let spec = &row.spec;
         if spec.paused {
             return;
@@ -86,15 +97,13 @@ impl Subscriptions {
         let filters = self.topics.entry(spec.topic.clone()).or_default();
         for pattern in or_else(&spec.types, "*") {
             match pattern.strip_suffix('*') {
-                Some(prefix) => {
-                    filters.prefixes.entry(prefix.len()).or_default().set(prefix, &row.id, present)
-                }
-                None => filters.types.set(pattern, &row.id, present),
+                Some(prefix) => filters.prefixes.entry(prefix.len()).or_default().set(prefix, slot, present),
+                None => filters.types.set(pattern, slot, present),
             }
         }
         filters.prefixes.retain(|_, index| !index.0.is_empty());
         for source in or_else(&spec.sources, "") {
-            filters.sources.set(source, &row.id, present);
+            filters.sources.set(source, slot, present);
         }
         if filters.sources.0.is_empty() {
             self.topics.remove(&spec.topic);
@@ -109,21 +118,23 @@ impl Subscriptions {
         let by_type: Vec<_> = prefixes.chain(filters.types.0.get(kind)).collect();
         let by_source: Vec<_> =
             [source, ""].into_iter().filter_map(|key| filters.sources.0.get(key)).collect();
-        let size = |sets: &[&Ids]| sets.iter().map(|ids| ids.len()).sum::<usize>();
-        let candidates = if size(&by_type) <= size(&by_source) { by_type } else { by_source };
-        let ids: BTreeSet<_> = candidates.into_iter().flatten().collect();
-        let rows = ids.into_iter().filter_map(|id| self.rows.get(id));
-        rows.map(|row| &**row).filter(|row| matches(&row.spec, kind, source)).collect()
+        let union = |sets: &[&Vec<u64>], at: usize| {
+            sets.iter().filter_map(|set| set.get(at)).fold(0, |all, word| all | word)
+        };
+        let mut rows = Vec::new();
+        for at in 0..self.rows.len().div_ceil(64) {
+            let mut word: u64 = union(&by_type, at) & union(&by_source, at);
+            while word != 0 {
+                rows.extend(self.at(at * 64 + word.trailing_zeros() as usize).map(|row| &**row));
+                word &= word - 1;
+            }
+        }
+        rows.sort_unstable_by_key(|row| &row.id);
+        rows
     }
 }
 
 /// Iterates over a list, or over `fallback` if the list is empty.
 fn or_else<'a>(list: &'a [Box<str>], fallback: &'a str) -> impl Iterator<Item = &'a str> {
     list.iter().map(|item| &**item).chain(list.is_empty().then_some(fallback))
-}
-
-fn matches(spec: &SubscriptionSpec, kind: &str, source: &str) -> bool {
-    let fits =
-        |pattern: &str| pattern.strip_suffix('*').map_or(pattern == kind, |prefix| kind.starts_with(prefix));
-    or_else(&spec.types, "*").any(fits) && or_else(&spec.sources, source).any(|own| own == source)
 }
