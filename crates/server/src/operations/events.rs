@@ -47,7 +47,7 @@ fn events() -> Vec<Operation> {
             .description("Oldest first. A short page is not necessarily the last.")
             .paged("1,000")
             .query("filter", text(0..=FILTER_BYTES_MAX), filter)
-            .query("order_by", words(["admit_time"]), "The sort order.")
+            .query("order_by", words(["admit_time", ""]), "The sort order.")
             .returns("EventList")
             .codes(&[TopicNotFound]),
         Operation::new(GET, Environment, "events/{event}", "get_event", Reads, handler!(events::get))

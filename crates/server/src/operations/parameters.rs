@@ -47,7 +47,7 @@ impl Operation {
                 text(0..=FILTER_BYTES_MAX),
                 "Terms `name = ID`, `labels.KEY = VALUE` and `paused = true`, joined by `AND`.",
             )
-            .query("order_by", words(["name", "name desc"]), "The sort order.")
+            .query("order_by", words(["name", "name desc", ""]), "The sort order.")
     }
 
     /// Documents an update of a queue, topic or group.
