@@ -3,7 +3,7 @@
 use super::{Finding, SourceFile};
 
 /// Which of our crates each crate may name under `[dependencies]`. A new entry is a change of architecture.
-const ALLOWED: [(&str, &[&str]); 20] = [
+const ALLOWED: [(&str, &[&str]); 21] = [
     ("api", &[]),
     ("bench", &["client", "core", "engine", "load", "store", "store-sqlite"]),
     ("blackbox", &["api", "core", "store", "store-sqlite", "test-postgres", "test-wait"]),
@@ -24,11 +24,12 @@ const ALLOWED: [(&str, &[&str]); 20] = [
     ),
     ("client", &[]),
     ("compat", &[]),
-    ("core", &[]),
+    ("core", &["recurrence"]),
     ("engine", &["core", "store"]),
     ("load", &[]),
     ("moving", &["api", "core", "store"]),
     ("push", &["api", "core", "engine"]),
+    ("recurrence", &[]),
     ("server", &["api", "core", "engine", "push", "store"]),
     ("sim", &["core", "engine", "store", "store-sqlite"]),
     ("store", &["core"]),
