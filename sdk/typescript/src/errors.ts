@@ -1,0 +1,76 @@
+/** The error type of every failed call. */
+
+/** What a failed call stored: nothing, or possibly all of it. */
+export type Effect = 'none' | 'unknown'
+
+export interface ErrorDetails {
+  status?: number
+  field?: string
+  value?: string
+  limit?: string
+  retryable?: boolean
+  effect?: Effect
+  retryAfterMs?: number
+  cause?: unknown
+}
+
+/** A call that the server refused, that got no response, or whose arguments the SDK rejected. */
+export class MillpondError extends Error {
+  override readonly name = 'MillpondError'
+  /**
+   * A server error code such as `queue_not_found`, or one of the SDK's own: `unreachable`, `connection_lost`,
+   * `unexpected_response`, `attach_failed` or `closed`.
+   */
+  readonly code: string
+  /** The HTTP status, if there was a response. */
+  readonly status: number | undefined
+  /** The invalid field, its value, and the limit that it exceeds. */
+  readonly field: string | undefined
+  readonly value: string | undefined
+  readonly limit: string | undefined
+  /** Whether the same call can succeed later. */
+  readonly retryable: boolean
+  readonly effect: Effect
+  /** The delay that the server requested before a retry. */
+  readonly retryAfterMs: number | undefined
+
+  constructor(code: string, message: string, details: ErrorDetails = {}) {
+    super(message, 'cause' in details ? { cause: details.cause } : undefined)
+    this.code = code
+    this.status = details.status
+    this.field = details.field
+    this.value = details.value
+    this.limit = details.limit
+    this.retryable = details.retryable ?? false
+    this.effect = details.effect ?? 'none'
+    this.retryAfterMs = details.retryAfterMs
+  }
+}
+
+/** Returns the error for an invalid argument. `expected` completes "FIELD is VALUE, expected …". */
+export function invalidField(field: string, value: unknown, expected: string, limit?: number): MillpondError {
+  const shown = (typeof value === 'string' ? JSON.stringify(value) : describe(value)).slice(0, 200)
+  return new MillpondError('invalid_field', `${field} is ${shown}, expected ${expected}`, {
+    field,
+    value: shown,
+    limit: limit?.toString()
+  })
+}
+
+/** Returns whether `error` is a {@link MillpondError} with this code. */
+export function hasCode(error: unknown, code: string): error is MillpondError {
+  return error instanceof MillpondError && error.code === code
+}
+
+/** Returns the message of any thrown value. */
+export function messageOf(error: unknown): string {
+  // A failed connection to a host with several addresses is an AggregateError with an empty message.
+  if (error instanceof AggregateError && !error.message) return error.errors.map(messageOf).join('; ')
+  return error instanceof Error ? error.message : describe(error)
+}
+
+function describe(value: unknown): string {
+  if (typeof value === 'function') return 'a function'
+  if (typeof value !== 'object' || value === null || value instanceof Date) return String(value)
+  return Array.isArray(value) ? 'an array' : 'an object'
+}

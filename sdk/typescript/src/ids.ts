@@ -1,0 +1,24 @@
+/** Job IDs. Ascending IDs keep the server's index inserts at the end of the index. */
+
+import { randomUUID } from 'node:crypto'
+
+const COUNTER_MAX = 0xfff
+
+let millisecond = 0
+let counter = 0
+let prefix = ''
+
+/** Returns a UUIDv7 that sorts after all earlier ones of this process, even if the clock steps back. */
+export function newJobId(): string {
+  const now = Date.now()
+  if (now > millisecond || counter === COUNTER_MAX) {
+    millisecond = Math.max(now, millisecond + 1)
+    counter = 0
+    const time = millisecond.toString(16).padStart(12, '0')
+    prefix = `${time.slice(0, 8)}-${time.slice(8)}-`
+  } else {
+    counter += 1
+  }
+  // The last two groups of a UUIDv4 are the variant and 62 random bits, as in a UUIDv7.
+  return prefix + (0x7000 | counter).toString(16) + randomUUID().slice(18)
+}

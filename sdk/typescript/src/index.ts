@@ -1,0 +1,2 @@
+export { MillpondError } from './errors.js'
+export { newJobId } from './ids.js'

@@ -1,0 +1,90 @@
+// A throwaway PostgreSQL cluster on a loopback port.
+
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { chownSync, existsSync, readdirSync, readFileSync } from 'node:fs'
+import { createServer } from 'node:net'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import pg from 'pg'
+
+import { temporaryDirectory } from './server.mjs'
+import { eventually } from './wait.mjs'
+
+const DEBIAN = '/usr/lib/postgresql'
+
+function program(name) {
+  const [newest] = existsSync(DEBIAN) ? readdirSync(DEBIAN).sort((a, b) => b - a) : []
+  const directory = process.env.MILLPOND_TEST_POSTGRES_BIN ?? (newest && join(DEBIAN, newest, 'bin'))
+  return directory ? join(directory, name) : name
+}
+
+/** Creates a directory for a program that refuses to run as root, and returns the options to spawn it with. */
+export function unprivileged() {
+  const cwd = temporaryDirectory()
+  if (process.getuid() !== 0) return { cwd }
+  const users = readFileSync('/etc/passwd', 'utf8')
+  const [, uid, gid] = (/^postgres:.*?:(\d+):(\d+)/m.exec(users) ?? /^nobody:.*?:(\d+):(\d+)/m.exec(users)).map(Number)
+  chownSync(cwd, uid, gid)
+  return { cwd, uid, gid }
+}
+
+export async function freePort() {
+  const server = createServer().listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address()
+  await once(server.close(), 'close')
+  return port
+}
+
+/** Runs one statement on a new connection and returns its rows. */
+export async function query(url, text, values) {
+  const client = new pg.Client(url)
+  await client.connect()
+  try {
+    return (await client.query(text, values)).rows
+  } finally {
+    await client.end()
+  }
+}
+
+/**
+ * Starts a cluster with further `settings` as in postgresql.conf. Returns `{ url, port, createDatabase(), stop() }`;
+ * `createDatabase` returns the URL of a new, empty database.
+ */
+export async function startPostgres(settings = {}) {
+  const account = unprivileged()
+  const data = join(account.cwd, 'data')
+  const initdb = ['-D', data, '-U', 'postgres', '-A', 'trust', '-E', 'UTF8', '--locale', 'C', '--no-sync']
+  await promisify(execFile)(program('initdb'), initdb, account)
+
+  const port = await freePort()
+  const all = { port, listen_addresses: '127.0.0.1', unix_socket_directories: '', fsync: 'off', max_connections: 300 }
+  const flags = Object.entries({ ...all, ...settings }).flatMap(([name, value]) => ['-c', `${name}=${value}`])
+  const child = spawn(program('postgres'), ['-D', data, ...flags], { ...account, stdio: ['ignore', 'ignore', 'pipe'] })
+  const exited = once(child, 'exit')
+  process.prependOnceListener('exit', () => child.kill('SIGQUIT'))
+  let log = ''
+  child.stderr.on('data', (chunk) => (log = (log + chunk).slice(-4000)))
+
+  const urlOf = (database) => `postgres://postgres@127.0.0.1:${port}/${database}`
+  const url = urlOf('postgres')
+  await eventually('PostgreSQL accepts connections', () => {
+    if (child.exitCode !== null) throw new Error(`PostgreSQL exited: ${log}`)
+    return query(url, 'select 1').catch(() => false)
+  })
+  let databases = 0
+  return {
+    url,
+    port,
+    async createDatabase() {
+      const name = `test_${++databases}`
+      await query(url, `create database ${name}`)
+      return urlOf(name)
+    },
+    async stop() {
+      child.kill('SIGQUIT')
+      await exited
+    }
+  }
+}

@@ -1,0 +1,61 @@
+// A server for tests. Importing this module also makes attached servers use the binary under test.
+
+import { spawn } from 'node:child_process'
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { createInterface } from 'node:readline'
+
+const repository = resolve(import.meta.dirname, '../../../..')
+
+export const binary =
+  process.env.MILLPOND_BINARY ?? resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target', 'debug/millpond')
+
+// Settings of the caller's shell must not lead a test to a real server.
+for (const name of Object.keys(process.env)) {
+  if (/^(MILLPOND_(?!TEST_)|PG)/.test(name)) delete process.env[name]
+}
+process.env.MILLPOND_BINARY = binary
+process.env.MILLPOND_LOG = 'error'
+process.env.MILLPOND_SOCKET_DIR = temporaryDirectory()
+
+/** Creates a directory that is removed when the process exits. */
+export function temporaryDirectory() {
+  const directory = mkdtempSync(join(tmpdir(), 'millpond-sdk-'))
+  process.once('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }))
+  return directory
+}
+
+/** Returns the full name of an environment that no other test uses. */
+export function uniqueEnvironment() {
+  return `orgs/test/projects/test/envs/e${randomBytes(6).toString('hex')}`
+}
+
+/**
+ * Starts `millpond serve` on a free loopback port, on PostgreSQL if `databaseUrl` is given and else on SQLite.
+ * Returns `{ url, dataDir, stop(signal), restart() }`; `restart` keeps the port and the data.
+ */
+export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
+  const dataDir = databaseUrl ? undefined : temporaryDirectory()
+  const store = databaseUrl ? ['--database-url', databaseUrl] : ['--data-dir', dataDir]
+  let child, exited
+  async function start(listen) {
+    child = spawn(binary, ['serve', '--listen', listen, ...store, ...args], {
+      env: { ...process.env, ...env },
+      stdio: ['ignore', 'pipe', 'inherit']
+    })
+    await once(child, 'spawn')
+    exited = once(child, 'exit')
+    for await (const line of createInterface(child.stdout)) return line.replace('listening on ', '')
+    throw new Error(`${binary} exited before it listened`)
+  }
+  async function stop(signal = 'SIGTERM') {
+    child.kill(signal)
+    await exited
+  }
+  process.once('exit', () => child.kill('SIGKILL'))
+  const url = await start('127.0.0.1:0')
+  return { url, dataDir, stop, restart: () => stop().then(() => start(new URL(url).host)) }
+}
