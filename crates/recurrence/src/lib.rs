@@ -16,7 +16,7 @@
 //! | --- | --- | --- |
 //! | Cron that matches all 24 hours | does not occur | occurs twice |
 //! | Other cron | occurs an hour later, unless the gap is shorter than an hour | occurs the first time |
-//! | `SECONDLY`, `MINUTELY`, `HOURLY` with an `INTERVAL` above 1 | counts elapsed time | counts elapsed time |
+//! | `SECONDLY`, `MINUTELY`, or `HOURLY` with `INTERVAL` above 1 | does not occur | can occur twice |
 //! | Other rules | does not occur | occurs the first time |
 
 mod cron;
@@ -75,8 +75,8 @@ enum Expression {
 impl Recurrence {
     /// Parses a cron expression or a recurrence rule of at most 4,096 bytes.
     ///
-    /// `time_zone` is an IANA name in any case, or an offset such as `+05:30` or `UTC-3`. A `DTSTART` that
-    /// names a zone overrides it. A rule with no occurrence left is valid: check [`Self::next_after`].
+    /// `time_zone` is an IANA name in any case, or an offset such as `+05:30` or `UTC-3`. A `TZID` on
+    /// `DTSTART` overrides it. A rule with no occurrence left is valid: check [`Self::next_after`].
     pub fn parse(expression: &str, time_zone: &str) -> Result<Recurrence, Invalid> {
         let invalid = |expected| Invalid { field: "expression", expected };
         if expression.len() > MAX_EXPRESSION_BYTES {
@@ -100,7 +100,7 @@ impl Recurrence {
     }
 
     /// Returns the last occurrence in `(after, until]`. The cost does not depend on the number of
-    /// occurrences in the range.
+    /// occurrences in the range, and the work limit of [`Self::next_after`] applies.
     pub fn latest_in(&self, after: i64, until: i64) -> Option<i64> {
         let mut search = Search::new();
         let mut to = until.div_euclid(1000).min(LAST_SECOND);

@@ -40,20 +40,26 @@ impl Rule {
             return Err("a DTSTART line, because COUNT counts occurrences from it".into());
         }
         let anchor = lines.start.unwrap_or(Time::EPOCH);
-        let default_zone = anchor.named_zone.clone().unwrap_or(zone);
+        let zone = anchor.named_zone.clone().unwrap_or(zone);
         let resolve = |name: &str, time: &Time| {
             if time.is_date != anchor.is_date {
                 let form =
                     if anchor.is_date { "a date (20260131)" } else { "a date and time (20260131T090000)" };
                 return Err(format!("{name} to be {form}, the value type of DTSTART"));
             }
-            time.zone(&default_zone).resolve(time.local).ok_or_else(|| format!("{name} before the year 9999"))
+            time.resolve(&zone).ok_or_else(|| format!("{name} before the year 9999"))
         };
         let start = resolve("DTSTART", &anchor)?;
+        // A DTSTART in UTC fixes the first instant only; the rule still follows the schedule's zone.
+        let local_start = if anchor.is_utc {
+            start + zone.offset_at(start).ok_or("a valid DTSTART")?
+        } else {
+            anchor.local
+        };
         let until = parts.until.as_ref().map(|until| resolve("UNTIL", until)).transpose()?;
         let mut rule = Rule {
-            periods: Periods::new(&parts, anchor.local, start)?,
-            zone: anchor.zone(&default_zone),
+            periods: Periods::new(&parts, local_start, start)?,
+            zone: zone.clone(),
             start,
             end: until.unwrap_or(LAST_SECOND),
             added: lines.added.iter().map(|time| resolve("RDATE", time)).collect::<Result<_, _>>()?,
@@ -88,7 +94,7 @@ impl Rule {
                 Some(at) => last = at,
                 None if search.is_exhausted() => {
                     return Err(format!(
-                        "UNTIL or a smaller COUNT: the search limit was reached after {found} of {count} occurrences"
+                        "UNTIL or a smaller COUNT: the search limit allows {found} of {count} occurrences"
                     ));
                 }
                 None => break,

@@ -21,8 +21,6 @@ pub(crate) struct Segment {
 }
 
 impl Zone {
-    pub(crate) const UTC: Zone = Zone(TimeZone::UTC);
-
     pub(crate) fn parse(name: &str) -> Result<Zone, String> {
         let named = || TimeZoneDatabase::bundled().get(name).ok().filter(|zone| !zone.is_unknown());
         fixed_offset(name).map(TimeZone::fixed).or_else(named).map(Zone).ok_or_else(|| {
@@ -48,7 +46,7 @@ impl Zone {
         Some(self.0.to_timestamp(civil).ok()?.as_second())
     }
 
-    fn offset_at(&self, second: i64) -> Option<i64> {
+    pub(crate) fn offset_at(&self, second: i64) -> Option<i64> {
         Some(self.0.to_offset(Timestamp::from_second(second).ok()?).seconds().into())
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct Lines {
 pub(super) struct Time {
     pub(super) local: i64,
     pub(super) is_date: bool,
-    is_utc: bool,
+    pub(super) is_utc: bool,
     /// The zone from a `TZID` parameter.
     pub(super) named_zone: Option<Zone>,
 }
@@ -77,8 +77,13 @@ impl Time {
         }
     }
 
-    pub(super) fn zone(&self, default: &Zone) -> Zone {
-        if self.is_utc { Zone::UTC } else { self.named_zone.as_ref().unwrap_or(default).clone() }
+    /// Returns the time in Unix seconds, in the zone `default` unless it has its own.
+    pub(super) fn resolve(&self, default: &Zone) -> Option<i64> {
+        if self.is_utc {
+            Some(self.local)
+        } else {
+            self.named_zone.as_ref().unwrap_or(default).resolve(self.local)
+        }
     }
 }
 

@@ -1,5 +1,5 @@
-//! Applies `FREQ`, `INTERVAL` and `BYSETPOS` to a rule's dates and times. Periods are numbered, so the cost of
-//! a search does not depend on its distance from `DTSTART`.
+//! Applies `FREQ`, `INTERVAL` and `BYSETPOS` to a rule's dates and times. Periods are numbered, so the cost
+//! of a search does not depend on its distance from `DTSTART`.
 
 use chrono::{Datelike, NaiveDate};
 use rrule::Frequency;
@@ -51,7 +51,7 @@ impl Periods {
                 Unit::Seconds { length: 7 * DAY, origin }
             }
             Frequency::Daily => seconds(DAY),
-            // Counting in minutes keeps occurrences whole hours apart when the offset changes by half an hour.
+            // Counting minutes keeps occurrences whole hours apart when the offset changes by half an hour.
             Frequency::Hourly if parts.minutes.is_empty() => {
                 interval *= 60;
                 seconds(60)

@@ -8,7 +8,7 @@ use crate::zone::{DAY, HOUR};
 pub(super) struct Times([Vec<i64>; 3]);
 
 impl Times {
-    /// Completes the lists of hours, minutes and seconds. An absent part has the anchor's value if its unit is
+    /// Completes the hours, minutes and seconds. An absent part has the anchor's value if its unit is
     /// shorter than the rule's `period`, and every value otherwise.
     pub(super) fn new(lists: [&[i64]; 3], period: i64, anchor: i64) -> Times {
         let complete = |list: &[i64], unit: i64, values: i64| match list {
