@@ -16,6 +16,7 @@ mod event;
 mod finish_upload;
 mod get_message;
 mod idempotency;
+mod jobs;
 mod lease;
 mod lease_group;
 mod lease_message;

@@ -2,6 +2,7 @@
 
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
+use crate::job::{JobEntry, JobRange};
 use crate::record::{Record, RecordKey};
 use crate::row::{
     ChunkRow, CountersRow, DedupKey, DedupRow, DeliveryRow, DeliveryState, DueKey, EnvironmentRow,
@@ -178,6 +179,8 @@ pub enum RowKey {
     Progress(ProgressKey),
     /// The right to end a lease that could be settled from beside the owner. To ask for it is to take it, if it is free.
     Claim(LeaseKey),
+    /// The first job entries of a range.
+    Jobs(JobRange),
 }
 
 /// Names a lease.
@@ -223,6 +226,8 @@ pub struct Rows {
     pub progress: Vec<(ProgressKey, Option<DeliveryRow>)>,
     /// The claims asked for.
     pub claims: Vec<(LeaseKey, Claim)>,
+    /// The job entries of each range, in key order.
+    pub jobs: Vec<(JobRange, Vec<JobEntry>)>,
 }
 
 /// An ordered scan. `after` is exclusive; results ascend.

@@ -7,8 +7,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::change::LeaseKey;
 use crate::command::{LeaseRef, MessageRef, NewMessage};
 use crate::id::{MessageId, Sequence};
+use crate::job::ExternalJob;
 use crate::time::Timestamp;
 
 /// The intake's number of a command, by which it is taken. Never reused.
@@ -48,6 +50,8 @@ pub enum ExternalCommand {
     },
     /// End a message before it is done, leased or not. Does nothing if it is done, or while an open transaction holds its lease.
     Cancel(MessageRef),
+    /// A job command, and the lease that writing it claimed.
+    Job(Box<ExternalJob>, Option<LeaseKey>),
     /// Leases of a queue or group may be settled from beside the owner from now on: sets
     /// [`QueueRow::settled_by_sql`](crate::row::QueueRow::settled_by_sql).
     AllowSettle {

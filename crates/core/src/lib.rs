@@ -21,6 +21,7 @@ pub mod command;
 pub mod event;
 pub mod external;
 pub mod id;
+pub mod job;
 pub mod limits;
 pub mod outcome;
 pub mod planted;
@@ -41,6 +42,7 @@ pub use change::{
 pub use command::Command;
 pub use event::{EventCommand, EventOutcome, EventRejection};
 pub use external::{External, ExternalCommand, ExternalId};
+pub use job::{JobCommand, JobOutcome, JobRejection};
 pub use limits::CoreSettings;
 pub use outcome::{Effect, Outcome, Rejection};
 pub use stamp::Stamp;

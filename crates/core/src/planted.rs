@@ -114,10 +114,20 @@ mod faults {
         UploadNotSwept,
         /// A wake-up that comes while the intake is read is taken for one that the read has seen.
         WakeLost,
+        /// A job with unfinished parents can be fetched.
+        ChildNotBlocked,
+        /// A fetch ignores its limit on a group's active jobs.
+        GroupLimitIgnored,
+        /// A job that waits for a retry no longer holds its FIFO key.
+        RetryFreesKey,
+        /// A schedule sends a job without storing its progress.
+        ScheduleProgressLost,
+        /// A singleton queue allows several active jobs per key.
+        SingletonRunsTwice,
     }
 
     impl PlantedFault {
-        /// All of them.
+        /// Those that concern plain queues, topics and events.
         pub const ALL: [Self; 37] = [
             Self::AckWithoutGeneration,
             Self::AnswerBeforeCommit,
@@ -164,6 +174,15 @@ mod faults {
         /// Those that only show in the simulation of subscriptions.
         pub const EVENTS: [Self; 3] =
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
+
+        /// Those that only show in the simulation of jobs. They are not in [`Self::ALL`].
+        pub const JOBS: [Self; 5] = [
+            Self::ChildNotBlocked,
+            Self::GroupLimitIgnored,
+            Self::RetryFreesKey,
+            Self::ScheduleProgressLost,
+            Self::SingletonRunsTwice,
+        ];
 
         /// Breaks this rule on this thread, or none.
         pub fn plant(fault: Option<Self>) {

@@ -1,4 +1,4 @@
-//! Records: small rows that an environment loads in full when it opens.
+//! Records: small rows that an environment loads in full when it opens, and job entries, which it reads by range.
 //!
 //! Stores keep every kind of record in one table, as JSON under a key, so a new kind needs no migration.
 
@@ -6,13 +6,24 @@ use std::sync::Arc;
 
 use crate::event::SubscriptionSpec;
 use crate::id::{QueueNumber, Sequence, Uid};
+use crate::job::{JobEntry, JobKey, JobQueueRow, ScheduleRow, Span};
 use crate::time::Timestamp;
 
 /// A stored record. This is a storage type: later versions add variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
+    /// A deleted queue whose job entries have yet to be deleted.
+    DeletedQueue(QueueNumber),
     /// Copies of a message that have yet to be made.
     FanOut(FanOutRow),
+    /// A job entry. These are not loaded when the environment opens.
+    Job(JobEntry),
+    /// The settings of a job queue.
+    JobQueue(Arc<JobQueueRow>),
+    /// How long samples of statistics are kept.
+    SampleRetention(Span),
+    /// A schedule.
+    Schedule(Arc<ScheduleRow>),
     /// A subscription.
     Subscription(Arc<SubscriptionRow>),
 }
@@ -20,8 +31,18 @@ pub enum Record {
 /// The key of a [`Record`]. Variants are alphabetical, so keys sort as their stored text does.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RecordKey {
+    /// The deleted queue.
+    DeletedQueue(QueueNumber),
     /// [`FanOutRow::entered`].
     FanOut(Sequence),
+    /// [`JobEntry::key`].
+    Job(JobKey),
+    /// [`JobQueueRow::queue`].
+    JobQueue(QueueNumber),
+    /// There is one per environment.
+    SampleRetention,
+    /// [`ScheduleRow::id`].
+    Schedule(Box<str>),
     /// [`SubscriptionRow::id`].
     Subscription(Box<str>),
 }
@@ -31,7 +52,12 @@ impl Record {
     #[must_use]
     pub fn key(&self) -> RecordKey {
         match self {
+            Self::DeletedQueue(queue) => RecordKey::DeletedQueue(*queue),
             Self::FanOut(row) => RecordKey::FanOut(row.entered),
+            Self::Job(entry) => RecordKey::Job(entry.key.clone()),
+            Self::JobQueue(row) => RecordKey::JobQueue(row.queue),
+            Self::SampleRetention(_) => RecordKey::SampleRetention,
+            Self::Schedule(row) => RecordKey::Schedule(row.id()),
             Self::Subscription(row) => RecordKey::Subscription(row.id.clone()),
         }
     }

@@ -10,6 +10,9 @@ mod cursor;
 mod fan_outs;
 mod group;
 mod hash;
+mod job_entries;
+mod job_tasks;
+mod jobs;
 mod lanes;
 mod log;
 mod queue;
@@ -17,6 +20,7 @@ mod reads;
 mod records;
 mod rows;
 mod seal;
+mod statistics;
 mod subscriptions;
 mod survey;
 mod timed;
@@ -53,6 +57,8 @@ pub(crate) use cursor::RunChange;
 use fan_outs::FanOuts;
 pub(crate) use group::Named;
 use hash::NumberMap;
+pub(crate) use job_tasks::{Task, Tasks};
+use jobs::Jobs;
 pub(crate) use lanes::{Lane, Pick, Picked};
 pub(crate) use queue::{Part, QueueState};
 use reads::Sweeps;
@@ -108,6 +114,7 @@ pub struct Core {
     pub(crate) secret: SecretRow,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) fan_outs: FanOuts,
+    pub(crate) jobs: Jobs,
     /// Whether the store supports records.
     pub(crate) keeps_records: bool,
     pub(crate) rows: Rows,
@@ -224,6 +231,7 @@ impl Core {
             secret: open.secret,
             subscriptions: Subscriptions::default(),
             fan_outs: FanOuts::default(),
+            jobs: Jobs::default(),
             keeps_records: false,
             rows: Rows::settled_at(open.commit),
             totals: Totals::default(),
@@ -354,6 +362,12 @@ impl Core {
     /// Writes a delivery: takes it out of the order it was in and puts it into that of its new state and queue.
     pub(crate) fn write_row(&mut self, mut row: DeliveryRow) {
         self.number_in_log(&mut row);
+        self.hold_for_adoption(&mut row);
+        self.put_row(row);
+    }
+
+    /// The same for a delivery that is to be stored exactly as given.
+    pub(crate) fn put_row(&mut self, mut row: DeliveryRow) {
         if row.state != DeliveryState::Leased {
             row.hold = Hold::Granted;
         }
@@ -475,6 +489,7 @@ impl Core {
         let numbers: Vec<_> = self.queues.keys().copied().collect();
         for number in numbers {
             self.refresh_wake(number);
+            self.jobs.stir(number);
         }
     }
 
@@ -501,7 +516,10 @@ impl Core {
         if queue.row.deleted {
             return;
         }
-        if let Some(due) = queue.first_due(!self.leases_wait) {
+        // A job queue's task sets the time again when it finishes.
+        if let Some(due) =
+            queue.first_due(!self.leases_wait).filter(|_| !self.jobs.tasks.has(Task::Due(number)))
+        {
             queue.next_wake = Some(due);
             self.wakes.insert((due, number));
         }
@@ -516,7 +534,10 @@ impl Core {
         let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
         let left = (self.more_due || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
         let retirement = (!self.topics.is_empty()).then_some(self.retirement.due_at);
-        [wake, deadline, sweep, left, retirement, self.uploads.next_due()].into_iter().flatten().min()
+        [wake, deadline, sweep, left, retirement, self.uploads.next_due(), self.jobs.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// When a closed environment has to be opened again by itself: as [`Self::next_due`], without what only
@@ -526,7 +547,8 @@ impl Core {
         let wake = self.wakes.first().map(|(due, _)| *due);
         // Pushes go on by themselves: whoever makes them waits in an environment that is open.
         let at_once = (self.has_fed_topics() || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
-        [wake, at_once, self.sweeps.next_due(self.rows.settled, !self.leases_wait), self.uploads.next_due()]
+        let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
+        [wake, at_once, sweep, self.uploads.next_due(), self.jobs.next_due_when_closed()]
             .into_iter()
             .flatten()
             .min()

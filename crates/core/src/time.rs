@@ -5,7 +5,9 @@
 use std::time::Duration;
 
 /// Milliseconds since 1970-01-01T00:00:00Z.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, serde::Serialize, serde::Deserialize,
+)]
 pub struct Timestamp(i64);
 
 impl Timestamp {
@@ -31,6 +33,12 @@ impl Timestamp {
     pub fn plus(self, duration: Duration) -> Self {
         let millis = i64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX);
         Self(self.0.saturating_add(millis).min(Self::NEVER.0))
+    }
+
+    /// Returns the start of the window of this length that holds this time. Windows are aligned to the epoch.
+    #[must_use]
+    pub fn floor(self, window: Duration) -> Self {
+        Self(self.0 - self.0.rem_euclid(i64::try_from(window.as_millis()).unwrap_or(i64::MAX).max(1)))
     }
 
     /// The time from `earlier` to this one; zero if `earlier` is later.

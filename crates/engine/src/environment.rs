@@ -10,6 +10,7 @@
 mod answers;
 mod failure;
 mod intake;
+mod jobs;
 mod reads;
 mod request;
 mod rounds;
@@ -24,8 +25,8 @@ use millpond_core::record::Record;
 use millpond_core::row::MessageContent;
 use millpond_core::time::Timestamp;
 use millpond_core::{
-    ChangeSet, Command, Core, CoreSettings, EventCommand, EventOutcome, OpenState, Page, QueueReading,
-    RowKey, Scan, ScanTicket, planted,
+    ChangeSet, Command, Core, CoreSettings, EventCommand, EventOutcome, JobCommand, JobOutcome, OpenState,
+    Page, QueueReading, RowKey, Scan, ScanTicket, planted,
 };
 use millpond_store::{Lineage, Opened};
 
@@ -108,6 +109,9 @@ pub enum Action {
     Answer(Ticket, EnvironmentAnswer),
     /// Return the durable outcome of an event command to the caller.
     EventAnswer(Ticket, EventOutcome),
+    /// Return the durable outcome of a job command to the caller. A job that was deleted or replaced before its
+    /// message could be read has no content.
+    JobAnswer(Ticket, JobOutcome),
     /// Notify push delivery of a change.
     Push(PushNotice),
 }
@@ -138,7 +142,9 @@ impl Mail {
             self.request.command(),
             Some(Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_))
         );
-        waits && self.ticket == Some(by)
+        let fetches =
+            matches!(&self.request, Request::Job(command) if matches!(**command, JobCommand::Fetch(..)));
+        (waits || fetches) && self.ticket == Some(by)
     }
 
     /// As it came, for an environment that knows nothing of the time that passed in another.
@@ -172,6 +178,8 @@ pub struct Environment {
     parked: BTreeMap<ReadId, Vec<Mail>>,
     /// Calls that wait inside the core: for messages, for pages to look at, or for an upload's turn.
     waiters: BTreeMap<WaiterId, Mail>,
+    /// Job commands that the core has not answered.
+    job_calls: BTreeMap<Ticket, Mail>,
     commits: VecDeque<InFlight>,
     durable: CommitSequence,
     reads: BTreeMap<ReadId, OpenRead>,
@@ -223,6 +231,7 @@ impl Environment {
             chunks: VecDeque::new(),
             parked: BTreeMap::new(),
             waiters: BTreeMap::new(),
+            job_calls: BTreeMap::new(),
             commits: VecDeque::new(),
             durable: opened.commit,
             reads: BTreeMap::new(),
@@ -325,7 +334,8 @@ impl Environment {
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let mail = !self.mailbox.is_empty() || !self.chunks.is_empty() || !self.held_back.is_empty();
-        !mail && self.parked.is_empty() && self.intake.nobody_waits() && self.commits.is_empty()
+        let applied = !mail && self.parked.is_empty() && !self.core.has_job_requests();
+        applied && self.intake.nobody_waits() && self.commits.is_empty()
     }
 
     /// Returns whether the environment is quiet and has no uploads or chunked downloads in progress.
@@ -338,7 +348,11 @@ impl Environment {
     #[must_use]
     pub fn is_quiet(&self) -> bool {
         let reads = !self.reads.is_empty() || !self.content_reads.is_empty();
-        self.is_settled() && self.waiters.is_empty() && !reads && self.intake.is_quiet()
+        self.is_settled()
+            && self.waiters.is_empty()
+            && self.job_calls.is_empty()
+            && !reads
+            && self.intake.is_quiet()
     }
 
     /// Returns the core for inspection.

@@ -17,6 +17,7 @@ mod driver;
 pub mod environment;
 mod error;
 pub mod histogram;
+mod jobs;
 mod receipt;
 mod settings;
 
@@ -37,6 +38,7 @@ pub use driver::{BackupProgress, EngineMetrics, EngineStats, ExternalRefused, Fa
 use driver::{Response, Shared};
 pub use environment::PushNotice;
 pub use error::EngineError;
+pub use jobs::JobAnswer;
 pub use receipt::{Pin, Receipt};
 pub use settings::EngineSettings;
 
@@ -125,7 +127,7 @@ impl Engine {
     pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
         match self.shared.submit(environment, command.into()).await? {
             Response::Queue(answer) => Ok(answer),
-            Response::Event(_) => unreachable!("a response has the family of its request"),
+            _ => unreachable!("a response has the family of its request"),
         }
     }
 
@@ -140,7 +142,7 @@ impl Engine {
     ) -> Result<EventOutcome, EngineError> {
         match self.shared.submit(environment, command.into()).await? {
             Response::Event(outcome) => Ok(outcome),
-            Response::Queue(_) => unreachable!("a response has the family of its request"),
+            _ => unreachable!("a response has the family of its request"),
         }
     }
 

@@ -15,6 +15,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_core::LeaseKey;
 use millpond_core::command::{LeaseRef, MessageRef, NewMessage};
 use millpond_core::external::{
     External, ExternalAction, ExternalCommand, ExternalId, ExternalSend, ExternalSettle,
@@ -22,7 +23,7 @@ use millpond_core::external::{
 use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
 use millpond_core::row::MessageContent;
 use millpond_store::StoreError;
-use millpond_store::persisted::data_kind_of;
+use millpond_store::persisted::{data_kind_of, external_job_from_json};
 use tokio_postgres::Row;
 
 use crate::row::{get, known, time, unsigned};
@@ -115,6 +116,7 @@ fn command(row: &Row) -> Result<External, StoreError> {
         },
         4 => ExternalCommand::Cancel(MessageRef { queue: written(row, 3)?, message: message(row)? }),
         5 => ExternalCommand::AllowSettle { queue: written(row, 3)? },
+        7 => ExternalCommand::Job(Box::new(known(10, external_job_from_json(get(row, 10)?))?), claim(row)?),
         _ => known(2, None)?,
     };
     Ok(External { id: ExternalId(unsigned(row, 0)?), command })
@@ -153,6 +155,17 @@ fn optional_written(row: &Row, column: usize) -> Result<Option<Box<str>>, StoreE
 
 fn message(row: &Row) -> Result<MessageId, StoreError> {
     Ok(MessageId { sent_at: time(row, 6)?, sequence: Sequence(unsigned(row, 5)?), nonce: unsigned(row, 7)? })
+}
+
+/// Returns the lease that a job command claimed, if it claimed one.
+fn claim(row: &Row) -> Result<Option<LeaseKey>, StoreError> {
+    if get::<Option<i64>>(row, 16)?.is_none() {
+        return Ok(None);
+    }
+    Ok(Some(LeaseKey {
+        delivery: Sequence(unsigned(row, 16)?),
+        generation: LeaseGeneration(unsigned(row, 17)?),
+    }))
 }
 
 fn lease(row: &Row) -> Result<LeaseRef, StoreError> {

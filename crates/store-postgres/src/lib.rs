@@ -24,6 +24,7 @@ mod deletion;
 mod error;
 mod external;
 mod factory;
+mod job_ranges;
 mod keyed;
 mod lineage;
 mod password;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::future::{join, join_all, join3};
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::MessageContent;
-use millpond_core::{Page, RowKey, Rows, Scan};
+use millpond_core::{Claim, LeaseKey, Page, RowKey, Rows, Scan};
 use millpond_store::{ExternalPage, StoreError, StoreErrorKind, StoreReader};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -19,6 +19,7 @@ use crate::external::{
     Reached, SIZE,
 };
 use crate::factory::FactoryState;
+use crate::job_ranges::{JOB_ENTRIES, JobRanges};
 use crate::keyed::lookup;
 use crate::lineage::Seen;
 use crate::row::{self, dedup_columns, delivery_columns, get};
@@ -162,6 +163,33 @@ pub(crate) const CONTENTS: &str = concat!(
 pub(crate) const CHUNK: &str =
     "select data from chunk where environment = $1 and sequence = $2 and number = $3";
 
+/// Matches the rows that were found by key with the keys that were requested.
+fn in_request_order(
+    keys: &[RowKey],
+    [deliveries, progress, dedup]: [&[Row]; 3],
+    claims: &HashMap<LeaseKey, Claim>,
+    rows: &mut Rows,
+) -> Result<(), StoreError> {
+    let deliveries = deliveries.iter().map(|found| row::delivery(found).map(|row| (row.sequence, row)));
+    let deliveries: HashMap<_, _> = deliveries.collect::<Result<_, _>>()?;
+    let progress = progress.iter().map(|found| row::delivery(found).map(|row| (row.progress_key(), row)));
+    let progress: HashMap<_, _> = progress.collect::<Result<_, _>>()?;
+    let dedup = dedup.iter().map(|found| row::dedup(found).map(|row| (row.key.clone(), row)));
+    let dedup: HashMap<_, _> = dedup.collect::<Result<_, _>>()?;
+    for key in keys {
+        match key {
+            RowKey::Delivery(sequence) => {
+                rows.deliveries.push((*sequence, deliveries.get(sequence).cloned()))
+            }
+            RowKey::Dedup(key) => rows.dedup.push((key.clone(), dedup.get(key).cloned())),
+            RowKey::Progress(key) => rows.progress.push((*key, progress.get(&Some(*key)).cloned())),
+            RowKey::Claim(lease) => rows.claims.extend(claims.get(lease).map(|claim| (*lease, *claim))),
+            RowKey::Jobs(_) => {}
+        }
+    }
+    Ok(())
+}
+
 impl StoreReader for PostgresReader {
     fn read(&mut self, keys: &[RowKey]) -> Result<Rows, StoreError> {
         let (mut sequences, mut cursors, mut messages) = (Vec::new(), Vec::new(), Vec::new());
@@ -178,9 +206,10 @@ impl StoreReader for PostgresReader {
                     messages.push(key.message.0.cast_signed());
                 }
                 RowKey::Claim(lease) => leases.push(*lease),
+                RowKey::Jobs(_) => {}
             }
         }
-        let environment = self.environment;
+        let (environment, ranges) = (self.environment, JobRanges::among(keys));
         let mut queries: Vec<Query<'_>> = Vec::new();
         if !sequences.is_empty() {
             queries.push((DELIVERIES, vec![&environment, &sequences]));
@@ -191,41 +220,24 @@ impl StoreReader for PostgresReader {
         if !queues.is_empty() {
             queries.push((DEDUP, vec![&environment, &queues, &texts]));
         }
-        let (snapshot, answers) = self.ask(&queries, "reading rows")?;
-        let (mut deliveries, mut progress, mut dedup) = (HashMap::new(), HashMap::new(), HashMap::new());
-        for ((sql, _), rows) in queries.iter().zip(&answers) {
-            for found in rows {
-                if *sql == DEDUP {
-                    let found = row::dedup(found)?;
-                    dedup.insert(found.key.clone(), found);
-                    continue;
-                }
-                let found = row::delivery(found)?;
-                if *sql == DELIVERIES {
-                    deliveries.insert(found.sequence, found);
-                } else if let Some(key) = found.progress_key() {
-                    progress.insert(key, found);
-                }
-            }
+        if !ranges.from.is_empty() {
+            queries.push((JOB_ENTRIES, vec![&environment, &ranges.from, &ranges.until, &ranges.limits]));
         }
+        let (snapshot, answers) = self.ask(&queries, "reading rows")?;
+        let found = |wanted| {
+            queries
+                .iter()
+                .zip(&answers)
+                .find(|((sql, _), _)| *sql == wanted)
+                .map_or(&[][..], |(_, rows)| rows)
+        };
+        let mut rows = Rows { snapshot, jobs: ranges.results(found(JOB_ENTRIES))?, ..Rows::default() };
         let mut claims = HashMap::new();
         if !leases.is_empty() {
             let owner = (environment, self.epoch);
             claims = self.shared.pool.with(|session| self.claims.claim(session, owner, &leases))?;
         }
-        let mut rows = Rows { snapshot, ..Rows::default() };
-        for key in keys {
-            match key {
-                RowKey::Delivery(sequence) => {
-                    rows.deliveries.push((*sequence, deliveries.get(sequence).cloned()));
-                }
-                RowKey::Dedup(key) => rows.dedup.push((key.clone(), dedup.get(key).cloned())),
-                RowKey::Progress(key) => rows.progress.push((*key, progress.get(key).cloned())),
-                RowKey::Claim(lease) => {
-                    rows.claims.extend(claims.get(lease).map(|claim| (*lease, *claim)));
-                }
-            }
-        }
+        in_request_order(keys, [found(DELIVERIES), found(PROGRESS), found(DEDUP)], &claims, &mut rows)?;
         Ok(rows)
     }
 

@@ -131,7 +131,8 @@ impl Store for PostgresStore {
     }
 
     fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
-        let sql = "select value from record where environment = $1 order by key";
+        let sql = "select value, key from record where environment = $1 and key < 'job/' \
+            union all select value, key from record where environment = $1 and key >= 'job0' order by key";
         let rows =
             self.shared.pool.with(|session| session.query(sql, &[&self.environment], "reading records"))?;
         rows.iter().map(crate::row::record).collect::<Result<_, _>>().map(Some)

@@ -71,6 +71,9 @@ impl StoreReader for SqliteReader {
                         let found = progress.query_row(values, row::delivery).optional()?;
                         rows.progress.push((*key, found));
                     }
+                    RowKey::Jobs(range) => {
+                        rows.jobs.push((range.clone(), crate::record::job_entries(connection, range)?))
+                    }
                     // Nobody else writes here.
                     RowKey::Claim(key) => rows.claims.push((*key, Claim::Free)),
                 }

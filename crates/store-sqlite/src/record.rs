@@ -1,8 +1,11 @@
 //! Reads and writes records.
 
 use millpond_core::ChangeSet;
+use millpond_core::job::{JobEntry, JobRange};
 use millpond_core::record::Record;
-use millpond_store::persisted::{record_from_text, record_key_to_text, record_to_text};
+use millpond_store::persisted::{
+    job_entry_from_text, job_range_to_text, record_from_text, record_key_to_text, record_to_text,
+};
 use rusqlite::{Connection, Error, Row};
 
 use crate::row::known;
@@ -13,11 +16,30 @@ pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), 
     }
     for record in &changes.records_put {
         let values = [record_key_to_text(&record.key()), record_to_text(record)];
-        connection.prepare_cached("insert or replace into record values (?1, ?2)")?.execute(values)?;
+        connection
+            .prepare_cached("insert into record values (?1, ?2) on conflict do update set value = ?2")?
+            .execute(values)?;
     }
     Ok(())
 }
 
+/// Reads the records that are not job entries.
+pub(crate) fn loaded(connection: &Connection) -> Result<Vec<Record>, Error> {
+    let sql = "select value, key from record where key < 'job/' \
+        union all select value, key from record where key >= 'job0' order by key";
+    connection.prepare(sql)?.query_map([], record)?.collect()
+}
+
+pub(crate) fn job_entries(connection: &Connection, range: &JobRange) -> Result<Vec<JobEntry>, Error> {
+    let (from, until, _) = job_range_to_text(range);
+    // Binding a limit would make SQLite prepare the statement again each time.
+    let mut statement =
+        connection.prepare_cached("select value from record where key >= ?1 and key < ?2 order by key")?;
+    let entry = |row: &Row<'_>| known(0, job_entry_from_text(row.get_ref(0)?.as_str()?));
+    statement.query_map([from, until], entry)?.take(range.limit).collect()
+}
+
+#[cfg(feature = "power-cut")]
 pub(crate) fn all(connection: &Connection) -> Result<Vec<Record>, Error> {
     connection.prepare("select value from record order by key")?.query_map([], record)?.collect()
 }

@@ -185,7 +185,7 @@ impl Store for SqliteStore {
     }
 
     fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
-        crate::record::all(self.connection()?).map(Some).map_err(before_commit("reading records"))
+        crate::record::loaded(self.connection()?).map(Some).map_err(before_commit("reading records"))
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {

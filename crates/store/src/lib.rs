@@ -163,7 +163,7 @@ pub trait Store: Send {
     /// `Unavailable`, `Corrupt`, `Closed`.
     fn reader(&mut self) -> Result<Box<dyn StoreReader>, StoreError>;
 
-    /// Returns all records, ordered by key, or `None` if the store does not support records. The owner calls this
+    /// Returns all records except job entries, ordered by key, or `None` if the store does not support records. The owner calls this
     /// before its first commit.
     ///
     /// # Errors
@@ -209,8 +209,8 @@ pub trait Store: Send {
 
 /// A read handle for one environment. No snapshot outlives a method call.
 pub trait StoreReader: Send {
-    /// Reads deliveries, progress rows and idempotency records by key from one snapshot, each kind in request
-    /// order.
+    /// Reads deliveries, progress rows, idempotency records and ranges of job entries from one snapshot, each kind in
+    /// request order.
     ///
     /// Claims are requested the same way but are outside the snapshot. A free claim is acquired for the owner
     /// if its lease is held as of the last commit. The read does not wait for a claim held by an open

@@ -79,7 +79,7 @@ pub enum RowKind {
     Upload,
     /// A delivery, with its message.
     Delivery,
-    /// A subscription or a fan-out in progress.
+    /// A record, such as a subscription, a schedule or a job entry.
     Record,
 }
 

@@ -21,7 +21,12 @@ use crate::time::Timestamp;
 /// How often a lease that ran out is looked at again while an open transaction holds it.
 pub(super) const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
 /// Such looks are at whole multiples of this, so that one call asks of many.
-const LOOK_TOGETHER: i64 = 250;
+const LOOK_TOGETHER: Duration = Duration::from_millis(250);
+
+/// Returns when a lease that an open transaction holds is checked again.
+pub(super) fn next_look(now: Timestamp) -> Timestamp {
+    now.plus(LOOK_AGAIN_AFTER).floor(LOOK_TOGETHER)
+}
 
 impl Core {
     /// Whether leases of a queue, or of the group that a cursor is of, may be settled from beside.
@@ -76,8 +81,7 @@ impl Core {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         let reader = self.reader_of(row.queue);
         self.claims.note_held(key, reader, row.due_at);
-        let again = stamp.now.plus(LOOK_AGAIN_AFTER).as_millis();
-        row.due_at = Timestamp::from_millis(again - again.rem_euclid(LOOK_TOGETHER));
+        row.due_at = next_look(stamp.now);
         self.write_row(row);
     }
 

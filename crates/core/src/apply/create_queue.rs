@@ -22,34 +22,20 @@ impl Core {
         }
         self.check_dead_letter_queue(&create.name, &create.spec)?;
         let role = self.role_of_new(&create.name)?;
-        let number = self.environment.next_queue;
-        let row = QueueRow {
-            number,
+        let row = self.new_queue_row(
             role,
-            name: create.name.clone(),
-            uid: draw_uid(stamp, u64::from(number.0)),
-            generation: 1,
-            revision: 1,
-            created_at: stamp.now,
-            updated_at: stamp.now,
-            annotations: create.annotations.clone(),
-            spec: self.policies_of(role, &create.spec),
-            paused_at: None,
-            purged_through: Sequence::default(),
-            dead_purged_through: Sequence::default(),
-            deleted: false,
-            sweep_owed: false,
-            settled_by_sql: false,
-        };
+            &create.name,
+            self.policies_of(role, &create.spec),
+            &create.annotations,
+            stamp,
+        );
+        let number = row.number;
         if create.validate_only {
             let counters = CountersRow { queue: number, ..CountersRow::default() };
             let view = QueueView { queue: row, counters, waiting: 0, why: Why::Empty };
             return Ok(Outcome::Queue(Box::new(view)));
         }
-        self.environment.next_queue = number.next();
-        self.insert_queue(QueueState::new(row));
-        self.follow(number);
-        self.touch_queue(number);
+        self.add_queue(row);
         if let (Role::Topic, Some(Named::Topic(topic))) = (role, Named::of(&create.name))
             && self.triggers.any_for_topic(topic)
         {
@@ -61,8 +47,46 @@ impl Core {
         self.view(number, stamp)
     }
 
+    /// Returns the row of the next queue to be created.
+    pub(super) fn new_queue_row(
+        &self,
+        role: Role,
+        name: &str,
+        spec: QueueSpec,
+        annotations: &str,
+        stamp: &Stamp,
+    ) -> QueueRow {
+        let number = self.environment.next_queue;
+        QueueRow {
+            number,
+            role,
+            name: name.into(),
+            uid: draw_uid(stamp, u64::from(number.0)),
+            generation: 1,
+            revision: 1,
+            created_at: stamp.now,
+            updated_at: stamp.now,
+            annotations: annotations.into(),
+            spec,
+            paused_at: None,
+            purged_through: Sequence::default(),
+            dead_purged_through: Sequence::default(),
+            deleted: false,
+            sweep_owed: false,
+            settled_by_sql: false,
+        }
+    }
+
+    pub(super) fn add_queue(&mut self, row: QueueRow) {
+        let number = row.number;
+        self.environment.next_queue = number.next();
+        self.insert_queue(QueueState::new(row));
+        self.follow(number);
+        self.touch_queue(number);
+    }
+
     /// What a new name stands for, if there may be one more of its kind.
-    fn role_of_new(&self, name: &str) -> Result<Role, Rejection> {
+    pub(super) fn role_of_new(&self, name: &str) -> Result<Role, Rejection> {
         let topic_of = |topic: &str| {
             let number = self.topics.get(topic).copied();
             number.ok_or_else(|| Rejection::QueueNotFound { name: format!("topics/{topic}").into() })
@@ -236,7 +260,7 @@ pub(super) fn check_duration(
     Err(Rejection::out_of_range(field, show_duration(value), limit))
 }
 
-fn check_spec(spec: &QueueSpec, retention_max: Duration) -> Result<(), Rejection> {
+pub(super) fn check_spec(spec: &QueueSpec, retention_max: Duration) -> Result<(), Rejection> {
     check_duration("visibility_timeout", spec.visibility_timeout, limits::LEASE_MIN, limits::LEASE_MAX)?;
     if let Some(limit) = spec.attempt_limit {
         check_range("max_deliveries", limit.max, 1, limits::ATTEMPTS_MAX)?;

@@ -29,6 +29,7 @@ impl Core {
             let user = self.queues.get(number)?;
             names_it(&user.row.spec.at_limit).then(|| user.row.name.clone())
         });
+        let user = user.or_else(|| self.job_queue_using(&delete.name));
         let trigger =
             self.triggers.iter().find(|row| row.spec.dead_letter_queue.as_ref() == Some(&delete.name));
         let user = user.or_else(|| trigger.map(|row| format!("triggers/{}", row.id).into()));
@@ -65,6 +66,7 @@ impl Core {
         let not_before = self.next_commit();
         let Some(row) = self.queues.get(&number).map(|queue| queue.row.clone()) else { return };
         self.leave_name(&row);
+        self.forget_jobs_of(number, &row.name);
         let Some(queue) = self.queues.get_mut(&number) else { return };
         self.totals.remove(queue.totals());
         queue.row.deleted = true;

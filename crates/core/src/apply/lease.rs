@@ -26,6 +26,7 @@ use crate::time::Timestamp;
 impl Core {
     pub(super) fn lease(&mut self, lease: &Lease, stamp: &Stamp) -> Result<Outcome, Stop> {
         let number = self.existing(&lease.queue)?;
+        self.refuse_job_queue(&lease.queue)?;
         let role = self.queues.get(&number).map(|queue| queue.row.role).unwrap_or_default();
         if role.is_log() || role == Role::Queue && lease.reading != Reading::default() {
             let wanted = "a queue or a group (only a group accepts group options)";
@@ -109,6 +110,7 @@ impl Core {
         if !self.leave_line(id, stamp) {
             self.take_waiter(id);
             self.browses.remove(&id);
+            self.cancel_fetch(id);
         }
         Outcome::Done
     }
@@ -143,6 +145,7 @@ impl Core {
     /// Serves the waiting calls of every queue that changed.
     pub(crate) fn serve_stirred(&mut self, stamp: &Stamp) {
         while let Some(number) = self.batch.stirred.pop() {
+            self.jobs.stir(number);
             for reader in self.readers_of(number) {
                 self.serve(reader, stamp);
             }

@@ -19,6 +19,7 @@ impl Core {
     pub(super) fn move_messages(&mut self, moves: &MoveMessages, stamp: &Stamp) -> Result<Outcome, Stop> {
         let find = |name: &str| self.existing_queue(name);
         let number = find(&moves.queue)?;
+        self.refuse_job_queue(&moves.queue)?;
         let to = moves.to.as_deref().map(find).transpose()?;
         if to == Some(number) {
             let limit = "a queue other than the one being redriven";

@@ -34,6 +34,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Result<Outcome, Stop> {
         let number = self.existing(name)?;
+        self.refuse_job_queue(name)?;
         let role = self.queues.get(&number).map(|queue| queue.row.role).unwrap_or_default();
         let through = Sequence(self.environment.next_sequence.0.saturating_sub(1));
         let states = target.states();

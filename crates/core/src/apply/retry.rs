@@ -16,7 +16,7 @@ use crate::planted;
 use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState};
 use crate::spec::{AtLimit, Backoff, Counted, Gone, Order, QueueSpec};
 use crate::stamp::{Stamp, mix, nonce};
-use crate::state::Core;
+use crate::state::{Core, Task};
 use crate::time::Timestamp;
 
 /// How a lease ended.
@@ -81,6 +81,7 @@ impl Core {
 
     /// A delivery out of attempts goes where its queue says. Never refused: a paused or full target takes it anyway.
     fn put_out(&mut self, mut row: DeliveryRow, reason: DeadReason, stamp: &Stamp) {
+        self.note_finished(&row, row.order_at, stamp.now);
         let Some(queue) = self.queues.get_mut(&row.queue) else { return };
         queue.counters.total_dead += 1;
         let at_limit = queue.row.spec.at_limit.clone();
@@ -178,7 +179,7 @@ impl Core {
         let Some(row) = self.rows.live(sequence).filter(|row| row.lease_generation < void_below) else {
             return true;
         };
-        if self.claim_needed(row).is_some() {
+        if self.claim_needed(row).is_some() || self.jobs.is_job_queue(row.queue) {
             self.write_row(DeliveryRow { due_at: row.due_at.min(now), ..row.clone() });
             return false;
         }
@@ -188,6 +189,10 @@ impl Core {
 
     /// Works off what is due in a queue, in due order. `false`: there is more than this batch may do.
     pub(super) fn run_due(&mut self, number: QueueNumber, stamp: &Stamp) -> bool {
+        if self.jobs.is_job_queue(number) {
+            self.jobs.tasks.add(Task::Due(number));
+            return true;
+        }
         let claims = self.is_settled_by_sql(number);
         if claims && !self.leases_wait && !self.end_claimed(number, stamp) {
             return false;

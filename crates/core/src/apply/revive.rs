@@ -23,6 +23,7 @@ use crate::time::Timestamp;
 impl Core {
     pub(super) fn revive(&mut self, revive: &Revive, stamp: &Stamp) -> Result<Outcome, Stop> {
         let number = self.existing_queue(&revive.queue)?;
+        self.refuse_job_queue(&revive.queue)?;
         let Some(queue) = self.queues.get(&number) else { return Ok(nothing()) };
         if let AtLimit::MoveTo { queue: to, .. } = &queue.row.spec.at_limit {
             let (queue, to) = (revive.queue.clone(), to.clone());

@@ -159,6 +159,7 @@ impl Core {
 
     fn check_settlement(&self, settlement: &Settlement) -> Result<(), Rejection> {
         let number = self.existing(&settlement.queue)?;
+        self.refuse_job_queue(&settlement.queue)?;
         let role = self.queues.get(&number).map(|queue| queue.row.role).unwrap_or_default();
         if !matches!(role, Role::Queue | Role::Group { .. }) {
             let wanted = "a queue or a group";
@@ -321,10 +322,11 @@ impl Core {
 
     /// The work is done.
     pub(super) fn ack(&mut self, sequence: Sequence, now: Timestamp) {
-        let Some(row) = self.rows.live(sequence) else { return };
+        let Some(mut row) = self.rows.live(sequence).cloned() else { return };
+        self.note_finished(&row, row.order_at, now);
         let reader = self.reader_of(row.queue);
         if let Some(group) = self.queues.get_mut(&reader).and_then(QueueState::group_mut) {
-            group.note_ack(row, now, self.settings.remembered_acks);
+            group.note_ack(&row, now, self.settings.remembered_acks);
         }
         let Some(queue) = self.queues.get_mut(&row.queue) else { return };
         queue.counters.total_acked += 1;
@@ -333,7 +335,6 @@ impl Core {
             self.erase_row(sequence, true);
             return;
         }
-        let mut row = row.clone();
         row.state = DeliveryState::Completed;
         row.due_at = now;
         row.expires_at = now.plus(keep);

@@ -35,7 +35,7 @@ use crate::state::{Beside, Core};
 use crate::time::Timestamp;
 
 /// A message that was refused can be looked up for so long at least.
-const REFUSED_RETENTION_MIN: Duration = Duration::from_secs(24 * 3600);
+pub(super) const REFUSED_RETENTION_MIN: Duration = Duration::from_secs(24 * 3600);
 
 impl Core {
     pub(super) fn take_external(&mut self, page: &[External], stamp: &Stamp) -> Result<Outcome, Stop> {
@@ -48,11 +48,14 @@ impl Core {
         if !unknown.is_empty() {
             return Err(Stop::Needs(unknown.into_iter().map(RowKey::Claim).collect()));
         }
+        let of_jobs = self.take_external_jobs(page, stamp)?;
         for External { id, command } in page {
             if !planted!(IntakeNotMarked) {
                 self.batch.external_taken.push(*id);
             }
             match command {
+                _ if of_jobs.contains(id) => command.claim().into_iter().for_each(|key| self.end_claim(key)),
+                ExternalCommand::Job(..) => {}
                 ExternalCommand::Send(send) => self.take_send(send, stamp),
                 ExternalCommand::Settle(settle) => self.take_settlement(settle, stamp),
                 ExternalCommand::Extend { queue, lease, by } => {
@@ -76,7 +79,7 @@ impl Core {
                 Some(RowKey::Delivery(lease.delivery))
             }
             ExternalCommand::Cancel(wanted) => Some(RowKey::Delivery(wanted.message.sequence)),
-            ExternalCommand::AllowSettle { .. } => None,
+            ExternalCommand::AllowSettle { .. } | ExternalCommand::Job(..) => None,
         })
     }
 
@@ -251,7 +254,7 @@ impl Core {
         self.batch.stirred.push(number);
     }
 
-    fn allow_settle(&mut self, name: &str, now: Timestamp) {
+    pub(super) fn allow_settle(&mut self, name: &str, now: Timestamp) {
         let Some(number) = self.number_of(name) else { return };
         let Some(queue) = self.queues.get_mut(&number) else { return };
         if queue.row.settled_by_sql || !matches!(queue.row.role, Role::Queue | Role::Group { .. }) {

@@ -10,7 +10,7 @@ use crate::id::Sequence;
 use crate::outcome::Outcome;
 use crate::row::Hold;
 use crate::stamp::Stamp;
-use crate::state::Core;
+use crate::state::{Core, Task};
 
 impl Core {
     pub(super) fn undo(&mut self, leases: &[LeaseRef], stamp: &Stamp) -> Result<Outcome, Stop> {
@@ -27,6 +27,11 @@ impl Core {
             }
             // Somebody got it after all, or had it before who took it by the message's id, and was told for how long it is held.
             if row.hold == Hold::Extended {
+                continue;
+            }
+            if self.jobs.is_job_queue(number) {
+                self.jobs.undoing.push(*lease);
+                self.jobs.tasks.add(Task::Undo);
                 continue;
             }
             if self.return_lease(lease.delivery, stamp.now) {
@@ -61,6 +66,7 @@ impl Core {
             RowKey::Delivery(sequence) => self.rows.get(*sequence).is_none(),
             RowKey::Progress(key) => self.rows.progress(key).is_none(),
             RowKey::Claim(key) => !self.claims.knows(*key),
+            RowKey::Jobs(_) => true,
         }
     }
 }

@@ -8,9 +8,10 @@
 //! to be created, the checks in `create_queue.rs` apply.
 
 use crate::apply::Stop;
-use crate::apply::create_queue::check_queue;
+use crate::apply::create_queue::{check_queue, check_range, check_spec};
 use crate::command::{CreateQueue, Start, UpdateQueue};
 use crate::id::QueueNumber;
+use crate::limits;
 use crate::outcome::{Outcome, QueueView, Rejection, etag};
 use crate::row::QueueRow;
 use crate::spec::QueueSpec;
@@ -19,7 +20,10 @@ use crate::state::Core;
 
 impl Core {
     pub(super) fn update_queue(&mut self, update: &UpdateQueue, stamp: &Stamp) -> Result<Outcome, Stop> {
-        check_queue(&update.name, &update.annotations, &update.spec)?;
+        match self.queue_named(&update.name).filter(|queue| self.jobs.is_job_queue(queue.number())) {
+            Some(queue) => check_job_queue_update(&queue.row, update)?,
+            None => check_queue(&update.name, &update.annotations, &update.spec)?,
+        }
         let Some(number) = self.number_of(&update.name) else { return self.update_missing(update, stamp) };
         let Some(current) = self.view_of(number, stamp) else { return self.update_missing(update, stamp) };
         let etag = etag(&current.queue);
@@ -66,6 +70,17 @@ impl Core {
         self.touch_queue(number);
         self.batch.stirred.push(number);
     }
+}
+
+/// Jobs have settings of their own, so only the limits on concurrent leases apply to a job queue.
+fn check_job_queue_update(row: &QueueRow, update: &UpdateQueue) -> Result<(), Rejection> {
+    let QueueSpec { concurrency_max, leased_max, .. } = update.spec;
+    if update.spec != (QueueSpec { concurrency_max, leased_max, ..row.spec.clone() }) {
+        let wanted = "a plain queue (of this spec, a job queue has only concurrency_max and leased_max)";
+        return Err(Rejection::Unsuited { name: update.name.clone(), wanted });
+    }
+    check_range("annotations", update.annotations.len(), 0, limits::ANNOTATIONS_BYTES_MAX)?;
+    check_spec(&update.spec, limits::RETENTION_MAX)
 }
 
 /// The row as it will be, or `None` if it stays as it is.

@@ -48,7 +48,7 @@ impl Core {
         Some(QueueView {
             queue: queue.row.clone(),
             counters,
-            waiting: u64::try_from(queue.waiters.len()).unwrap_or(u64::MAX),
+            waiting: self.waiting_on(queue),
             why: self.why(queue, &counters, stamp),
         })
     }

@@ -10,8 +10,8 @@ use crate::command::WaiterId;
 use crate::id::{CommitSequence, QueueNumber, Sequence};
 use crate::row::{DedupRow, DeliveryRow, DeliveryState, DueKey, ReadyKey};
 use crate::stamp::Stamp;
-use crate::state::Core;
 use crate::state::timed::TimedSweep;
+use crate::state::{Core, Task};
 use crate::time::Timestamp;
 
 /// Rows of the first page of a window that nothing was read of; a queue that is only counted stays small.
@@ -92,7 +92,7 @@ enum OwedKind {
 
 #[derive(Debug)]
 pub(crate) struct Sweeps {
-    expiry: TimedSweep,
+    pub(crate) expiry: TimedSweep,
     dedup: TimedSweep,
     owed: VecDeque<OwedSweep>,
     owed_scanning: bool,
@@ -335,6 +335,9 @@ impl Core {
         for (key, claim) in rows.claims {
             self.admit_claim(key, claim);
         }
+        for (range, found) in rows.jobs {
+            self.jobs.entries.absorb(&range, found, self.rows.settled);
+        }
     }
 
     /// A page came. It is part of the batch being applied.
@@ -390,6 +393,9 @@ impl Core {
 
     fn absorb_expired(&mut self, page: Page, now: Timestamp) {
         self.sweeps.expiry.end(&page, page.deliveries.iter().map(DeliveryRow::expiry_key), now);
+        if page.end || page.deliveries.last().is_some_and(|last| last.expires_at > now) {
+            self.jobs.swept_at = now;
+        }
         for row in page.deliveries {
             if row.expires_at > now {
                 return;
@@ -411,6 +417,12 @@ impl Core {
             return;
         }
         let number = row.queue;
+        if self.jobs.is_job_queue(number) {
+            // Deleting a job needs more rows. The sweep must not move past it meanwhile, or a crash would leave it.
+            self.sweeps.expiry.pause_before(row.expires_at);
+            self.jobs.expiring.push(sequence);
+            return self.jobs.tasks.add(Task::Expire);
+        }
         let gone = self.queues.get(&number).is_none_or(|queue| queue.is_gone(row));
         self.erase_row(sequence, !gone);
         if !gone && let Some(queue) = self.queues.get_mut(&number) {

@@ -6,17 +6,25 @@ use std::sync::Arc;
 use crate::change::ChangeSet;
 use crate::planted;
 use crate::record::{Record, RecordKey};
-use crate::state::Core;
+use crate::state::{Core, Task};
 
 impl Core {
     /// Supplies the stored records. Call it before the first command; without it, the core assumes that the store
-    /// cannot keep records and refuses to create subscriptions.
+    /// cannot keep records and refuses subscriptions and jobs.
     pub fn load_records(&mut self, records: Vec<Record>) {
         self.keeps_records = true;
         for record in records {
             match record {
                 Record::FanOut(_) if planted!(FanOutForgotten) => {}
                 Record::FanOut(row) => self.fan_outs.put(row),
+                Record::DeletedQueue(queue) => {
+                    self.jobs.deleted_queues.insert(queue);
+                    self.jobs.tasks.add(Task::Sweep);
+                }
+                Record::Job(_) => {}
+                Record::JobQueue(row) => _ = self.jobs.queues.insert(row.queue, row),
+                Record::SampleRetention(span) => self.jobs.statistics.retention = Some(span),
+                Record::Schedule(row) => self.jobs.set_schedule(row.id(), Some(row)),
                 Record::Subscription(row) => self.subscriptions.put(row),
             }
         }
@@ -26,6 +34,14 @@ impl Core {
         for key in touched {
             let record = match &key {
                 RecordKey::FanOut(entered) => self.fan_outs.get(*entered).cloned().map(Record::FanOut),
+                RecordKey::DeletedQueue(queue) => {
+                    self.jobs.deleted_queues.get(queue).copied().map(Record::DeletedQueue)
+                }
+                // The cache of job entries seals its own changes.
+                RecordKey::Job(_) => continue,
+                RecordKey::JobQueue(queue) => self.jobs.queues.get(queue).cloned().map(Record::JobQueue),
+                RecordKey::SampleRetention => self.jobs.statistics.retention.map(Record::SampleRetention),
+                RecordKey::Schedule(id) => self.jobs.schedules.get(id).cloned().map(Record::Schedule),
                 RecordKey::Subscription(id) => {
                     self.subscriptions.get(id).map(Arc::clone).map(Record::Subscription)
                 }

@@ -39,6 +39,10 @@ pub(crate) struct Rows {
     pub(crate) unsettled: VecDeque<(CommitSequence, Sequence)>,
     /// Rows kept beyond the windows, oldest first.
     cached: VecDeque<Sequence>,
+    /// The number of rows that have left `cached`.
+    evicted: u64,
+    /// Rows cached from this [`Rows::serial`] on are kept, because job work is waiting for more.
+    pub(crate) pinned_from: Option<u64>,
     /// Everything up to here is durable and visible to every read that was begun.
     pub(crate) settled: CommitSequence,
 }
@@ -104,8 +108,9 @@ impl Rows {
 
     /// Lets the oldest cached rows go until at most `keep` are left. `held` says whether a window holds a row.
     pub(crate) fn evict(&mut self, keep: usize, held: impl Fn(&DeliveryRow) -> bool) {
-        while self.cached.len() > keep {
+        while self.cached.len() > keep && self.pinned_from.is_none_or(|pinned| self.evicted < pinned) {
             let Some(sequence) = self.cached.pop_front() else { return };
+            self.evicted += 1;
             let settled = self.settled;
             let Some(resident) = self.map.get_mut(&sequence) else { continue };
             resident.cached = false;
@@ -131,6 +136,11 @@ impl Rows {
                 self.forget(*sequence);
             }
         }
+    }
+
+    /// Returns the position of the next row to be cached.
+    pub(crate) fn serial(&self) -> u64 {
+        self.evicted + self.cached.len() as u64
     }
 
     pub(crate) fn cached_len(&self) -> usize {

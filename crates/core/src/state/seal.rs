@@ -57,6 +57,7 @@ impl Core {
             }
         }
         self.seal_records(batch.records, &mut changes);
+        let entries_touched = self.jobs.entries.seal(&mut changes);
         changes.external_taken = batch.external_taken;
         changes.claims_removed = batch.claims_removed;
         changes.secret = batch.secret_touched.then(|| self.secret.clone());
@@ -65,7 +66,7 @@ impl Core {
         // Also without a commit: sweeps and stale settles bring rows that change nothing.
         self.evict_cached();
         self.evict_looked_up();
-        if changes.row_count() == 0 && !batch.environment_touched {
+        if changes.row_count() == 0 && !batch.environment_touched && !entries_touched {
             return None;
         }
         changes.environment = self.environment.clone();
@@ -115,6 +116,7 @@ impl Core {
             }
             if std::mem::take(&mut queue.counters_touched) {
                 changes.counters.push(queue.counters);
+                self.jobs.statistics.note_changed(number, self.environment.stamp);
             }
             changes.low_water.extend(queue.moved_marks(pace));
             if let Some(log) = queue.log_mut() {
@@ -219,6 +221,7 @@ impl Core {
 
     /// Keeps the cache of rows within its bound.
     fn evict_cached(&mut self) {
+        self.evict_job_entries();
         if self.rows.cached_len() > self.settings.cached_rows {
             let queues = &self.queues;
             let held = |row: &DeliveryRow| queues.get(&row.queue).is_some_and(|queue| queue.holds(row));

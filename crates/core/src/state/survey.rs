@@ -41,7 +41,13 @@ impl Core {
     pub fn readings(&self, after: Option<&str>, most: usize) -> Vec<QueueReading> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let numbers = self.names.range::<str, _>((from, Bound::Unbounded)).map(|(_, number)| number);
+        let reading = |queue| reading(queue, self.waiting_on(queue));
         numbers.filter_map(|number| self.queues.get(number)).map(reading).take(most).collect()
+    }
+
+    /// Returns the number of leases and fetches that wait on a queue.
+    pub(crate) fn waiting_on(&self, queue: &QueueState) -> u64 {
+        (queue.waiters.len() + self.jobs.fetches_on(queue.number()).count()) as u64
     }
 
     /// As [`Core::readings`]; also asks for the front of a few orders that were not read yet, some 16 KiB of memory each.
@@ -57,13 +63,13 @@ impl Core {
     }
 }
 
-fn reading(queue: &QueueState) -> QueueReading {
+fn reading(queue: &QueueState, waiting: u64) -> QueueReading {
     QueueReading {
         name: queue.row.name.clone(),
         counters: queue.counters,
         created_at: queue.row.created_at,
         paused: queue.row.paused_at.is_some(),
-        waiting: u64::try_from(queue.waiters.len()).unwrap_or(u64::MAX),
+        waiting,
         ready_since: queue.ready.first().map(|key| key.order_at),
         consumer_seen_at: queue.consumer_seen_at,
     }

@@ -72,6 +72,12 @@ impl TimedSweep {
         }
     }
 
+    /// Suspends the sweep until `scanning` is cleared. It then resumes before the rows that expire at `at`.
+    pub(crate) fn pause_before(&mut self, at: Timestamp) {
+        self.scanning = true;
+        self.after = self.after.map(|after| after.min(before(at)));
+    }
+
     /// Every page sees these commits.
     pub(crate) fn settle(&mut self, settled: CommitSequence) {
         while self.noted.front().is_some_and(|(commit, _)| *commit <= settled) {

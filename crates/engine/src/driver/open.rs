@@ -49,6 +49,7 @@ impl Slot {
                 let mut environment = Environment::new(shared.settings.environment, opened, now);
                 if let Some(records) = records {
                     environment.load_records(records);
+                    environment.keep_statistics();
                 }
                 // Before anything else: sends that come first may not eat what is kept for acks.
                 let low = store.stats().is_ok_and(|stats| stats.space_low);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use millpond_core::outcome::Grant;
 use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome, Stamp};
+use millpond_core::{Command, JobOutcome, Outcome, Stamp};
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
@@ -15,7 +15,7 @@ use crate::driver::slot::{Brought, Caller, Event, Failure, Phase, Response, Slot
 use crate::driver::{Shared, lock};
 use crate::environment::{Action, EnvironmentAnswer, Request, Ticket};
 use crate::receipt::{Pin, Receipt};
-use crate::{Answer, EngineError};
+use crate::{Answer, EngineError, JobAnswer};
 
 impl Slot {
     /// One turn. Only the thread that has the turn calls this.
@@ -198,7 +198,9 @@ impl Slot {
             let slot = Arc::clone(self);
             let read = |work| shared.read(ReadJob { slot: Arc::clone(&slot), opening, work });
             match action {
-                Action::Answer(ticket, _) | Action::EventAnswer(ticket, _) if !held => {
+                Action::Answer(ticket, _) | Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _)
+                    if !held =>
+                {
                     let error = EngineError::Unknown(not_held().to_string());
                     self.reply(shared, state, ticket, Err(error));
                 }
@@ -208,6 +210,11 @@ impl Slot {
                 }
                 Action::EventAnswer(ticket, outcome) => {
                     self.reply(shared, state, ticket, Ok(Response::Event(outcome)))
+                }
+                Action::JobAnswer(ticket, outcome) => {
+                    let leases = Some(outcome.leases()).filter(|leases| !leases.is_empty());
+                    let receipt = leases.map(|leases| Receipt::of_leases(slot, leases));
+                    self.reply(shared, state, ticket, Ok(Response::Job(JobAnswer { outcome, receipt })));
                 }
                 Action::Commit(changes) => {
                     let commands = match &state.phase {
@@ -308,8 +315,13 @@ impl Slot {
         let is_lease = |command: &Command| matches!(command, Command::Lease(_));
         let waiting: Vec<(Ticket, bool)> =
             open.environment.waiting().map(|(ticket, command)| (ticket, is_lease(command))).collect();
-        for &(ticket, _) in &waiting {
+        let fetching: Vec<Ticket> = open.environment.fetching().collect();
+        for &ticket in waiting.iter().map(|(ticket, _)| ticket).chain(&fetching) {
             open.environment.abandon(ticket);
+        }
+        for &ticket in &fetching {
+            let nothing = JobAnswer { outcome: JobOutcome::Fetched(Vec::new()), receipt: None };
+            self.reply(shared, state, ticket, Ok(Response::Job(nothing)));
         }
         for &(ticket, is_lease) in &waiting {
             let answer = if is_lease {
@@ -319,7 +331,7 @@ impl Slot {
             };
             self.reply(shared, state, ticket, answer);
         }
-        if !waiting.is_empty() {
+        if !waiting.is_empty() || !fetching.is_empty() {
             let mut actions = Vec::new();
             self.step(shared, state, &mut actions);
         }

@@ -32,6 +32,7 @@ pub(crate) type Reply = oneshot::Sender<Result<Response, EngineError>>;
 pub(crate) enum Response {
     Queue(Answer),
     Event(EventOutcome),
+    Job(crate::JobAnswer),
 }
 
 /// A command with its caller.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use millpond_core::id::Sequence;
 use millpond_core::outcome::Rejection;
 use millpond_core::row::MessageContent;
-use millpond_core::{Command, Outcome};
+use millpond_core::{Command, JobOutcome, Outcome};
 
 use crate::environment::reads::ContentRead;
 use crate::environment::{Action, Environment, ReadId, Ticket};
@@ -19,25 +19,36 @@ pub struct EnvironmentAnswer {
     pub contents: Vec<Arc<MessageContent>>,
 }
 
+/// An outcome that can carry message contents.
+#[derive(Debug)]
+pub(crate) enum Reply {
+    Queue(Outcome),
+    Job(JobOutcome),
+}
+
 /// An answer as the round made it.
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) ticket: Ticket,
-    pub(crate) outcome: Outcome,
+    pub(crate) reply: Reply,
 }
 
 /// An answer that waits for its commit.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) ticket: Ticket,
-    pub(crate) outcome: Outcome,
+    pub(crate) reply: Reply,
     contents: Vec<Option<Arc<MessageContent>>>,
     /// The read that brings what is missing in `contents`.
     read: Option<ReadId>,
 }
 
 /// The messages whose contents go with an answer.
-fn carried(outcome: &Outcome) -> Vec<Sequence> {
+fn carried(reply: &Reply) -> Vec<Sequence> {
+    let outcome = match reply {
+        Reply::Queue(outcome) => outcome,
+        Reply::Job(outcome) => return outcome.jobs().iter().map(|job| job.delivery.message).collect(),
+    };
     match outcome {
         Outcome::Browsed(page) if page.contents => page.deliveries.iter().map(|row| row.sequence).collect(),
         Outcome::Data(view) => vec![view.message.sequence],
@@ -68,9 +79,9 @@ impl Environment {
         let mut held = Vec::with_capacity(answers.len());
         let read = self.next_read;
         let mut users = 0;
-        for Wanted { ticket, outcome } in answers {
+        for Wanted { ticket, reply } in answers {
             let before = missing.len();
-            let carried = carried(&outcome);
+            let carried = carried(&reply);
             let mut contents = Vec::with_capacity(carried.len());
             for sequence in carried {
                 let known = self.content_of(sequence).cloned();
@@ -81,7 +92,7 @@ impl Environment {
             }
             let lacks = missing.len() > before;
             users += usize::from(lacks);
-            held.push(Held { ticket, outcome, contents, read: lacks.then_some(read) });
+            held.push(Held { ticket, reply, contents, read: lacks.then_some(read) });
         }
         if users > 0 {
             self.next_read += 1;
@@ -115,13 +126,39 @@ impl Environment {
                 self.content_reads.remove(&id);
             }
         }
-        let Held { ticket, mut outcome, contents, .. } = answer;
+        let Held { ticket, reply, contents, .. } = answer;
+        let mut outcome = match reply {
+            Reply::Queue(outcome) => outcome,
+            Reply::Job(outcome) => {
+                return actions.push(Action::JobAnswer(ticket, self.fill_jobs(outcome, contents)));
+            }
+        };
         if contents.iter().any(Option::is_none) {
             self.take_back_missing(&outcome, &contents);
             take_out_missing(&mut outcome, &contents);
         }
         let contents = contents.into_iter().flatten().collect();
         actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents }));
+    }
+
+    /// Adds contents to jobs. A fetched job without one is returned to its queue: it is a copy whose commit the read
+    /// preceded, or it has been deleted.
+    fn fill_jobs(
+        &mut self,
+        mut outcome: JobOutcome,
+        contents: Vec<Option<Arc<MessageContent>>>,
+    ) -> JobOutcome {
+        if let JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _) = &mut outcome {
+            jobs.iter_mut().zip(contents).for_each(|(job, content)| job.content = content);
+        }
+        if let JobOutcome::Fetched(jobs) = &mut outcome {
+            let lost: Vec<_> =
+                jobs.extract_if(.., |job| job.content.is_none()).map(|job| job.lease()).collect();
+            if !lost.is_empty() {
+                self.notify(Command::Undo(lost));
+            }
+        }
+        outcome
     }
 
     /// A topic's message may have left while a group was granted it: nobody gets that grant.
@@ -151,7 +188,7 @@ impl Environment {
 
 fn fill(answer: &mut Held, read: &ContentRead) {
     let Some(result) = &read.result else { return };
-    for (sequence, slot) in carried(&answer.outcome).into_iter().zip(&mut answer.contents) {
+    for (sequence, slot) in carried(&answer.reply).into_iter().zip(&mut answer.contents) {
         if slot.is_none() {
             *slot = result.get(&sequence).cloned().flatten();
         }

@@ -8,7 +8,7 @@ use millpond_core::id::Incarnation;
 use millpond_core::outcome::Grant;
 use millpond_core::{Command, Outcome};
 
-use crate::environment::answers::Held;
+use crate::environment::answers::{Held, Reply};
 use crate::environment::{Environment, Mail, Request, Ticket};
 
 /// The in-flight commits whose outcome is unknown.
@@ -87,6 +87,7 @@ impl Environment {
             }
         }
         left.mails.extend(self.waiters.into_values());
+        left.mails.extend(self.job_calls.into_values());
         left.mails.extend(self.parked.into_values().flatten());
         left.mails.extend(self.held_back);
         left.mails.extend(self.intake.into_waiting());
@@ -108,8 +109,9 @@ impl Environment {
 }
 
 fn grants(held: &Held) -> Vec<LeaseRef> {
-    match &held.outcome {
-        Outcome::Leased(grants) => grants.iter().map(Grant::lease).collect(),
-        _ => Vec::new(),
+    match &held.reply {
+        Reply::Queue(Outcome::Leased(grants)) => grants.iter().map(Grant::lease).collect(),
+        Reply::Queue(_) => Vec::new(),
+        Reply::Job(outcome) => outcome.leases(),
     }
 }

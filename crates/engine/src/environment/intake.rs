@@ -89,9 +89,18 @@ impl Intake {
 
     /// Sets a call aside that would do something else after more of the intake; otherwise gives it back.
     pub(super) fn look_before(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
-        let Some(command) = mail.request.command() else { return Some(mail) };
-        let command = if let Command::Once(once) = command { &once.command } else { command };
-        if !matches!(command, Command::PurgeQueue { .. }) || !self.may_learn(&mail, now) {
+        let depends = match &mail.request {
+            Request::Queue(Command::Once(once)) => matches!(*once.command, Command::PurgeQueue { .. }),
+            Request::Queue(command) => matches!(command, Command::PurgeQueue { .. }),
+            Request::Event(_) => false,
+            Request::Job(command) => super::jobs::follows_intake(command),
+        };
+        if depends { self.look_for(mail, now) } else { Some(mail) }
+    }
+
+    /// Sets a call aside until the intake has been read, or gives it back if that has already happened.
+    pub(super) fn look_for(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
+        if !self.may_learn(&mail, now) {
             return Some(mail);
         }
         self.set_aside(mail, now);

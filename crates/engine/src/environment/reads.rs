@@ -17,20 +17,22 @@ pub(super) struct OpenRead {
     /// What was durable when it began.
     pub(super) began_at: Option<CommitSequence>,
     pub(super) ticket: Option<ScanTicket>,
+    /// The core's number for it, if job work waits for it.
+    pub(super) job_read: Option<u64>,
 }
 
 impl OpenRead {
     pub(super) fn rows(durable: CommitSequence) -> Self {
-        Self { began_at: Some(durable), ticket: None }
+        Self { began_at: Some(durable), ticket: None, job_read: None }
     }
 
     /// The intake has no rows that memory could know better.
     pub(super) fn external() -> Self {
-        Self { began_at: None, ticket: None }
+        Self { began_at: None, ticket: None, job_read: None }
     }
 
     fn page(durable: CommitSequence, ticket: ScanTicket) -> Self {
-        Self { began_at: Some(durable), ticket: Some(ticket) }
+        Self { began_at: Some(durable), ticket: Some(ticket), job_read: None }
     }
 }
 
@@ -91,13 +93,14 @@ impl Environment {
     /// Supplies the result of an [`Action::Rows`] read, including claims on expired leases. Commands that
     /// needed the rows go first in the next round.
     pub fn rows_read(&mut self, id: ReadId, rows: Rows) {
-        if self.reads.remove(&id).is_none() {
-            return;
-        }
+        let Some(read) = self.reads.remove(&id) else { return };
         if rows.claims.iter().any(|(_, claim)| *claim == Claim::Settled) {
             self.wake_external();
         }
         self.core.absorb_rows(rows);
+        if let Some(job_read) = read.job_read {
+            self.core.job_rows_read(job_read);
+        }
         for mail in self.parked.remove(&id).unwrap_or_default().into_iter().rev() {
             self.mailbox.push_front(mail);
         }

@@ -1,6 +1,8 @@
-//! A command of either family. Both share one mailbox, so they are applied in the order in which they arrive.
+//! A command of any family. All share one mailbox, so they are applied in the order in which they arrive.
 
-use millpond_core::{Command, Core, EventCommand, RowKey};
+use std::sync::Arc;
+
+use millpond_core::{Command, Core, EventCommand, JobCommand, RowKey};
 
 use super::command_bytes;
 
@@ -8,6 +10,7 @@ use super::command_bytes;
 pub(crate) enum Request {
     Queue(Command),
     Event(EventCommand),
+    Job(Arc<JobCommand>),
 }
 
 impl Request {
@@ -15,7 +18,7 @@ impl Request {
     pub(crate) fn command(&self) -> Option<&Command> {
         match self {
             Self::Queue(command) => Some(command),
-            Self::Event(_) => None,
+            Self::Event(_) | Self::Job(_) => None,
         }
     }
 
@@ -27,6 +30,7 @@ impl Request {
                 publish.events.iter().map(|event| event.content.held_bytes()).sum()
             }
             Self::Event(_) => 0,
+            Self::Job(command) => super::jobs::job_command_bytes(command),
         }
     }
 
@@ -34,6 +38,7 @@ impl Request {
         match self {
             Self::Queue(command) => core.needed(command),
             Self::Event(command) => core.needed_for_event(command),
+            Self::Job(_) => Vec::new(),
         }
     }
 
@@ -41,6 +46,7 @@ impl Request {
         match self {
             Self::Queue(command) => core.missing(command),
             Self::Event(command) => core.missing_for_event(command),
+            Self::Job(_) => Vec::new(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millpond_core::command::WaiterId;
 use millpond_core::{ChangeSet, Command, DeliveryChange, Effect, Outcome, RowKey, Stamp, planted};
 
-use super::answers::Wanted;
+use super::answers::{Reply, Wanted};
 use super::reads::OpenRead;
 use super::{
     Action, BUSY_AFTER_MAIL, Environment, InFlight, Mail, PushNotice, READ_ROUNDS_MAX, Request, event_answer,
@@ -33,6 +33,7 @@ impl Environment {
             self.apply(Mail::new(None, Command::Tick), stamp, &mut answers, actions);
         }
         let commands = self.apply_mail(stamp, &mut answers, actions);
+        self.run_jobs(stamp, &mut answers, actions);
         self.carry_out_effects(&mut answers);
         let changes = self.core.seal();
         self.start_scans(actions);
@@ -135,6 +136,10 @@ impl Environment {
         let mut mail = mail;
         let command = match &mut mail.request {
             Request::Queue(command) => command,
+            Request::Job(command) => {
+                let command = Arc::clone(command);
+                return self.apply_job(mail, command, stamp);
+            }
             Request::Event(command) => {
                 return match self.core.apply_event(command, stamp) {
                     Ok(outcome) => self.event_answers.extend(mail.ticket.map(|ticket| (ticket, outcome))),
@@ -160,6 +165,9 @@ impl Environment {
                 match &*command {
                     Command::CancelWait(waiter) => {
                         self.waiters.remove(waiter);
+                        if self.job_calls.get(&waiter.0).is_some_and(|mail| mail.is_abandoned(waiter.0)) {
+                            self.job_calls.remove(&waiter.0);
+                        }
                     }
                     Command::TakeExternal(page) => self.external_applied(page),
                     _ => {}
@@ -174,7 +182,7 @@ impl Environment {
     fn answer(&mut self, mail: Mail, outcome: Outcome, answers: &mut Vec<Wanted>) {
         let Some(ticket) = mail.ticket else { return };
         if let Some(outcome) = self.intake.look_again(mail, outcome, self.core.environment().stamp) {
-            answers.push(Wanted { ticket, outcome });
+            answers.push(Wanted { ticket, reply: Reply::Queue(outcome) });
         }
     }
 

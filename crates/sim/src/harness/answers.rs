@@ -224,7 +224,7 @@ impl World {
                         let rows = self.io.rows_now(&keys)?;
                         self.environment.rows_read(id, rows);
                     }
-                    Action::EventAnswer(ticket, _) => {
+                    Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
                         return Err(Breach(format!("#{ticket} was not an event command")));
                     }
                     Action::Push(notice) => {

@@ -29,7 +29,7 @@ impl World {
                 }
                 Action::External(id, limit) => self.io.ask(id, Question::External(limit)),
                 Action::Answer(ticket, answer) => self.answer(ticket, &answer)?,
-                Action::EventAnswer(ticket, _) => {
+                Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
                     return Err(crate::auditor::Breach(format!("#{ticket} was not an event command")));
                 }
                 Action::Push(notice) => {

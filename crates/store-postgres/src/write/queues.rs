@@ -253,11 +253,16 @@ pub(crate) const PUT_RECORDS: &str = "insert into record select $1, n.* from unn
 /// Removes, then writes.
 pub(super) fn put_records(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
     if !changes.records_removed.is_empty() {
-        step!(steps, REMOVE_RECORDS, environment, column(&changes.records_removed, record_key_to_text));
+        step!(
+            steps,
+            REMOVE_RECORDS,
+            environment,
+            column(&changes.records_removed, |key| text_of(&record_key_to_text(key)))
+        );
     }
     let rows = &changes.records_put;
     if !rows.is_empty() {
-        let keys = column(rows, |record| record_key_to_text(&record.key()));
+        let keys = column(rows, |record| text_of(&record_key_to_text(&record.key())));
         step!(steps, PUT_RECORDS, environment, keys, column(rows, |record| text_of(&record_to_text(record))));
     }
 }

@@ -399,6 +399,15 @@ impl Environment {
                 }
                 RowKey::Dedup(key) => rows.dedup.push((key.clone(), self.dedup.get(key).cloned())),
                 RowKey::Progress(key) => rows.progress.push((*key, self.progress(*key).cloned())),
+                RowKey::Jobs(range) => {
+                    let found = self
+                        .records
+                        .range(RecordKey::Job(range.from.clone())..RecordKey::Job(range.until.clone()));
+                    let entry = |(_, record): (_, &Record)| {
+                        if let Record::Job(entry) = record { Some(entry.clone()) } else { None }
+                    };
+                    rows.jobs.push((range.clone(), found.filter_map(entry).take(range.limit).collect()));
+                }
                 RowKey::Claim(key) => {
                     let is_leased = self.deliveries.get(&key.delivery).is_some_and(|row| {
                         row.state == DeliveryState::Leased && row.lease_generation == key.generation

@@ -58,7 +58,9 @@ impl Store for MemoryStore {
     fn records(&mut self) -> Result<Option<Vec<Record>>, StoreError> {
         let contents = self.disk.lock();
         let known = contents.environments.get(&self.environment).ok_or_else(gone)?;
-        Ok(Some(known.data.records.values().cloned().collect()))
+        Ok(Some(
+            known.data.records.values().filter(|record| !matches!(record, Record::Job(_))).cloned().collect(),
+        ))
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {

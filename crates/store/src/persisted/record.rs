@@ -1,9 +1,14 @@
 //! Stored keys and JSON of records. Backups and exports hold them, so the format is permanent.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use millpond_core::event::{SubscriptionSpec, SubscriptionView};
 use millpond_core::id::{QueueNumber, Sequence, Uid};
+use millpond_core::job::statistics::Sample;
+use millpond_core::job::{
+    JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobValue, ScheduleRow, Span,
+};
 use millpond_core::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -15,29 +20,115 @@ use super::adapters::{Always, Hex, Millis, StoredQueueNumber, StoredSequence};
 #[must_use]
 pub fn record_key_to_text(key: &RecordKey) -> String {
     match key {
+        RecordKey::DeletedQueue(queue) => format!("deleted_queue/{:08x}", queue.0),
         RecordKey::FanOut(entered) => format!("fan_out/{:020}", entered.0),
+        RecordKey::Job(key) => ["job/", &key.0].concat(),
+        RecordKey::JobQueue(queue) => format!("job_queue/{:08x}", queue.0),
+        RecordKey::SampleRetention => "sample_retention".to_owned(),
+        RecordKey::Schedule(id) => format!("schedule/{id}"),
         RecordKey::Subscription(id) => format!("subscription/{id}"),
     }
+}
+
+/// Returns the inclusive start, the exclusive end and the limit of a range of job entries, as they are stored.
+#[must_use]
+pub fn job_range_to_text(range: &JobRange) -> (String, String, i64) {
+    let text = |key: &JobKey| record_key_to_text(&RecordKey::Job(key.clone()));
+    (text(&range.from), text(&range.until), i64::try_from(range.limit).unwrap_or(i64::MAX))
 }
 
 /// Encodes a record.
 #[must_use]
 pub fn record_to_text(record: &Record) -> String {
-    let json = StoredRecord::serialize(record, serde_json::value::Serializer);
-    json.expect("all keys are strings").to_string()
+    let stored = match record {
+        Record::DeletedQueue(queue) => StoredRecord::DeletedQueue(*queue),
+        Record::FanOut(row) => StoredRecord::FanOut(row.clone()),
+        Record::Job(JobEntry { key, value }) => {
+            StoredRecord::Job(Cow::Borrowed(&key.0), StoredValue::of(value))
+        }
+        Record::JobQueue(row) => StoredRecord::JobQueue(Cow::Borrowed(row)),
+        Record::SampleRetention(span) => StoredRecord::SampleRetention(*span),
+        Record::Schedule(row) => StoredRecord::Schedule(Box::new(ScheduleRow::clone(row))),
+        Record::Subscription(row) => StoredRecord::Subscription(Arc::clone(row)),
+    };
+    serde_json::to_string(&stored).expect("all keys are strings")
 }
 
 /// Decodes a record. Returns `None` if the text is damaged or of an unknown kind.
 #[must_use]
 pub fn record_from_text(text: &str) -> Option<Record> {
-    StoredRecord::deserialize(text.parse::<serde_json::Value>().ok()?).ok()
+    Some(match serde_json::from_str(text).ok()? {
+        StoredRecord::DeletedQueue(queue) => Record::DeletedQueue(queue),
+        StoredRecord::FanOut(row) => Record::FanOut(row),
+        StoredRecord::Job(key, value) => {
+            Record::Job(JobEntry { key: JobKey(key.into()), value: value.into() })
+        }
+        StoredRecord::JobQueue(row) => Record::JobQueue(Arc::new(row.into_owned())),
+        StoredRecord::SampleRetention(span) => Record::SampleRetention(span),
+        StoredRecord::Schedule(row) => Record::Schedule(row.into()),
+        StoredRecord::Subscription(row) => Record::Subscription(row),
+    })
+}
+
+/// Decodes a record that must be a job entry.
+#[must_use]
+pub fn job_entry_from_text(text: &str) -> Option<JobEntry> {
+    if let Record::Job(entry) = record_from_text(text)? { Some(entry) } else { None }
+}
+
+/// Decodes a job command of the SQL intake.
+#[must_use]
+pub fn external_job_from_json(json: &[u8]) -> Option<millpond_core::job::ExternalJob> {
+    serde_json::from_slice(json).ok()
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(remote = "Record", rename_all = "snake_case")]
-enum StoredRecord {
+#[serde(rename_all = "snake_case")]
+enum StoredRecord<'a> {
+    DeletedQueue(QueueNumber),
     FanOut(#[serde(with = "StoredFanOut")] FanOutRow),
+    Job(Cow<'a, str>, StoredValue<'a>),
+    JobQueue(Cow<'a, JobQueueRow>),
+    SampleRetention(Span),
+    Schedule(Box<ScheduleRow>),
     Subscription(#[serde(with = "StoredSubscription")] Arc<SubscriptionRow>),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum StoredValue<'a> {
+    Count(u64),
+    Edge(QueueNumber, JobId),
+    Ref(JobRef),
+    Row(Cow<'a, JobRow>),
+    Sample(Cow<'a, Sample>),
+    Text(Cow<'a, str>),
+}
+
+impl<'a> StoredValue<'a> {
+    fn of(value: &'a JobValue) -> Self {
+        match value {
+            JobValue::Count(count) => Self::Count(*count),
+            JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
+            JobValue::Ref(job) => Self::Ref(*job),
+            JobValue::Row(row) => Self::Row(Cow::Borrowed(row)),
+            JobValue::Sample(sample) => Self::Sample(Cow::Borrowed(sample)),
+            JobValue::Text(text) => Self::Text(Cow::Borrowed(text)),
+        }
+    }
+}
+
+impl From<StoredValue<'_>> for JobValue {
+    fn from(value: StoredValue<'_>) -> Self {
+        match value {
+            StoredValue::Count(count) => Self::Count(count),
+            StoredValue::Edge(queue, id) => Self::Edge(queue, id),
+            StoredValue::Ref(job) => Self::Ref(job),
+            StoredValue::Row(row) => Self::Row(Arc::new(row.into_owned())),
+            StoredValue::Sample(sample) => Self::Sample(Arc::new(sample.into_owned())),
+            StoredValue::Text(text) => Self::Text(text.into()),
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]

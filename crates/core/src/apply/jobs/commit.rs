@@ -1,0 +1,77 @@
+//! Applies a transaction's writes to the batch.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::transaction::{Payload, Tally, Writes};
+use crate::change::MessageCopy;
+use crate::id::{QueueNumber, Sequence};
+use crate::row::DeliveryState;
+use crate::stamp::Stamp;
+use crate::state::Core;
+
+impl Core {
+    pub(super) fn commit_jobs(&mut self, writes: Writes, stamp: &Stamp) {
+        self.environment.next_sequence = writes.next_sequence;
+        for (sequence, payload) in writes.messages {
+            let chunks =
+                writes.deliveries.get(&sequence).and_then(Option::as_ref).map_or(0, |row| row.chunks);
+            match self.storable(payload) {
+                Payload::CopyOf(from) => self.batch.copies.push(MessageCopy { from, to: sequence }),
+                Payload::New(content) => self.batch.messages.push((sequence, content, chunks)),
+            }
+        }
+        let mut queues = BTreeSet::new();
+        for (sequence, row) in writes.deliveries {
+            queues.extend(row.as_ref().or_else(|| self.rows.live(sequence)).map(|row| row.queue));
+            match row {
+                Some(row) => self.put_row(row),
+                None => self.erase_row(sequence, true),
+            }
+        }
+        let commit = self.next_commit();
+        for (key, value) in writes.entries {
+            self.jobs.entries.put(key, value, commit);
+        }
+        for (queue, tally) in writes.tallies {
+            self.count_tally(queue, tally, stamp);
+        }
+        for queue in queues {
+            self.refill_ready(queue);
+            self.jobs.stir(queue);
+        }
+    }
+
+    /// A store copies only messages that an earlier commit wrote, so a copy of a newer one takes its origin.
+    fn storable(&self, payload: Payload) -> Payload {
+        let Payload::CopyOf(from) = payload else { return payload };
+        if self.rows.get(from).is_some_and(|resident| resident.stored) {
+            return payload;
+        }
+        let is_source = |sequence: &Sequence| *sequence == from;
+        if let Some((_, content, _)) = self.batch.messages.iter().rfind(|(sequence, ..)| is_source(sequence))
+        {
+            return Payload::New(Arc::clone(content));
+        }
+        Payload::CopyOf(
+            self.batch.copies.iter().rfind(|copy| is_source(&copy.to)).map_or(from, |copy| copy.from),
+        )
+    }
+
+    fn count_tally(&mut self, number: QueueNumber, tally: Tally, stamp: &Stamp) {
+        let Some(queue) = self.queues.get_mut(&number) else { return };
+        let counters = &mut queue.counters;
+        match tally {
+            Tally::Delivered => counters.total_delivered += 1,
+            Tally::Expired => counters.total_expired += 1,
+            Tally::Finished(row, start_at) => {
+                counters.total_acked += u64::from(row.state == DeliveryState::Completed);
+                counters.total_dead += u64::from(row.state == DeliveryState::Dead);
+                self.note_finished(&row, start_at, stamp.now);
+            }
+            Tally::Prolonged(lease, since) => self.claims.note_held(lease, number, since),
+            Tally::Sent => counters.total_sent += 1,
+            Tally::Undone => counters.total_undone += 1,
+        }
+    }
+}

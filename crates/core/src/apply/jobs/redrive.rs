@@ -1,0 +1,60 @@
+//! Replaces dead letters with new jobs, which get the current settings and policy of their destination.
+
+use std::sync::Arc;
+
+use super::check::check_count;
+use super::transaction::{Job, Step, Transaction, Writes};
+use crate::job::{JobOutcome, JobQueueRow, Redrive, Redriven};
+use crate::outcome::Rejection;
+
+impl Transaction<'_> {
+    pub(super) fn redrive(&mut self, name: &str, redrive: &Redrive) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        check_count("ids", redrive.ids.len())?;
+        if redrive.destination.as_deref() == Some(name) {
+            return Err(Rejection::out_of_range(
+                "destination",
+                name,
+                "a queue other than the one being redriven",
+            )
+            .into());
+        }
+        let results = self.each(&redrive.ids, |own, id| {
+            let Some(job) = own.load_id(queue, *id)?.filter(|job| job.state().is_queued()) else {
+                return Ok(None);
+            };
+            // Taking a job from behind a held FIFO key would let it overtake the holder.
+            if job.is_fifo()
+                && own.get_ref(&job.unique("holder"))?.is_some_and(|holder| holder != job.reference())
+            {
+                return Ok(None);
+            }
+            let destination =
+                redrive.destination.as_ref().or(job.row.source.as_ref().map(|source| &source.queue));
+            match destination.and_then(|name| own.core.job_queue(name).ok()) {
+                Some(destination) => own.redrive_one(&job, destination).map(Some),
+                None => Ok(Some(Redriven::Unroutable)),
+            }
+        })?;
+        if redrive.validate_only {
+            self.writes = Writes { next_sequence: self.core.environment.next_sequence, ..Writes::default() };
+        }
+        Ok(JobOutcome::Redriven(results.into_iter().flatten().collect()))
+    }
+
+    fn redrive_one(&mut self, job: &Job, destination: &Arc<JobQueueRow>) -> Step<Redriven> {
+        let (copy, payload) = self.draft_copy(destination, job);
+        let name = self.core.name_of(destination.queue);
+        let Some(refusal) = self.admit(&copy, &payload)? else {
+            return self.delete(job).map(|()| Redriven::Moved(name));
+        };
+        let output = serde_json::json!({
+            "message": format!("not redriven because it conflicts with job {} in queue {name}", refusal.existing),
+            "reason": "redrive_conflict",
+            "destination": name,
+            "policy": destination.policy.word(),
+            "singletonKey": job.row.key,
+        });
+        self.fail(job, Some(&output.to_string()), false).map(|_| Redriven::Conflict)
+    }
+}

@@ -1,0 +1,99 @@
+//! Serves a job queue's fetches in the order of their arrival. Every fetch waits here, even one that does not
+//! long-poll, so the same code leases a job whether it arrives before or after the request.
+
+use std::sync::Arc;
+
+use super::Unfinished;
+use super::check::{check_count, check_span, check_text};
+use super::transaction::Step;
+use crate::apply::create_queue::check_range;
+use crate::command::WaiterId;
+use crate::id::QueueNumber;
+use crate::job::limits::{GRACE_MAX, NAME_BYTES_MAX};
+use crate::job::{Fetch, JobCommand, JobOutcome, Span};
+use crate::limits::WAIT_MAX;
+use crate::outcome::Rejection;
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+use crate::time::Timestamp;
+
+impl Core {
+    pub(super) fn begin_fetch(&mut self, id: WaiterId, name: &str, fetch: &Fetch, stamp: &Stamp) -> Step<()> {
+        let queue = self.job_queue(name)?.queue;
+        check_fetch(fetch)?;
+        let limit = self.settings.waiters;
+        if fetch.wait > Span::ZERO && self.polls_waiting() + self.jobs.fetches.len() >= limit {
+            return Err(Rejection::WaiterLimit { limit }.into());
+        }
+        if fetch.settled_by_sql {
+            self.allow_settle(name, stamp.now);
+        }
+        self.seen(queue, stamp);
+        self.polled(queue, stamp.now);
+        let deadline = stamp.now.plus(fetch.wait.duration());
+        self.jobs.fetches.insert((queue, id), deadline);
+        self.jobs.deadlines.insert((deadline, queue, id));
+        self.jobs.stir(queue);
+        Ok(())
+    }
+
+    pub(super) fn serve_fetches(&mut self, number: QueueNumber, stamp: &Stamp) -> Result<(), Unfinished> {
+        let waiting: Vec<_> = self.jobs.fetches_on(number).collect();
+        // A fetch that equals one that found nothing finds nothing either.
+        let mut unserved: Option<Arc<JobCommand>> = None;
+        for (id, deadline) in waiting {
+            let Some((command, _)) = self.jobs.calls.get(&id).cloned() else {
+                self.jobs.end_fetch(number, id);
+                continue;
+            };
+            let JobCommand::Fetch(name, fetch) = &*command else { continue };
+            let Some(queue) = self.jobs.queues.get(&number).cloned() else {
+                let rejection = Rejection::QueueNotFound { name: name.clone() };
+                self.answer_fetch(number, id, JobOutcome::Rejected(rejection.into()));
+                continue;
+            };
+            if unserved.as_ref() != Some(&command) {
+                let (jobs, why) = self.maintain(stamp, |own| own.fetch(&queue, fetch))?;
+                self.jobs.held_back.remove(&number);
+                self.jobs.held_back.extend(why.map(|why| (number, why)));
+                if !jobs.is_empty() {
+                    self.jobs.tasks.unpin(Task::Serve(number));
+                    self.answer_fetch(number, id, JobOutcome::Fetched(jobs));
+                    continue;
+                }
+            }
+            if deadline <= stamp.now && !self.has_due_jobs(number, stamp.now) {
+                self.answer_fetch(number, id, JobOutcome::Fetched(Vec::new()));
+            }
+            unserved = Some(command);
+        }
+        Ok(())
+    }
+
+    fn answer_fetch(&mut self, queue: QueueNumber, id: WaiterId, outcome: JobOutcome) {
+        self.jobs.end_fetch(queue, id);
+        self.jobs.answer(id, outcome);
+    }
+
+    /// Returns whether timed work that is already due may still change the queue. Finishing it stirs the queue.
+    pub(super) fn has_due_jobs(&mut self, number: QueueNumber, now: Timestamp) -> bool {
+        self.refill_due(number);
+        let Some(queue) = self.queues.get(&number) else { return false };
+        let unread =
+            [&queue.delayed, &queue.leased].iter().any(|window| !window.is_complete() && window.len() == 0);
+        unread || self.leases_wait || queue.first_due(true).is_some_and(|due| due <= now)
+    }
+}
+
+fn check_fetch(fetch: &Fetch) -> Result<(), Rejection> {
+    check_count("max_jobs", fetch.max_jobs)?;
+    check_span("wait", Some(fetch.wait), Span::ZERO, WAIT_MAX.into())?;
+    check_span("grace", Some(fetch.grace), Span::ZERO, GRACE_MAX)?;
+    check_range("min_priority", fetch.min_priority, i32::MIN, fetch.max_priority)?;
+    let Some(limits) = &fetch.group_limit else { return Ok(()) };
+    check_range("group_limit.default", limits.default, 1, u32::MAX)?;
+    limits.tiers.iter().try_for_each(|(tier, limit)| {
+        check_text("group_limit.tiers", Some(tier), NAME_BYTES_MAX)?;
+        check_range("group_limit.tiers", *limit, 1, u32::MAX)
+    })
+}

@@ -1,0 +1,248 @@
+//! The transitions of a job after it is created.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::check::{check_bytes, check_count};
+use super::transaction::{Halt, Job, Step, Tally, Transaction};
+use crate::job::limits::{OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
+use crate::job::{
+    JobAction, JobOutcome, JobQueueRow, JobRejection, JobState, JobTarget, JobValue, SettleJobs, Source, Span,
+};
+use crate::limits::RETENTION_MIN;
+use crate::planted;
+use crate::row::{DeadLetter, DeadReason, DeliveryState, Hold};
+use crate::stamp::mix;
+use crate::time::Timestamp;
+
+impl Job {
+    /// Returns when an active job's lease ends, given its last heartbeat.
+    pub(super) fn lease_end(&self, beat: Timestamp, grace: Span) -> Timestamp {
+        let settings = &self.row.settings;
+        let expiry = self.delivery.leased_at.plus(settings.expire_in.duration() + grace.duration());
+        settings.heartbeat.map_or(expiry, |interval| expiry.min(beat.plus(interval.duration())))
+    }
+}
+
+impl Transaction<'_> {
+    pub(super) fn settle(&mut self, name: &str, settle: &SettleJobs) -> Step<JobOutcome> {
+        let queue = self.core.job_queue(name)?;
+        check_count("jobs", settle.jobs.len())?;
+        let outputs = settle.jobs.iter().map(|job| &job.output).chain([&settle.output]);
+        outputs
+            .map(Option::as_deref)
+            .try_for_each(|output| check_bytes("output", output, OUTPUT_BYTES_MAX))?;
+        let mut settled = BTreeSet::new();
+        let affected = self.each(&settle.jobs, |own, target| {
+            let Some(job) = own.target(queue, target)?.filter(|_| settled.insert(target.id)) else {
+                return Ok(None);
+            };
+            let output = target.output.as_deref().or(settle.output.as_deref());
+            Ok(own.transition(&job, settle.action, output)?.then_some(target.id))
+        })?;
+        Ok(JobOutcome::Affected(affected.into_iter().flatten().collect(), None))
+    }
+
+    /// Returns the job that a target names, if it passes the target's fences.
+    fn target(&mut self, queue: &Arc<JobQueueRow>, target: &JobTarget) -> Step<Option<Job>> {
+        let void_below = self.core.environment.leases_void_below;
+        let is_that_attempt = |job: &Job| {
+            let generation = job.delivery.lease_generation;
+            job.state() == JobState::Active
+                && generation >= void_below
+                && target.generation.is_none_or(|fence| fence == generation || planted!(AckWithoutGeneration))
+                && target.retry_count.is_none_or(|fence| fence == job.retry_count())
+        };
+        Ok(self.load_id(queue, target.id)?.filter(|job| !target.is_fenced() || is_that_attempt(job)))
+    }
+
+    /// Applies an action. Returns whether the job was in a state that allows it.
+    pub(super) fn transition(&mut self, job: &Job, action: JobAction, output: Option<&str>) -> Step<bool> {
+        let state = job.state();
+        let allowed = match action {
+            JobAction::Complete | JobAction::Release | JobAction::Touch => state == JobState::Active,
+            JobAction::Cancel | JobAction::CompleteQueued | JobAction::Fail | JobAction::FailTerminal => {
+                state <= JobState::Active
+            }
+            JobAction::Delete => true,
+            JobAction::Resume => state == JobState::Cancelled,
+            JobAction::Retry => state == JobState::Failed,
+        };
+        // These cannot lead to another delivery of a job that a SQL transaction is completing.
+        let is_harmless =
+            matches!(action, JobAction::Complete | JobAction::CompleteQueued | JobAction::Touch);
+        if !allowed || !(is_harmless || self.claim(job)) {
+            return Ok(false);
+        }
+        match action {
+            JobAction::Cancel => self.cancel(job)?,
+            JobAction::Complete | JobAction::CompleteQueued => self.complete(job, output)?,
+            JobAction::Delete => self.delete(job)?,
+            JobAction::Fail | JobAction::FailTerminal => {
+                return self.fail(job, output, action == JobAction::Fail);
+            }
+            JobAction::Release => self.release(job)?,
+            JobAction::Resume | JobAction::Retry => self.requeue(job)?,
+            JobAction::Touch => self.touch(job)?,
+        }
+        Ok(true)
+    }
+
+    pub(super) fn set_output(&mut self, job: &mut Job, output: Option<&str>) {
+        if output.is_some() || job.row.output_bytes > 0 {
+            job.edit().output_bytes = output.map_or(0, str::len) as u64;
+            self.put(job.entry("output"), output.map(|output| JobValue::Text(output.into())));
+        }
+    }
+
+    pub(super) fn finish_as(&self, job: &mut Job, state: DeliveryState, reason: Option<DeadReason>) {
+        let (keep, delivery) = (job.row.settings.delete_after, &mut job.delivery);
+        (delivery.state, delivery.due_at) = (state, self.now);
+        delivery.expires_at =
+            if keep == Span::ZERO { Timestamp::NEVER } else { self.now.plus(keep.duration()) };
+        let queue = || self.core.name_of(job.queue.queue);
+        delivery.dead_letter =
+            reason.map(|reason| Box::new(DeadLetter { at: self.now, reason, queue: queue() }));
+    }
+
+    fn tally_finished(&mut self, job: &Job) {
+        self.tally(job.queue.queue, Tally::Finished(Box::new(job.delivery.clone()), job.row.start_at));
+    }
+
+    pub(super) fn cancel(&mut self, job: &Job) -> Step<()> {
+        let mut next = job.clone();
+        self.finish_as(&mut next, DeliveryState::Cancelled, Some(DeadReason::Cancelled));
+        self.replace(job, &next)
+    }
+
+    fn complete(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
+        let mut next = job.clone();
+        if job.row.in_flow {
+            (next.edit().pending_parents, next.edit().blocking) = (0, false);
+        }
+        self.set_output(&mut next, output);
+        self.finish_as(&mut next, DeliveryState::Completed, None);
+        self.replace(job, &next)?;
+        self.tally_finished(&next);
+        if job.row.blocking { self.release_children(job) } else { Ok(()) }
+    }
+
+    pub(super) fn delete(&mut self, job: &Job) -> Step<()> {
+        if job.row.output_bytes > 0 {
+            self.put(job.entry("output"), None);
+        }
+        if job.row.source.as_ref().is_some_and(|source| source.output_bytes > 0) {
+            self.put(job.entry("source"), None);
+        }
+        let unlinked = if job.row.in_flow { self.unlink(job) } else { Ok(()) };
+        self.save(Some(job), None).and(unlinked)
+    }
+
+    /// Fails a job. It is retried if it has retries left and its policy allows another job in that state. Returns
+    /// `false` if it cannot even be failed, because another job holds its FIFO key.
+    pub(super) fn fail(&mut self, job: &Job, output: Option<&str>, may_retry: bool) -> Step<bool> {
+        let mut next = job.clone();
+        next.delivery.failure_count = next.delivery.failure_count.saturating_add(1);
+        next.edit().output_bytes = output.map_or(0, str::len) as u64;
+        let may_retry = may_retry && job.retry_count() < job.row.settings.retry_limit;
+        if !(may_retry && self.save(Some(job), Some(&self.retried(&next)))?.is_none()) {
+            self.finish_as(&mut next, DeliveryState::Dead, Some(DeadReason::AttemptsSpent));
+            if self.save(Some(job), Some(&next))?.is_some() {
+                return Ok(false);
+            }
+            self.tally_finished(&next);
+            self.dead_letter(&next, output)?;
+        }
+        self.set_output(&mut job.clone(), output);
+        Ok(true)
+    }
+
+    fn retried(&self, job: &Job) -> Job {
+        let (mut next, start_at) = (job.clone(), self.now.plus(self.retry_delay(job)));
+        let row = next.edit();
+        (row.retrying, row.start_at) = (true, start_at);
+        // A retry must not be deleted before a worker can fetch it.
+        row.keep_until =
+            row.keep_until.max(start_at.plus(RETENTION_MIN.min(row.settings.retention.duration())));
+        next.enqueue(self.now);
+        next
+    }
+
+    /// With backoff: delay × 2^retries × a random factor from 1 to 2, and then the cap.
+    fn retry_delay(&self, job: &Job) -> Duration {
+        let settings = &job.row.settings;
+        if !settings.retry_backoff {
+            return settings.retry_delay.duration();
+        }
+        let least = settings.retry_delay.max(Span::seconds(1)).0 << job.retry_count().min(15);
+        let jitter = mix(self.stamp.entropy ^ mix(job.delivery.sequence.0)) % least;
+        Span(least + jitter).min(settings.retry_delay_max.unwrap_or(SPAN_MAX)).duration()
+    }
+
+    /// Copies a failed job to its dead-letter queue, if that exists. A copy that the queue's policy refuses is
+    /// stored as cancelled.
+    fn dead_letter(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
+        let queue = job.row.settings.dead_letter.as_ref().and_then(|name| self.core.job_queue(name).ok());
+        let Some(queue) = queue else { return Ok(()) };
+        let (mut copy, payload) = self.draft_copy(queue, job);
+        let row = copy.edit();
+        // Two queues that are each other's dead-letter queue would otherwise pass a job back and forth forever.
+        row.settings.dead_letter = None;
+        row.root.get_or_insert(job.row.id);
+        row.source = Some(Box::new(Source {
+            queue: self.core.name_of(job.queue.queue),
+            id: job.row.id,
+            created_at: job.delivery.sent_at,
+            retry_count: job.retry_count(),
+            output_bytes: job.row.output_bytes,
+        }));
+        if let Some(output) = output {
+            self.put(copy.entry("source"), Some(JobValue::Text(output.into())));
+        }
+        if let Some(refusal) = self.admit(&copy, &payload)? {
+            self.mark_refused(&mut copy, refusal);
+            self.admit(&copy, &payload)?;
+        }
+        Ok(())
+    }
+
+    /// Returns an active job to its queue without using an attempt. If a newer job has taken its place under the
+    /// policy, it waits as a retry, and fails if that place is taken too.
+    pub(super) fn release(&mut self, job: &Job) -> Step<()> {
+        let mut next = job.clone();
+        next.delivery.delivery_count = job.retry_count();
+        next.enqueue(self.now);
+        for retrying in [job.row.retrying, true] {
+            next.edit().retrying = retrying;
+            if self.save(Some(job), Some(&next))?.is_none() {
+                return Ok(());
+            }
+        }
+        let output = r#"{"message":"the job was released, but its key already has a queued job"}"#;
+        self.fail(job, Some(output), false).map(drop)
+    }
+
+    /// Resumes a cancelled job or retries a failed one.
+    fn requeue(&mut self, job: &Job) -> Step<()> {
+        let (mut next, has_failed) = (job.clone(), job.state() == JobState::Failed);
+        let row = next.edit();
+        row.retrying = has_failed;
+        row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
+        next.start_from(job.row.start_at.max(self.now), self.now);
+        match self.save(Some(job), Some(&next))? {
+            Some(refusal) => Err(Halt::Rejected(JobRejection::Conflict(job.row.id, refusal))),
+            None => Ok(()),
+        }
+    }
+
+    fn touch(&mut self, job: &Job) -> Step<()> {
+        let mut next = job.clone();
+        next.edit().heartbeat_at = Some(self.now);
+        next.delivery.hold = Hold::Extended;
+        if job.row.settings.heartbeat.is_some() {
+            next.delivery.due_at = job.lease_end(self.now, job.row.grace);
+        }
+        self.replace(job, &next)
+    }
+}

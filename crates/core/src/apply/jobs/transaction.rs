@@ -1,0 +1,301 @@
+//! A view of the caches with buffered writes. Reads that miss are recorded, so that one store read serves them all.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{self, Excluded, Included};
+use std::sync::Arc;
+
+use super::Unfinished;
+use crate::change::{Claim, LeaseKey, RowKey};
+use crate::id::{QueueNumber, Sequence};
+use crate::job::{JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRejection, JobRow, JobState, JobValue};
+use crate::outcome::Rejection;
+use crate::row::{DeliveryRow, MessageContent};
+use crate::stamp::Stamp;
+use crate::state::Core;
+use crate::time::Timestamp;
+
+/// The reason a transaction stopped.
+#[derive(Debug)]
+pub(super) enum Halt {
+    Rejected(JobRejection),
+    Unfinished(Unfinished),
+}
+
+/// Stops at a read that missed. The transaction has recorded what it needs.
+pub(super) const MISSED: Halt = Halt::Unfinished(Unfinished::Needs(Vec::new()));
+
+impl From<Rejection> for Halt {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection.into())
+    }
+}
+
+pub(super) type Step<T> = Result<T, Halt>;
+
+/// The fewest entries that a read of a range asks for.
+const READ_AHEAD: usize = 32;
+
+/// A job as the rules see it.
+#[derive(Clone, Debug)]
+pub(super) struct Job {
+    pub(super) queue: Arc<JobQueueRow>,
+    pub(super) row: Arc<JobRow>,
+    pub(super) delivery: DeliveryRow,
+}
+
+impl Job {
+    pub(super) fn state(&self) -> JobState {
+        self.row.state(&self.delivery)
+    }
+
+    pub(super) fn edit(&mut self) -> &mut JobRow {
+        Arc::make_mut(&mut self.row)
+    }
+
+    pub(super) fn reference(&self) -> JobRef {
+        let row = &self.delivery;
+        JobRef { order: row.entered, delivery: row.sequence, priority: row.priority }
+    }
+
+    /// Returns the key of one of the entries that belong to this job alone.
+    pub(super) fn entry(&self, kind: &str) -> JobKey {
+        JobKey::ordered(self.queue.queue, kind, self.delivery.entered)
+    }
+
+    pub(super) fn retry_count(&self) -> u32 {
+        self.delivery.delivery_count.saturating_sub(1)
+    }
+}
+
+/// The content of a new message.
+#[derive(Clone, Debug)]
+pub(super) enum Payload {
+    CopyOf(Sequence),
+    New(Arc<MessageContent>),
+}
+
+/// An event that a queue's totals count.
+#[derive(Debug)]
+pub(super) enum Tally {
+    Delivered,
+    Expired,
+    /// A job completed or failed. It holds the new delivery and the job's start time.
+    Finished(Box<DeliveryRow>, Timestamp),
+    /// A transaction holds this lease beyond its end.
+    Prolonged(LeaseKey, Timestamp),
+    Sent,
+    Undone,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    pub(super) entries: BTreeMap<JobKey, Option<JobValue>>,
+    pub(super) deliveries: BTreeMap<Sequence, Option<DeliveryRow>>,
+    pub(super) messages: BTreeMap<Sequence, Payload>,
+    pub(super) tallies: Vec<(QueueNumber, Tally)>,
+    pub(super) next_sequence: Sequence,
+}
+
+#[derive(Debug)]
+pub(super) struct Transaction<'a> {
+    pub(super) core: &'a Core,
+    pub(super) stamp: &'a Stamp,
+    pub(super) now: Timestamp,
+    pub(super) writes: Writes,
+    /// The lease that the command being applied has claimed from SQL.
+    pub(super) claimed: Option<LeaseKey>,
+    needs: Vec<RowKey>,
+    claims: Vec<RowKey>,
+}
+
+impl<'a> Transaction<'a> {
+    pub(super) fn new(core: &'a Core, stamp: &'a Stamp) -> Self {
+        let writes = Writes { next_sequence: core.environment.next_sequence, ..Writes::default() };
+        Self { core, stamp, now: stamp.now, writes, claimed: None, needs: Vec::new(), claims: Vec::new() }
+    }
+
+    /// Returns the writes, or the rows to read first. Claims are final, so they are requested last.
+    pub(super) fn finish(self) -> Step<Writes> {
+        let needs = if self.needs.is_empty() { self.claims } else { self.needs };
+        if needs.is_empty() { Ok(self.writes) } else { Err(Halt::Unfinished(Unfinished::Needs(needs))) }
+    }
+
+    /// Runs `work` on every item, continuing after a miss in order to find all the rows that are needed.
+    pub(super) fn each<I, T>(
+        &mut self,
+        items: impl IntoIterator<Item = I>,
+        mut work: impl FnMut(&mut Self, I) -> Step<T>,
+    ) -> Step<Vec<T>> {
+        let (mut results, mut halt) = (Vec::new(), None);
+        for item in items {
+            match work(self, item) {
+                Ok(result) => results.push(result),
+                Err(Halt::Unfinished(_)) => halt = Some(MISSED),
+                Err(rejected) => return Err(rejected),
+            }
+        }
+        halt.map_or(Ok(results), Err)
+    }
+
+    pub(super) fn draw_sequence(&mut self) -> Sequence {
+        let drawn = self.writes.next_sequence;
+        self.writes.next_sequence = drawn.next();
+        drawn
+    }
+
+    pub(super) fn tally(&mut self, queue: QueueNumber, tally: Tally) {
+        self.writes.tallies.push((queue, tally));
+    }
+
+    pub(super) fn put(&mut self, key: JobKey, value: Option<JobValue>) {
+        self.writes.entries.insert(key, value);
+    }
+
+    fn lookup(&mut self, key: &JobKey, until: impl FnOnce() -> JobKey) -> Step<Option<JobValue>> {
+        let written = self.writes.entries.get(key).map(Option::as_ref);
+        if let Some(value) = written.or_else(|| self.core.jobs.entries.get(key)) {
+            return Ok(value.cloned());
+        }
+        self.needs.push(RowKey::Jobs(JobRange { from: key.clone(), until: until(), limit: 1 }));
+        Err(MISSED)
+    }
+
+    pub(super) fn get(&mut self, key: &JobKey) -> Step<Option<JobValue>> {
+        self.lookup(key, || key.successor())
+    }
+
+    pub(super) fn get_ref(&mut self, key: &JobKey) -> Step<Option<JobRef>> {
+        Ok(self.get(key)?.and_then(|value| value.job()))
+    }
+
+    pub(super) fn count(&mut self, key: &JobKey) -> Step<u64> {
+        Ok(if let Some(JobValue::Count(count)) = self.get(key)? { count } else { 0 })
+    }
+
+    pub(super) fn text(&mut self, key: &JobKey) -> Step<Option<Arc<str>>> {
+        Ok(if let Some(JobValue::Text(text)) = self.get(key)? { Some(text) } else { None })
+    }
+
+    /// Looks up an ID. A miss also reads the gap up to the next ID, so that ascending IDs need no further reads.
+    pub(super) fn find_id(&mut self, queue: QueueNumber, id: JobId) -> Step<Option<JobRef>> {
+        let found = self.lookup(&JobKey::new(queue, "id", id), || JobKey::new(queue, "id", "").end())?;
+        Ok(found.and_then(|value| value.job()))
+    }
+
+    /// Returns the first entry of a range. A miss reads at least `ahead` entries.
+    pub(super) fn first(
+        &mut self,
+        from: Bound<&JobKey>,
+        until: &JobKey,
+        ahead: usize,
+    ) -> Step<Option<(JobKey, JobValue)>> {
+        if matches!(from, Included(start) | Excluded(start) if start >= until) {
+            return Ok(None);
+        }
+        let entries = &self.writes.entries;
+        let cached = self.core.jobs.entries.first(from, until, |key| entries.contains_key(key));
+        let end = match cached {
+            Ok(None) => Excluded(until),
+            Ok(Some((key, _))) | Err(key) => Included(key),
+        };
+        let written =
+            entries.range::<JobKey, _>((from, end)).find_map(|(key, value)| Some((key, value.as_ref()?)));
+        match written.map_or(cached, |written| Ok(Some(written))) {
+            Ok(found) => Ok(found.map(|(key, value)| (key.clone(), value.clone()))),
+            Err(from) => {
+                let range = JobRange { from: from.clone(), until: until.clone(), limit: ahead.max(2) };
+                self.needs.push(RowKey::Jobs(range));
+                Err(MISSED)
+            }
+        }
+    }
+
+    /// Returns up to `limit` entries of a range.
+    pub(super) fn scan(
+        &mut self,
+        from: Bound<&JobKey>,
+        until: &JobKey,
+        limit: usize,
+    ) -> Step<Vec<(JobKey, JobValue)>> {
+        let mut found: Vec<(JobKey, JobValue)> = Vec::new();
+        while found.len() < limit {
+            let from = found.last().map_or(from, |(key, _)| Excluded(key));
+            let ahead = (limit - found.len()).min(found.len().max(1_000)) + 1;
+            let Some(entry) = self.first(from, until, ahead)? else { break };
+            found.push(entry);
+        }
+        Ok(found)
+    }
+
+    /// Returns up to `limit` references with a prefix, after the given order.
+    pub(super) fn refs(
+        &mut self,
+        prefix: &JobKey,
+        after: Option<Sequence>,
+        limit: usize,
+    ) -> Step<Vec<JobRef>> {
+        let after = after.map(|order| prefix.at(order));
+        let found = self.scan(after.as_ref().map_or(Included(prefix), Excluded), &prefix.end(), limit)?;
+        Ok(found.iter().filter_map(|(_, value)| value.job()).collect())
+    }
+
+    pub(super) fn first_ref(&mut self, prefix: &JobKey) -> Step<Option<JobRef>> {
+        Ok(self.first(Included(prefix), &prefix.end(), READ_AHEAD)?.and_then(|(_, value)| value.job()))
+    }
+
+    pub(super) fn delivery(&mut self, sequence: Sequence) -> Step<Option<DeliveryRow>> {
+        let cached = || self.core.rows.get(sequence).map(|resident| &resident.row);
+        if let Some(row) = self.writes.deliveries.get(&sequence).or_else(cached) {
+            return Ok(row.clone());
+        }
+        self.needs.push(RowKey::Delivery(sequence));
+        Err(MISSED)
+    }
+
+    pub(super) fn row(&mut self, queue: QueueNumber, order: Sequence) -> Step<Option<Arc<JobRow>>> {
+        let found = self.get(&JobKey::ordered(queue, "job", order))?;
+        Ok(if let Some(JobValue::Row(row)) = found { Some(row) } else { None })
+    }
+
+    pub(super) fn load(&mut self, queue: &Arc<JobQueueRow>, job: JobRef) -> Step<Option<Job>> {
+        let (row, delivery) = (self.row(queue.queue, job.order), self.delivery(job.delivery));
+        Ok(row?.zip(delivery?).map(|(row, delivery)| Job { queue: Arc::clone(queue), row, delivery }))
+    }
+
+    pub(super) fn load_row(&mut self, queue: &Arc<JobQueueRow>, row: Arc<JobRow>) -> Step<Option<Job>> {
+        Ok(self.delivery(row.delivery)?.map(|delivery| Job { queue: Arc::clone(queue), row, delivery }))
+    }
+
+    /// Returns the job with an ID, unless its retention has ended.
+    pub(super) fn load_id(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
+        let Some(found) = self.find_id(queue.queue, id)? else { return Ok(None) };
+        Ok(self.load(queue, found)?.filter(|job| !self.has_expired(job)))
+    }
+
+    /// Returns the job of a delivery, or `None` if it is a plain message or its queue is deleted.
+    pub(super) fn job_of(&mut self, delivery: DeliveryRow) -> Step<Option<Job>> {
+        let Some(queue) = self.core.jobs.queues.get(&delivery.queue) else { return Ok(None) };
+        Ok(self.row(delivery.queue, delivery.entered)?.map(|row| Job {
+            queue: Arc::clone(queue),
+            row,
+            delivery,
+        }))
+    }
+
+    pub(super) fn has_expired(&self, job: &Job) -> bool {
+        job.state() != JobState::Active && job.delivery.expires_at <= self.now
+    }
+
+    /// Returns whether the owner may end a job's lease, which it may not while a SQL transaction is settling it.
+    pub(super) fn claim(&mut self, job: &Job) -> bool {
+        let Some(key) = self.core.claim_needed(&job.delivery).filter(|key| Some(*key) != self.claimed) else {
+            return true;
+        };
+        let known = self.core.claims.get(key);
+        if known.is_none() {
+            self.claims.push(RowKey::Claim(key));
+        }
+        // Assume that an unknown claim is free, to find the other rows that are needed before asking for it.
+        known.is_none_or(|claim| claim == Claim::Free)
+    }
+}

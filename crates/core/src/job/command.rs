@@ -1,0 +1,380 @@
+//! Job commands and their arguments. The JSON of the serializable types is stored in schedules and in the SQL intake.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{JobGroup, JobId, JobOptions, JobState, Policy, Span};
+use crate::id::{LeaseGeneration, Sequence};
+use crate::time::Timestamp;
+
+/// A request about jobs. The first field is the queue's name unless the variant says otherwise. Each command is
+/// atomic. To delete a job queue, use [`crate::Command::DeleteQueue`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum JobCommand {
+    /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
+    BlockedKeys(Box<str>, Option<Box<str>>, usize),
+    /// Creates a job queue with a policy.
+    CreateQueue(Box<str>, Policy, JobQueueChange),
+    /// Deletes the schedule with this key, if it exists.
+    DeleteSchedule(Box<str>, Box<str>),
+    /// Leases jobs.
+    Fetch(Box<str>, Fetch),
+    /// Reads a page of jobs in creation order.
+    Find(Box<str>, Find),
+    /// Creates jobs that depend on each other. If any is refused, none is created.
+    Flow(Vec<FlowJob>),
+    /// Reads a job queue.
+    GetQueue(Box<str>),
+    /// Lists up to this many job queues after the given name.
+    ListQueues(Option<Box<str>>, usize),
+    /// Lists up to this many schedules, of one queue or all, after the given [`super::ScheduleRow::id`].
+    ListSchedules(Option<Box<str>>, Option<Box<str>>, usize),
+    /// Sends a job to every queue that subscribes to this event.
+    Publish(Box<str>, Box<NewJob>),
+    /// Deletes the page of jobs that [`JobCommand::Find`] would return.
+    Purge(Box<str>, Find),
+    /// Creates or replaces a schedule.
+    PutSchedule(Box<str>, Box<NewSchedule>),
+    /// Replaces queued dead letters with new jobs in another queue.
+    Redrive(Box<str>, Redrive),
+    /// Lists a job's parents or children.
+    Related(Box<str>, JobId, Relation),
+    /// Reads up to this many samples of any queue or group between two inclusive times, newest first.
+    Samples(Box<str>, Timestamp, Timestamp, usize),
+    /// Sends jobs. One that is refused does not affect the others.
+    Send(Box<str>, Vec<NewJob>),
+    /// Changes the state of jobs.
+    Settle(Box<str>, SettleJobs),
+    /// Subscribes to an event, or with `false` unsubscribes.
+    Subscribe(Box<str>, Box<str>, bool),
+    /// Waits until due work is done.
+    Supervise(Supervise),
+    /// Changes queued jobs.
+    Update(Box<str>, Box<UpdateJobs>),
+    /// Changes a queue's defaults. Existing jobs keep their settings.
+    UpdateQueue(Box<str>, JobQueueChange),
+}
+
+/// A job command that an application committed from SQL. Jobs that are refused are stored as cancelled.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ExternalJob {
+    /// As [`JobCommand::Flow`].
+    Flow(Vec<FlowJob>),
+    /// As [`JobCommand::Publish`].
+    Publish(Box<str>, Box<NewJob>),
+    /// As [`JobCommand::Send`].
+    Send(Box<str>, Vec<NewJob>),
+    /// As [`JobCommand::Settle`].
+    Settle(Box<str>, SettleJobs),
+}
+
+/// The settings of a job queue to set. Omitted ones keep their value or get their default.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct JobQueueChange {
+    /// The defaults for new jobs.
+    pub options: JobOptions,
+    /// The number of queued jobs above which the queue warns, or 0 for 10,000.
+    pub warning_size: Option<u64>,
+    /// Data for clients; at most 16 KiB.
+    pub annotations: Option<BTreeMap<String, String>>,
+}
+
+/// When a job may start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StartTime {
+    /// After a delay.
+    After(Span),
+    /// At a time.
+    At(Timestamp),
+}
+
+/// A job to send.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NewJob {
+    /// The ID. A job whose ID exists in the queue is refused. Default: a new UUIDv7.
+    pub id: Option<JobId>,
+    /// The payload, as JSON; at most 4 MiB.
+    pub data: Option<Box<str>>,
+    /// Higher priorities are fetched first. Default: 0.
+    pub priority: i32,
+    /// When it may start. Default: now.
+    pub start: Option<StartTime>,
+    /// The singleton key, to which the queue's policy and `throttle` apply; 1 to 1,024 bytes.
+    pub key: Option<Box<str>>,
+    /// Allows one job per key in each window of this length. Windows are aligned to the Unix epoch.
+    pub throttle: Option<Span>,
+    /// If the job is refused, tries again in the next throttle window and defers it until then.
+    pub debounce: bool,
+    /// The concurrency key.
+    pub group: Option<JobGroup>,
+    /// Overrides of the queue's settings.
+    pub options: JobOptions,
+}
+
+/// One job of a flow.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FlowJob {
+    /// Its queue.
+    pub queue: Box<str>,
+    /// The job.
+    pub job: NewJob,
+    /// The positions in the flow of the jobs that must complete first.
+    pub parents: Vec<usize>,
+}
+
+/// A side of a dependency.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Relation {
+    /// The jobs that wait for this one.
+    Children,
+    /// The jobs that this one waits for.
+    Parents,
+}
+
+/// The most active jobs per group.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct GroupLimit {
+    /// The limit for jobs without a listed tier; at least 1.
+    pub default: u32,
+    /// The limits by tier; each at least 1.
+    pub tiers: BTreeMap<Box<str>, u32>,
+}
+
+/// Arguments of [`JobCommand::Fetch`]. Jobs come by descending priority, then in creation order.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Fetch {
+    /// The most jobs to lease. Range: 1 to 1,000. Default: 1.
+    pub max_jobs: usize,
+    /// How long to wait for the first job. Range: 0 to 20 s. Default: 0.
+    pub wait: Span,
+    /// Whether to return stored outputs. Default: `false`.
+    pub outputs: bool,
+    /// Whether deferred jobs are fetched too. Default: `false`.
+    pub ignore_start: bool,
+    /// The lowest priority to fetch. Default: any.
+    pub min_priority: i32,
+    /// The highest priority to fetch. Default: any.
+    pub max_priority: i32,
+    /// Skips jobs whose group has reached its limit. Default: no limit.
+    pub group_limit: Option<GroupLimit>,
+    /// Skips jobs of these groups.
+    pub ignore_groups: Vec<Box<str>>,
+    /// Added to each job's expiry, so that the worker can report its own timeout. Range: 0 to 60 s. Default: 0.
+    pub grace: Span,
+    /// Allows the queue's leases to be settled from SQL from now on. Default: `false`.
+    pub settled_by_sql: bool,
+}
+
+impl Default for Fetch {
+    fn default() -> Self {
+        Self {
+            max_jobs: 1,
+            wait: Span::ZERO,
+            outputs: false,
+            ignore_start: false,
+            min_priority: i32::MIN,
+            max_priority: i32::MAX,
+            group_limit: None,
+            ignore_groups: Vec::new(),
+            grace: Span::ZERO,
+            settled_by_sql: false,
+        }
+    }
+}
+
+/// A change of state. Jobs in other states are skipped.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum JobAction {
+    /// Cancels a queued or active job.
+    Cancel,
+    /// Completes an active job.
+    #[default]
+    Complete,
+    /// Completes a queued or active job.
+    CompleteQueued,
+    /// Deletes a job in any state.
+    Delete,
+    /// Fails a queued or active job, which is retried if it has retries left.
+    Fail,
+    /// Fails a queued or active job without retrying it.
+    FailTerminal,
+    /// Returns an active job to its queue without using an attempt.
+    Release,
+    /// Queues a cancelled job again.
+    Resume,
+    /// Queues a failed job again and raises its retry limit by one.
+    Retry,
+    /// Records a heartbeat of an active job.
+    Touch,
+}
+
+/// A job to settle. With either fence, it is skipped unless it is active in that attempt.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobTarget {
+    /// The job.
+    pub id: JobId,
+    /// The fence that identifies a lease.
+    pub generation: Option<LeaseGeneration>,
+    /// The fence that identifies an attempt.
+    pub retry_count: Option<u32>,
+    /// This job's output, instead of [`SettleJobs::output`].
+    pub output: Option<Box<str>>,
+}
+
+impl JobTarget {
+    /// Returns whether the target names one attempt.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        self.generation.is_some() || self.retry_count.is_some()
+    }
+}
+
+/// Arguments of [`JobCommand::Settle`].
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct SettleJobs {
+    /// The change.
+    pub action: JobAction,
+    /// The jobs; 1 to 1,000.
+    pub jobs: Vec<JobTarget>,
+    /// The result or error to store on completion or failure, as JSON; at most 1 MiB.
+    pub output: Option<Box<str>>,
+}
+
+/// The queued jobs of a key that an update changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Matching {
+    /// All of them, up to 10,000.
+    All,
+    /// The one created last.
+    #[default]
+    Newest,
+    /// The one created first.
+    Oldest,
+}
+
+/// Arguments of [`JobCommand::Update`]. `None` keeps a value and `Some(None)` clears it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct UpdateJobs {
+    /// Selects the job with this ID.
+    pub id: Option<JobId>,
+    /// Selects jobs by singleton key if there is no `id`. An upsert gives the new job this key.
+    pub key: Option<Box<str>>,
+    /// Which of the key's jobs to change.
+    pub matching: Matching,
+    /// Sends a job if none matches.
+    pub upsert: bool,
+    /// The new payload.
+    pub data: Option<Option<Box<str>>>,
+    /// The new priority.
+    pub priority: Option<i32>,
+    /// The new start time. The retention moves with it.
+    pub start: Option<StartTime>,
+    /// The new concurrency key.
+    pub group: Option<Option<JobGroup>>,
+    /// The new settings.
+    pub options: JobOptions,
+}
+
+/// The jobs that a [`Find`] examines.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Selection {
+    /// Every job.
+    #[default]
+    All,
+    /// Up to 1,000 jobs by ID.
+    Ids(Vec<JobId>),
+    /// The jobs with this singleton key.
+    Key(Box<str>),
+    /// The jobs whose deliveries have these values of `entered`, in ascending order.
+    Orders(Vec<Sequence>),
+}
+
+/// Arguments of [`JobCommand::Find`]. One command examines at most 1,000 jobs, so a page can be short or empty
+/// without being the last.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Find {
+    /// The jobs to examine.
+    pub selection: Selection,
+    /// The states to return. Default: all.
+    pub states: Vec<JobState>,
+    /// The previous page's cursor, or the `entered` of a job's delivery.
+    pub after: Option<Sequence>,
+    /// The most jobs to return. Range: 1 to 1,000. Default: 1,000.
+    pub limit: usize,
+}
+
+impl Default for Find {
+    fn default() -> Self {
+        let limit = super::limits::JOBS_MAX;
+        Self { selection: Selection::All, states: JobState::ALL.to_vec(), after: None, limit }
+    }
+}
+
+/// Arguments of [`JobCommand::Redrive`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Redrive {
+    /// The jobs; at most 1,000.
+    pub ids: Vec<JobId>,
+    /// The queue for the new jobs. Default: each job's source queue.
+    pub destination: Option<Box<str>>,
+    /// Reports the result without changing anything.
+    pub validate_only: bool,
+}
+
+/// The definition of a schedule.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NewSchedule {
+    /// Distinguishes the schedules of one queue. Default: empty.
+    pub key: Box<str>,
+    /// A cron expression or an RFC 5545 recurrence rule.
+    pub expression: Box<str>,
+    /// An IANA time zone, such as `UTC`.
+    pub time_zone: Box<str>,
+    /// Whether to send one job for occurrences that were missed by more than 60 s. Default: `false`.
+    pub catch_up: bool,
+    /// Allows one job in each window of this length, aligned to the Unix epoch. Default: 0, for no limit.
+    pub min_interval: Span,
+    /// Also sends an occurrence that was this recently. Range: 0 to 60 s. Default: 0.
+    pub look_back: Span,
+    /// The job to send. It has no ID, and at most 256 KiB of data.
+    pub job: NewJob,
+    /// Data for clients; at most 16 KiB.
+    pub annotations: BTreeMap<String, String>,
+}
+
+/// Arguments of [`JobCommand::Supervise`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Supervise {
+    /// Whether to write a sample of each job queue afterwards, even if it has not changed.
+    pub sample: bool,
+    /// Samples only this queue.
+    pub queue: Option<Box<str>>,
+    /// Sets how long the environment keeps samples. Range: 1 to 365 days.
+    pub sample_retention: Option<Span>,
+}

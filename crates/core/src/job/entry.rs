@@ -1,0 +1,191 @@
+//! Job entries: the job rows, indexes, outputs and samples of every queue, in one ordered key space.
+//!
+//! Stores keep entries with the records but read them by range, never in full. A key is the queue number, a kind
+//! and the kind's fields, with numbers in fixed-width hexadecimal. `order` is the delivery's `entered`, which gives
+//! creation order and never changes for a job.
+//!
+//! | Kind | Fields | Value | Present for |
+//! | --- | --- | --- | --- |
+//! | `job` | order | row | every job |
+//! | `id` | ID | reference | every job |
+//! | `ready` | priority, order | reference | jobs that a fetch considers |
+//! | `lane` | lane, order | reference | due jobs that share a key or group; only the head is also `ready` |
+//! | `deferred` | priority, order | reference | jobs that wait only for their start time |
+//! | `unique` | class, key | reference | the one job that a policy or throttle window allows |
+//! | `queued`, `started` | key, order | reference | jobs with a singleton key |
+//! | `output`, `source` | order | text | jobs with an output, and dead letters |
+//! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
+//! | `active`, `blocked` | group; none | count | a group's active jobs; the queue's blocked jobs |
+//! | `sample` | time, newest first | sample | statistics |
+
+use std::borrow::Borrow;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::statistics::Sample;
+use super::{JobId, JobRow, Relation};
+use crate::id::{QueueNumber, Sequence};
+use crate::time::Timestamp;
+
+/// The key of an entry, or a bound between keys. Keys sort by their bytes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct JobKey(pub Arc<str>);
+
+impl Borrow<str> for JobKey {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl JobKey {
+    /// Ends a user's text inside a key. No key ends with it.
+    pub(crate) const SEPARATOR: char = '\u{1}';
+    /// Sorts after every character of a key.
+    const LAST: char = char::MAX;
+    /// The characters that a user's text must not contain if it becomes part of a key.
+    pub const RESERVED: [char; 3] = ['\0', Self::SEPARATOR, Self::LAST];
+
+    /// Returns the prefix of all of a queue's keys.
+    pub(crate) fn queue(queue: QueueNumber) -> Self {
+        Self(format!("{:08x}/", queue.0).into())
+    }
+
+    /// Returns a key, or with an empty `rest` the prefix of a kind.
+    pub(crate) fn new(queue: QueueNumber, kind: &str, rest: impl Display) -> Self {
+        Self(format!("{:08x}/{kind}/{rest}", queue.0).into())
+    }
+
+    /// Returns this prefix followed by an order.
+    pub(crate) fn at(&self, order: Sequence) -> Self {
+        Self(format!("{}{:012x}", self.0, order.0).into())
+    }
+
+    pub(crate) fn ordered(queue: QueueNumber, kind: &str, order: Sequence) -> Self {
+        Self::new(queue, kind, format_args!("{:012x}", order.0))
+    }
+
+    /// Returns the order with which this key ends.
+    pub(crate) fn order(&self) -> Sequence {
+        let digits = self.0.get(self.0.len().saturating_sub(12)..).unwrap_or_default();
+        Sequence(u64::from_str_radix(digits, 16).unwrap_or_default())
+    }
+
+    /// Returns the prefix of one priority in `ready` or `deferred`. Higher priorities sort first.
+    pub(crate) fn ranked(queue: QueueNumber, kind: &str, priority: i32) -> Self {
+        Self::new(queue, kind, format_args!("{:08x}", i32::MAX.abs_diff(priority)))
+    }
+
+    /// Returns the prefix of the entries of a kind that belong to a user's text.
+    pub(crate) fn named(queue: QueueNumber, kind: &str, text: impl Display) -> Self {
+        Self::new(queue, kind, format_args!("{text}{}", Self::SEPARATOR))
+    }
+
+    pub(crate) fn unique(queue: QueueNumber, class: impl Display, key: &str) -> Self {
+        Self::new(queue, "unique", format_args!("{class}/{key}"))
+    }
+
+    /// Returns the prefix of a job's parents or children.
+    pub(crate) fn edges(queue: QueueNumber, id: JobId, relation: Relation) -> Self {
+        let kind = if relation == Relation::Parents { "parent" } else { "child" };
+        Self::new(queue, kind, format_args!("{id}/"))
+    }
+
+    pub(crate) fn edge(own: (QueueNumber, JobId), relation: Relation, other: (QueueNumber, JobId)) -> Self {
+        Self(format!("{}{:08x}/{}", Self::edges(own.0, own.1, relation).0, other.0.0, other.1).into())
+    }
+
+    pub(crate) fn sample(queue: QueueNumber, at: Timestamp) -> Self {
+        let age = Timestamp::NEVER.as_millis() - at.as_millis().clamp(0, Timestamp::NEVER.as_millis());
+        Self::new(queue, "sample", format_args!("{age:016x}"))
+    }
+
+    /// Returns the bound after every key with this prefix. It is never a key.
+    pub(crate) fn end(&self) -> Self {
+        Self(format!("{}{}", self.0, Self::LAST).into())
+    }
+
+    /// Returns the bound immediately after this key. It is never a key.
+    pub(crate) fn successor(&self) -> Self {
+        Self(format!("{}{}", self.0, Self::SEPARATOR).into())
+    }
+}
+
+/// A request for the first entries of a range.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct JobRange {
+    /// The inclusive start.
+    pub from: JobKey,
+    /// The exclusive end.
+    pub until: JobKey,
+    /// The most entries to return.
+    pub limit: usize,
+}
+
+/// A stored entry.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct JobEntry {
+    /// Its key.
+    pub key: JobKey,
+    /// Its value.
+    pub value: JobValue,
+}
+
+/// The value of an entry. This is a storage type: later versions add variants.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum JobValue {
+    /// A count above zero.
+    Count(u64),
+    /// The other job of a dependency.
+    Edge(QueueNumber, JobId),
+    /// An index entry.
+    Ref(JobRef),
+    /// A job.
+    Row(Arc<JobRow>),
+    /// A queue's statistics for one interval.
+    Sample(Arc<Sample>),
+    /// An output, as JSON.
+    Text(Arc<str>),
+}
+
+/// An index entry, with enough to read the job row and its delivery together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "(Sequence, Sequence, i32)", into = "(Sequence, Sequence, i32)")]
+pub struct JobRef {
+    /// The job's position in creation order.
+    pub order: Sequence,
+    /// Its delivery.
+    pub delivery: Sequence,
+    /// Its priority.
+    pub priority: i32,
+}
+
+impl From<(Sequence, Sequence, i32)> for JobRef {
+    fn from((order, delivery, priority): (Sequence, Sequence, i32)) -> Self {
+        Self { order, delivery, priority }
+    }
+}
+
+impl From<JobRef> for (Sequence, Sequence, i32) {
+    fn from(job: JobRef) -> Self {
+        (job.order, job.delivery, job.priority)
+    }
+}
+
+impl JobValue {
+    /// Returns the approximate size of its heap allocations.
+    #[must_use]
+    pub fn held_bytes(&self) -> usize {
+        match self {
+            Self::Count(_) | Self::Edge(..) | Self::Ref(_) => 0,
+            Self::Row(row) => size_of::<JobRow>() + row.key.as_ref().map_or(0, |key| key.len()),
+            Self::Sample(_) => size_of::<Sample>() + 768,
+            Self::Text(text) => text.len(),
+        }
+    }
+
+    pub(crate) fn job(&self) -> Option<JobRef> {
+        if let Self::Ref(job) = self { Some(*job) } else { None }
+    }
+}

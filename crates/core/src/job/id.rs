@@ -1,0 +1,41 @@
+//! Job IDs.
+
+use std::fmt;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use crate::id::Sequence;
+use crate::stamp::{Stamp, mix};
+
+/// A job's UUID, unique in its queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
+pub struct JobId(pub u128);
+
+impl JobId {
+    /// Returns a UUIDv7. `salt` distinguishes the IDs of one batch.
+    pub(crate) fn generate(stamp: &Stamp, salt: Sequence) -> Self {
+        let time = u128::from(stamp.now.as_millis().unsigned_abs()) & ((1 << 48) - 1);
+        let high = mix(stamp.entropy ^ mix(salt.0));
+        let random = u128::from(high & 0xfff) << 64 | u128::from(mix(high) >> 2);
+        Self(time << 80 | 0x7 << 76 | 0b10 << 62 | random)
+    }
+}
+
+impl fmt::Display for JobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        uuid::Uuid::from_u128(self.0).fmt(f)
+    }
+}
+
+impl Serialize for JobId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for JobId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let id = uuid::Uuid::try_parse(&String::deserialize(deserializer)?).map_err(de::Error::custom)?;
+        Ok(Self(id.as_u128()))
+    }
+}

@@ -1,0 +1,50 @@
+//! The limits of job commands.
+
+use std::time::Duration;
+
+use super::Span;
+
+const DAY: u64 = 24 * 3600;
+
+/// The most jobs in one command.
+pub const JOBS_MAX: usize = 1_000;
+/// The most dependencies in one flow.
+pub const DEPENDENCIES_MAX: usize = 10_000;
+/// The most jobs that one update changes.
+pub const UPDATED_MAX: usize = 10_000;
+/// The largest payload.
+pub const DATA_BYTES_MAX: usize = 4 << 20;
+/// The largest output.
+pub const OUTPUT_BYTES_MAX: usize = 1 << 20;
+/// The size of payloads and outputs at which a fetch or a page of jobs ends.
+pub const PAGE_BYTES: u64 = 16 << 20;
+/// The longest queue name, group ID, tier, event name or schedule key.
+pub const NAME_BYTES_MAX: usize = 255;
+/// The longest singleton key.
+pub const KEY_BYTES_MAX: usize = 1_024;
+/// The most retries.
+pub const RETRY_LIMIT_MAX: u32 = i32::MAX.cast_unsigned();
+/// The longest expiry or heartbeat interval.
+pub const LEASE_MAX: Span = Span::seconds(14 * DAY);
+/// The longest delay, retention or throttle window: 100 years.
+pub const SPAN_MAX: Span = Span::seconds(36_525 * DAY);
+/// The most that a fetch can add to a job's expiry.
+pub const GRACE_MAX: Span = Span::seconds(60);
+/// The most events to which a queue can subscribe.
+pub const EVENTS_MAX: usize = 1_000;
+/// The most schedules in an environment.
+pub const SCHEDULES_MAX: usize = 10_000;
+/// The largest payload of a schedule, which stays in memory.
+pub const SCHEDULE_DATA_BYTES_MAX: usize = 256 << 10;
+/// How late an occurrence of a schedule can be sent before it counts as missed.
+pub const SCHEDULE_LATE_MAX: Span = Span::seconds(60);
+/// The backlog above which a queue warns, unless it has its own threshold.
+pub const WARNING_SIZE_DEFAULT: u64 = 10_000;
+/// The interval at which queues that changed are sampled.
+pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long samples are kept by default.
+pub const SAMPLE_RETENTION_DEFAULT: Span = Span::seconds(7 * DAY);
+/// The shortest retention of samples.
+pub const SAMPLE_RETENTION_MIN: Span = Span::seconds(DAY);
+/// The longest retention of samples.
+pub const SAMPLE_RETENTION_MAX: Span = Span::seconds(365 * DAY);

@@ -1,0 +1,235 @@
+//! The results of job commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::statistics::Sample;
+use super::{JobId, JobQueueRow, JobRow, JobState, Policy, ScheduleRow};
+use crate::command::LeaseRef;
+use crate::id::Sequence;
+use crate::outcome::{QueueView, Rejection};
+use crate::row::{DeliveryRow, MessageContent};
+use crate::time::Timestamp;
+
+/// The result of a [`super::JobCommand`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum JobOutcome {
+    /// The jobs that were changed or deleted, and the cursor of a purge that has more to examine.
+    Affected(Vec<JobId>, Option<Sequence>),
+    /// The command has no result.
+    Done,
+    /// Leased jobs.
+    Fetched(Vec<JobView>),
+    /// A page of jobs, and the cursor of the next page.
+    Found(Vec<JobView>, Option<Sequence>),
+    /// Singleton keys, sorted.
+    Keys(Vec<Box<str>>),
+    /// A job queue.
+    Queue(Box<JobQueueView>),
+    /// Job queues, sorted by name.
+    Queues(Vec<JobQueueView>),
+    /// The result for each queued job of a redrive, in request order.
+    Redriven(Vec<Redriven>),
+    /// The command was rejected and changed nothing.
+    Rejected(JobRejection),
+    /// Queue names and job IDs, sorted.
+    Related(Vec<(Box<str>, JobId)>),
+    /// Samples, newest first.
+    Samples(Vec<Arc<Sample>>),
+    /// Schedules, sorted by queue and key.
+    Schedules(Vec<Arc<ScheduleRow>>),
+    /// The result for each job of a send, flow, publish or inserting upsert, in order.
+    Sent(Vec<SentJob>),
+}
+
+impl JobOutcome {
+    /// Returns the jobs that it holds.
+    #[must_use]
+    pub fn jobs(&self) -> &[JobView] {
+        if let Self::Fetched(jobs) | Self::Found(jobs, _) = self { jobs } else { &[] }
+    }
+
+    /// Returns the leases that it grants.
+    #[must_use]
+    pub fn leases(&self) -> Vec<LeaseRef> {
+        if let Self::Fetched(jobs) = self { jobs.iter().map(JobView::lease).collect() } else { Vec::new() }
+    }
+}
+
+/// A job as it is returned.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct JobView {
+    /// The job row.
+    pub row: Arc<JobRow>,
+    /// Its delivery.
+    pub delivery: DeliveryRow,
+    /// Its queue's policy.
+    pub policy: Policy,
+    /// Its message, which the engine adds.
+    pub content: Option<Arc<MessageContent>>,
+    /// Its result or last error, as JSON.
+    pub output: Option<Arc<str>>,
+    /// The error of the job of which it is a dead letter, as JSON.
+    pub source_output: Option<Arc<str>>,
+}
+
+impl JobView {
+    /// Returns its state.
+    #[must_use]
+    pub fn state(&self) -> JobState {
+        self.row.state(&self.delivery)
+    }
+
+    /// Returns the number of attempts after the first.
+    #[must_use]
+    pub fn retry_count(&self) -> u32 {
+        self.delivery.delivery_count.saturating_sub(1)
+    }
+
+    /// Returns when its last attempt started.
+    #[must_use]
+    pub fn started_at(&self) -> Option<Timestamp> {
+        (self.delivery.delivery_count > 0).then_some(self.delivery.leased_at)
+    }
+
+    /// Returns its current or last lease.
+    #[must_use]
+    pub fn lease(&self) -> LeaseRef {
+        let row = &self.delivery;
+        LeaseRef { delivery: row.sequence, message: row.message_id(), generation: row.lease_generation }
+    }
+}
+
+/// The result of sending one job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct SentJob {
+    /// Its queue.
+    pub queue: Box<str>,
+    /// Its ID.
+    pub id: JobId,
+    /// Why it was not created.
+    pub refusal: Option<Refusal>,
+}
+
+/// A conflict with another job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Refusal {
+    /// The rule that the job would break.
+    pub reason: RefusalReason,
+    /// The job that is in the way.
+    pub existing: JobId,
+}
+
+/// A rule that allows only one job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum RefusalReason {
+    /// The ID is in use.
+    DuplicateId,
+    /// The queue's policy allows no other such job with this key.
+    Policy,
+    /// The throttle window has a job with this key.
+    Throttled,
+}
+
+impl RefusalReason {
+    /// Returns the reason's name.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::DuplicateId => "duplicate_id",
+            Self::Policy => "policy",
+            Self::Throttled => "throttled",
+        }
+    }
+}
+
+/// The result of redriving one job.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Redriven {
+    /// The destination refused it, so it failed in place.
+    Conflict,
+    /// It was replaced with a new job in this queue.
+    Moved(Box<str>),
+    /// It has no destination, and stays.
+    Unroutable,
+}
+
+/// Exact counts of a job queue.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct JobCounts {
+    /// Queued jobs that wait only for their start time.
+    pub deferred: u64,
+    /// Queued jobs that wait for a parent.
+    pub blocked: u64,
+    /// Queued jobs that are due, including those that their key or group holds back.
+    pub ready: u64,
+}
+
+impl JobCounts {
+    /// Returns the number of queued jobs.
+    #[must_use]
+    pub fn queued(&self) -> u64 {
+        self.deferred + self.blocked + self.ready
+    }
+}
+
+/// A job queue and its status.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct JobQueueView {
+    /// The underlying queue, with its counters and delivery status.
+    pub queue: QueueView,
+    /// Its job settings.
+    pub row: Arc<JobQueueRow>,
+    /// Its queued jobs.
+    pub counts: JobCounts,
+    /// Whether more jobs are queued than its warning size.
+    pub backlog_warning: bool,
+    /// The first 1,000 keys with an active job, in a singleton or stately queue.
+    pub active_keys: Vec<Box<str>>,
+    /// How long the oldest ready job has waited.
+    pub ready_oldest: Duration,
+    /// A reason why jobs wait that takes precedence over the underlying queue's.
+    pub why: Option<JobWhy>,
+    /// The latest sample.
+    pub last_sample: Option<Arc<Sample>>,
+}
+
+/// A reason why jobs are not being delivered.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum JobWhy {
+    /// This group has this many active jobs, which is the limit that workers ask for.
+    GroupSaturated(Box<str>, u64),
+    /// This failed job blocks this key.
+    KeyBlocked(Box<str>, JobId),
+    /// The ready jobs wait for earlier jobs with the same keys.
+    KeysBusy,
+    /// This many jobs wait for their parents, and no job is ready.
+    WaitingForParents(u64),
+}
+
+/// The reason a job command was rejected.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum JobRejection {
+    /// A reason that queue commands share.
+    Common(Rejection),
+    /// This job conflicts with another.
+    Conflict(JobId, Refusal),
+    /// The store cannot keep jobs.
+    Unsupported,
+}
+
+impl From<Rejection> for JobRejection {
+    fn from(rejection: Rejection) -> Self {
+        Self::Common(rejection)
+    }
+}

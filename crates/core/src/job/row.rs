@@ -1,0 +1,194 @@
+//! The stored rows of jobs, job queues and schedules. Their JSON is part of the storage format, and the SQL views
+//! read it: add fields with defaults, and never rename one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::{JobGroup, JobId, JobSettings, NewSchedule, Policy, Span};
+use crate::id::{QueueNumber, Sequence};
+use crate::row::{DeliveryRow, DeliveryState};
+use crate::time::Timestamp;
+
+/// The state of a job.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[non_exhaustive]
+pub enum JobState {
+    /// Waiting for its first attempt, or resumed.
+    Created,
+    /// Waiting after a failure.
+    Retry,
+    /// Leased by a worker.
+    Active,
+    /// Finished successfully.
+    Completed,
+    /// Cancelled, or refused after it was committed from SQL.
+    Cancelled,
+    /// Out of retries.
+    Failed,
+}
+
+impl JobState {
+    /// Every state.
+    pub const ALL: [Self; 6] =
+        [Self::Created, Self::Retry, Self::Active, Self::Completed, Self::Cancelled, Self::Failed];
+
+    /// Returns the state's name.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Created => "created",
+            Self::Retry => "retry",
+            Self::Active => "active",
+            Self::Completed => "completed",
+            Self::Cancelled => "cancelled",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Returns whether a job in this state is waiting to run.
+    #[must_use]
+    pub fn is_queued(self) -> bool {
+        self < Self::Active
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// The part of a job that its delivery does not hold. An ordinary fetch or completion leaves it unchanged.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobRow {
+    /// The ID.
+    pub id: JobId,
+    /// Its message and delivery. Replacing the payload replaces both.
+    pub delivery: Sequence,
+    /// The singleton key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key: Option<Box<str>>,
+    /// The start of the throttle window that it occupies.
+    #[serde(skip_serializing_if = "is_default")]
+    pub throttled_at: Option<Timestamp>,
+    /// The concurrency key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub group: Option<JobGroup>,
+    /// Its settings.
+    pub settings: JobSettings,
+    /// The earliest time of its next attempt.
+    pub start_at: Timestamp,
+    /// When it is deleted if it is still waiting.
+    pub keep_until: Timestamp,
+    /// Whether it waits in the retry state instead of created.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retrying: bool,
+    /// The last heartbeat, which may belong to an earlier attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub heartbeat_at: Option<Timestamp>,
+    /// The time that the fetch added to the expiry. Stored only if heartbeats recompute the lease's end.
+    #[serde(skip_serializing_if = "is_default")]
+    pub grace: Span,
+    /// Whether it has parents or children.
+    #[serde(skip_serializing_if = "is_default")]
+    pub in_flow: bool,
+    /// The number of parents that have not completed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pending_parents: u32,
+    /// Whether children are waiting for it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub blocking: bool,
+    /// The size of its output, which is a separate row; 0 if it has none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output_bytes: u64,
+    /// The failed job of which it is a dead letter.
+    #[serde(skip_serializing_if = "is_default")]
+    pub source: Option<Box<Source>>,
+    /// The first job in its chain of dead letters and redrives.
+    #[serde(skip_serializing_if = "is_default")]
+    pub root: Option<JobId>,
+}
+
+impl JobRow {
+    /// Returns the job's state, given its delivery.
+    #[must_use]
+    pub fn state(&self, delivery: &DeliveryRow) -> JobState {
+        match delivery.state {
+            DeliveryState::Delayed | DeliveryState::Ready if self.retrying => JobState::Retry,
+            DeliveryState::Delayed | DeliveryState::Ready => JobState::Created,
+            DeliveryState::Leased => JobState::Active,
+            DeliveryState::Completed => JobState::Completed,
+            DeliveryState::Cancelled => JobState::Cancelled,
+            DeliveryState::Dead => JobState::Failed,
+        }
+    }
+}
+
+/// The origin of a dead letter.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Source {
+    /// The queue in which the job failed.
+    pub queue: Box<str>,
+    /// The failed job.
+    pub id: JobId,
+    /// When that job was created.
+    pub created_at: Timestamp,
+    /// Its retry count when it failed.
+    pub retry_count: u32,
+    /// The size of its output, which is a separate row; 0 if it had none.
+    pub output_bytes: u64,
+}
+
+/// The record that makes a queue a job queue.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobQueueRow {
+    /// The queue.
+    pub queue: QueueNumber,
+    /// The policy, which never changes.
+    pub policy: Policy,
+    /// The defaults for new jobs.
+    pub settings: JobSettings,
+    /// The number of queued jobs above which it warns, or 0 for the default.
+    pub warning_size: u64,
+    /// Data for clients, opaque to the core.
+    pub annotations: BTreeMap<String, String>,
+    /// The events for which it receives a job.
+    pub events: BTreeSet<Box<str>>,
+}
+
+/// A schedule and its progress.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ScheduleRow {
+    /// The name of the queue that receives its jobs.
+    pub queue: Box<str>,
+    /// Its definition.
+    pub spec: NewSchedule,
+    /// When it was created.
+    pub created_at: Timestamp,
+    /// When it was last replaced.
+    pub updated_at: Timestamp,
+    /// The last occurrence that was handled.
+    pub last_at: Option<Timestamp>,
+    /// The next occurrence, if there is one.
+    pub next_at: Option<Timestamp>,
+    /// The last job that it sent.
+    pub last_job: Option<JobId>,
+}
+
+impl ScheduleRow {
+    /// Returns the ID of a queue's schedule. IDs sort by queue, then by key.
+    #[must_use]
+    pub fn id_of(queue: &str, key: &str) -> Box<str> {
+        format!("{queue} {key}").into()
+    }
+
+    /// Returns this schedule's ID.
+    #[must_use]
+    pub fn id(&self) -> Box<str> {
+        Self::id_of(&self.queue, &self.spec.key)
+    }
+}

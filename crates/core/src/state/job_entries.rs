@@ -1,0 +1,204 @@
+//! The cache of job entries, which also remembers the ranges that it holds in full.
+//!
+//! Invariant: a cached entry is current, and overrides any read. It is evicted only when its last change is durable
+//! and visible to every read in flight, as in `rows.rs`.
+//!
+//! Progress: a task that waits for a read pins everything cached from then on. Each older entry can be evicted under
+//! it only once, so the task completes however small the cache is.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{self, Excluded, Included, Unbounded};
+
+use crate::change::ChangeSet;
+use crate::id::CommitSequence;
+use crate::job::{JobEntry, JobKey, JobRange, JobValue};
+use crate::record::{Record, RecordKey};
+
+/// The memory that a slot takes beyond its key and value.
+const SLOT_BYTES: usize = 200;
+
+#[derive(Debug)]
+struct Slot {
+    /// `None`: there is no such entry.
+    value: Option<JobValue>,
+    /// Whether it is known that no entry lies between this slot and the next.
+    gap_empty: bool,
+    /// Whether the store may have the entry, as of the last sealed batch.
+    stored: bool,
+    changed_in: CommitSequence,
+    serial: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct JobEntries {
+    slots: BTreeMap<JobKey, Slot>,
+    /// The keys in eviction order.
+    by_serial: BTreeMap<u64, JobKey>,
+    next_serial: u64,
+    bytes: usize,
+    /// The keys changed in this batch.
+    touched: Vec<JobKey>,
+    /// Deletions that are not yet durable, in commit order.
+    deleted: VecDeque<(CommitSequence, JobKey)>,
+}
+
+fn cost(key: &JobKey, value: Option<&JobValue>) -> usize {
+    SLOT_BYTES + key.0.len() + value.map_or(0, JobValue::held_bytes)
+}
+
+impl JobEntries {
+    /// Returns the position from which entries cached from now on can be pinned.
+    pub(crate) fn serial(&self) -> u64 {
+        self.next_serial
+    }
+
+    /// Returns whether the slot before `key` vouches that nothing lies between them.
+    fn is_in_empty_gap(&self, key: &JobKey) -> bool {
+        self.slots.range::<JobKey, _>(..key).next_back().is_some_and(|(_, slot)| slot.gap_empty)
+    }
+
+    /// Returns an entry or its absence, or `None` if that is not known.
+    pub(crate) fn get(&self, key: &JobKey) -> Option<Option<&JobValue>> {
+        let (found, slot) = self.slots.range::<JobKey, _>(..=key).next_back()?;
+        if found == key { Some(slot.value.as_ref()) } else { slot.gap_empty.then_some(None) }
+    }
+
+    /// Returns the first entry of a range that `skip` does not reject.
+    ///
+    /// # Errors
+    /// The key from which the range must be read.
+    pub(crate) fn first<'a>(
+        &'a self,
+        from: Bound<&'a JobKey>,
+        until: &JobKey,
+        skip: impl Fn(&JobKey) -> bool,
+    ) -> Result<Option<(&'a JobKey, &'a JobValue)>, &'a JobKey> {
+        let (Included(start) | Excluded(start)) = from else { return Ok(None) };
+        let (mut known_to, mut gap_empty) = (start, false);
+        if let Some((key, slot)) = self.slots.range::<JobKey, _>(..=start).next_back() {
+            gap_empty = slot.gap_empty;
+            if let Some(value) = slot.value.as_ref().filter(|_| from == Included(key) && !skip(key)) {
+                return Ok(Some((key, value)));
+            }
+        }
+        for (key, slot) in self.slots.range::<JobKey, _>((Excluded(start), Unbounded)) {
+            if !gap_empty {
+                break;
+            }
+            if key >= until {
+                return Ok(None);
+            }
+            if let Some(value) = slot.value.as_ref().filter(|_| !skip(key)) {
+                return Ok(Some((key, value)));
+            }
+            (known_to, gap_empty) = (key, slot.gap_empty);
+        }
+        Err(known_to)
+    }
+
+    /// Writes or deletes an entry in the batch that becomes `commit`.
+    pub(crate) fn put(&mut self, key: JobKey, value: Option<JobValue>, commit: CommitSequence) {
+        let (gap_empty, stored, touched) = match self.remove(&key) {
+            Some(old) => (old.gap_empty, old.stored, old.changed_in == commit),
+            None if self.is_in_empty_gap(&key) => (true, false, false),
+            None => (false, true, false),
+        };
+        if !touched {
+            self.touched.push(key.clone());
+        }
+        self.insert(key, Slot { value, gap_empty, stored, changed_in: commit, serial: 0 });
+    }
+
+    fn insert(&mut self, key: JobKey, slot: Slot) {
+        self.bytes += cost(&key, slot.value.as_ref());
+        self.by_serial.insert(self.next_serial, key.clone());
+        self.slots.insert(key, Slot { serial: self.next_serial, ..slot });
+        self.next_serial += 1;
+    }
+
+    fn remove(&mut self, key: &JobKey) -> Option<Slot> {
+        let slot = self.slots.remove(key)?;
+        self.bytes -= cost(key, slot.value.as_ref());
+        self.by_serial.remove(&slot.serial);
+        Some(slot)
+    }
+
+    /// Caches what a read found at a key, unless the cache knows better.
+    fn admit(&mut self, key: &JobKey, value: Option<JobValue>) {
+        if !self.slots.contains_key(key) {
+            let (gap_empty, stored) = (self.is_in_empty_gap(key), value.is_some());
+            self.insert(
+                key.clone(),
+                Slot { value, gap_empty, stored, changed_in: CommitSequence(0), serial: 0 },
+            );
+        }
+    }
+
+    /// Merges the result of a read.
+    pub(crate) fn absorb(&mut self, range: &JobRange, found: Vec<JobEntry>, settled: CommitSequence) {
+        let last = found.last().filter(|_| found.len() >= range.limit).map(|entry| entry.key.clone());
+        for JobEntry { key, value } in found {
+            self.admit(&key, Some(value));
+        }
+        self.admit(&range.from, None);
+        if range.until == range.from.successor() {
+            return;
+        }
+        let end = last.unwrap_or_else(|| range.until.clone());
+        self.admit(&end, None);
+        let mut absent = Vec::new();
+        for (key, slot) in self.slots.range_mut::<JobKey, _>(&range.from..&end) {
+            slot.gap_empty = true;
+            if slot.value.is_none() {
+                absent.push(key.clone());
+            }
+        }
+        absent.iter().for_each(|key| self.drop_if_implied(key, settled));
+    }
+
+    /// Drops a tombstone that its neighbours imply, so that scans need not step over it.
+    fn drop_if_implied(&mut self, key: &JobKey, settled: CommitSequence) {
+        let is_spent = |slot: &Slot| slot.value.is_none() && slot.gap_empty && slot.changed_in <= settled;
+        if self.slots.get(key).is_some_and(is_spent) && self.is_in_empty_gap(key) {
+            self.remove(key);
+        }
+    }
+
+    /// Adds the batch's changes to its commit. Returns whether there were any, even if they cancel out.
+    pub(crate) fn seal(&mut self, changes: &mut ChangeSet) -> bool {
+        let any = !self.touched.is_empty();
+        for key in std::mem::take(&mut self.touched) {
+            let Some(slot) = self.slots.get_mut(&key) else { continue };
+            let was_stored = std::mem::replace(&mut slot.stored, slot.value.is_some());
+            if let Some(value) = slot.value.clone() {
+                changes.records_put.push(Record::Job(JobEntry { key, value }));
+                continue;
+            }
+            if was_stored {
+                changes.records_removed.push(RecordKey::Job(key.clone()));
+            }
+            self.deleted.push_back((changes.commit, key));
+        }
+        any
+    }
+
+    /// Evicts the oldest entries that are settled and not pinned, until at most `bytes` remain.
+    pub(crate) fn evict(&mut self, bytes: usize, settled: CommitSequence, pinned_from: u64) {
+        while self.deleted.front().is_some_and(|(commit, _)| *commit <= settled) {
+            if let Some((_, key)) = self.deleted.pop_front() {
+                self.drop_if_implied(&key, settled);
+            }
+        }
+        while self.bytes > bytes
+            && let Some((serial, key)) = self.by_serial.first_key_value()
+            && *serial < pinned_from
+            && self.slots.get(key).is_some_and(|slot| slot.changed_in <= settled)
+        {
+            let key = key.clone();
+            let leaves_no_hole = self.remove(&key).is_some_and(|slot| slot.value.is_none() && slot.gap_empty);
+            if let Some((_, before)) = self.slots.range_mut::<JobKey, _>(..&key).next_back() {
+                before.gap_empty &= leaves_no_hole;
+            }
+        }
+    }
+}

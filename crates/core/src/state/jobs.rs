@@ -1,0 +1,184 @@
+//! The in-memory state of jobs, and the points at which the rest of the core hands work to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::change::RowKey;
+use crate::command::{LeaseRef, WaiterId};
+use crate::id::{QueueNumber, Sequence};
+use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobWhy, ScheduleRow};
+use crate::record::RecordKey;
+use crate::row::{DeliveryRow, DeliveryState};
+use crate::state::job_entries::JobEntries;
+use crate::state::statistics::Statistics;
+use crate::state::{Core, Task, Tasks};
+use crate::time::Timestamp;
+
+/// The memory for job entries, per row of `CoreSettings::cached_rows`.
+const ENTRY_BYTES_PER_CACHED_ROW: usize = 200;
+
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    pub(crate) queues: BTreeMap<QueueNumber, Arc<JobQueueRow>>,
+    pub(crate) entries: JobEntries,
+    pub(crate) tasks: Tasks,
+    /// Unanswered commands, with their arrival times.
+    pub(crate) calls: BTreeMap<WaiterId, (Arc<JobCommand>, Timestamp)>,
+    /// The deadline of each waiting fetch, by queue and arrival.
+    pub(crate) fetches: BTreeMap<(QueueNumber, WaiterId), Timestamp>,
+    pub(crate) deadlines: BTreeSet<(Timestamp, QueueNumber, WaiterId)>,
+    /// Why each queue's last fetch found nothing although jobs were ready.
+    pub(crate) held_back: BTreeMap<QueueNumber, JobWhy>,
+    pub(crate) answers: Vec<(WaiterId, JobOutcome)>,
+    /// The work of [`Task::Expire`].
+    pub(crate) expiring: Vec<Sequence>,
+    /// The work of [`Task::Undo`].
+    pub(crate) undoing: Vec<LeaseRef>,
+    /// The work of [`Task::Sweep`].
+    pub(crate) deleted_queues: BTreeSet<QueueNumber>,
+    /// When the expiry sweep last reached the present.
+    pub(crate) swept_at: Timestamp,
+    pub(crate) schedules: BTreeMap<Box<str>, Arc<ScheduleRow>>,
+    pub(crate) schedules_due: BTreeSet<(Timestamp, Box<str>)>,
+    pub(crate) statistics: Statistics,
+}
+
+impl Jobs {
+    pub(crate) fn is_job_queue(&self, queue: QueueNumber) -> bool {
+        self.queues.contains_key(&queue)
+    }
+
+    pub(crate) fn fetches_on(&self, queue: QueueNumber) -> impl Iterator<Item = (WaiterId, Timestamp)> {
+        let own = self.fetches.range((queue, WaiterId(0))..=(queue, WaiterId(u64::MAX)));
+        own.map(|((_, id), deadline)| (*id, *deadline))
+    }
+
+    /// Has a queue's waiting fetches look again.
+    pub(crate) fn stir(&mut self, queue: QueueNumber) {
+        if self.fetches_on(queue).next().is_some() {
+            self.tasks.add(Task::Serve(queue));
+        }
+    }
+
+    pub(crate) fn end_fetch(&mut self, queue: QueueNumber, id: WaiterId) {
+        if let Some(deadline) = self.fetches.remove(&(queue, id)) {
+            self.deadlines.remove(&(deadline, queue, id));
+        }
+    }
+
+    pub(crate) fn answer(&mut self, id: WaiterId, outcome: JobOutcome) {
+        if self.calls.remove(&id).is_some() {
+            self.answers.push((id, outcome));
+        }
+    }
+
+    /// Replaces or removes a schedule in memory.
+    pub(crate) fn set_schedule(&mut self, id: Box<str>, row: Option<Arc<ScheduleRow>>) {
+        if let Some(next) = self.schedules.remove(&id).and_then(|old| old.next_at) {
+            self.schedules_due.remove(&(next, id.clone()));
+        }
+        let Some(row) = row else { return };
+        self.schedules_due.extend(row.next_at.map(|next| (next, id.clone())));
+        self.schedules.insert(id, row);
+    }
+
+    /// Returns when a task has to run or be added.
+    pub(crate) fn next_due(&self) -> Option<Timestamp> {
+        let runnable = self.tasks.has_runnable().then_some(Timestamp::ZERO);
+        let deadline = self.deadlines.first().map(|(at, ..)| *at);
+        let schedule = self.next_occurrence().filter(|_| !self.tasks.has(Task::Schedules));
+        let sample = self.statistics.due_at.filter(|_| !self.tasks.has(Task::Sample));
+        [runnable, deadline, schedule, sample].into_iter().flatten().min()
+    }
+
+    pub(crate) fn next_occurrence(&self) -> Option<Timestamp> {
+        self.schedules_due.first().map(|(at, _)| *at)
+    }
+
+    /// Returns when a closed environment has to be opened for its jobs.
+    pub(crate) fn next_due_when_closed(&self) -> Option<Timestamp> {
+        let unfinished = self.tasks.any(|task| matches!(task, Task::Due(_) | Task::Expire | Task::Sweep));
+        if unfinished { Some(Timestamp::ZERO) } else { self.next_occurrence() }
+    }
+}
+
+impl Core {
+    /// Accepts a job command. [`Core::run_jobs`] applies it, and [`Core::take_job_outcomes`] returns its outcome
+    /// under `id`. [`crate::Command::CancelWait`] cancels a fetch.
+    pub fn submit_job(&mut self, id: WaiterId, command: Arc<JobCommand>, now: Timestamp) {
+        self.jobs.calls.insert(id, (command, now));
+        self.jobs.tasks.add(Task::Call(id));
+    }
+
+    /// Returns the outcomes of job commands, to be released once the batch is durable.
+    pub fn take_job_outcomes(&mut self) -> Vec<(WaiterId, JobOutcome)> {
+        std::mem::take(&mut self.jobs.answers)
+    }
+
+    /// Returns the rows that job work needs, and the number to pass to [`Core::job_rows_read`].
+    pub fn take_job_read(&mut self) -> Option<(u64, Vec<RowKey>)> {
+        self.jobs.tasks.take_read()
+    }
+
+    /// Resumes the work that waited for a read. Call it after [`Core::absorb_rows`].
+    pub fn job_rows_read(&mut self, read: u64) {
+        self.jobs.tasks.read_finished(read);
+    }
+
+    /// Returns whether a job command or the return of a lease is unfinished, other than a waiting fetch.
+    #[must_use]
+    pub fn has_job_requests(&self) -> bool {
+        self.jobs.tasks.any(|task| matches!(task, Task::Call(_) | Task::Undo))
+    }
+
+    pub(crate) fn cancel_fetch(&mut self, id: WaiterId) {
+        let Some((command, _)) = self.jobs.calls.get(&id) else { return };
+        let JobCommand::Fetch(name, _) = &**command else { return };
+        if let Some(queue) = self.number_of(name) {
+            self.jobs.end_fetch(queue, id);
+        }
+        self.jobs.calls.remove(&id);
+    }
+
+    /// Makes a plain message that enters a job queue due immediately, so that [`Task::Due`] turns it into a job.
+    /// Until then, `order_at` holds its visible time.
+    pub(super) fn hold_for_adoption(&self, row: &mut DeliveryRow) {
+        let arrives = || self.rows.live(row.sequence).is_none_or(|old| old.queue != row.queue);
+        if self.jobs.is_job_queue(row.queue) && arrives() {
+            (row.state, row.order_at, row.due_at) =
+                (DeliveryState::Delayed, row.due_at, self.environment.stamp);
+        }
+    }
+
+    /// Removes a deleted queue's job settings and schedules, and starts deleting its entries.
+    pub(crate) fn forget_jobs_of(&mut self, queue: QueueNumber, name: &str) {
+        let was_job_queue = self.jobs.queues.remove(&queue).is_some();
+        if was_job_queue {
+            self.batch.records.insert(RecordKey::JobQueue(queue));
+            let own = self.jobs.schedules.range(ScheduleRow::id_of(name, "")..);
+            let own: Vec<_> =
+                own.take_while(|(_, row)| *row.queue == *name).map(|(id, _)| id.clone()).collect();
+            own.into_iter().for_each(|id| self.write_schedule(id, None));
+            self.jobs.held_back.remove(&queue);
+            self.jobs.stir(queue);
+        }
+        self.jobs.statistics.forget(queue);
+        if was_job_queue || self.is_sampled(queue) {
+            self.jobs.deleted_queues.insert(queue);
+            self.batch.records.insert(RecordKey::DeletedQueue(queue));
+            self.jobs.tasks.add(Task::Sweep);
+        }
+    }
+
+    pub(crate) fn write_schedule(&mut self, id: Box<str>, row: Option<Arc<ScheduleRow>>) {
+        self.batch.records.insert(RecordKey::Schedule(id.clone()));
+        self.jobs.set_schedule(id, row);
+    }
+
+    pub(super) fn evict_job_entries(&mut self) {
+        let (entries, deliveries) = self.jobs.tasks.oldest_pin();
+        self.rows.pinned_from = Some(deliveries);
+        let bytes = self.settings.cached_rows.saturating_mul(ENTRY_BYTES_PER_CACHED_ROW);
+        self.jobs.entries.evict(bytes, self.rows.settled, entries);
+    }
+}

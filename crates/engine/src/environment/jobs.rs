@@ -1,0 +1,93 @@
+//! Passes job commands to the core, which keeps them until they finish, and performs the reads that it asks for.
+
+use std::sync::Arc;
+
+use millpond_core::command::WaiterId;
+use millpond_core::job::{JobAction, JobTarget, NewJob, Span};
+use millpond_core::{JobCommand, JobOutcome, RowKey, Stamp};
+
+use super::answers::{Reply, Wanted};
+use super::reads::OpenRead;
+use super::{Action, Environment, Mail, Request, Ticket};
+
+/// What a job counts for beyond its payload, so that a round holds a bounded number of them.
+const JOB_BYTES: usize = 512;
+
+impl Environment {
+    /// Queues a job command. Its outcome is emitted as an [`Action::JobAnswer`] with the same ticket.
+    pub fn submit_job(&mut self, ticket: Ticket, command: JobCommand) {
+        self.submit_request(ticket, Request::Job(Arc::new(command)));
+    }
+
+    /// Records statistics of queues and groups. See [`millpond_core::Core::keep_statistics`].
+    pub fn keep_statistics(&mut self) {
+        self.core.keep_statistics();
+    }
+
+    /// Iterates over the fetches that have not been answered.
+    pub fn fetching(&self) -> impl Iterator<Item = Ticket> + '_ {
+        self.job_calls.iter().filter(|(ticket, mail)| mail.is_abandoned(**ticket)).map(|(ticket, _)| *ticket)
+    }
+
+    pub(super) fn apply_job(&mut self, mail: Mail, command: Arc<JobCommand>, stamp: &Stamp) {
+        let Some(ticket) = mail.ticket else { return };
+        self.core.submit_job(WaiterId(ticket), command, stamp.now);
+        self.job_calls.insert(ticket, mail);
+    }
+
+    pub(super) fn run_jobs(&mut self, stamp: &Stamp, answers: &mut Vec<Wanted>, actions: &mut Vec<Action>) {
+        self.core.run_jobs(stamp);
+        for (WaiterId(ticket), outcome) in self.core.take_job_outcomes() {
+            let Some(mail) = self.job_calls.remove(&ticket) else { continue };
+            if !may_miss(&mail, &outcome) || self.intake.look_for(mail, stamp.now).is_some() {
+                answers.push(Wanted { ticket, reply: Reply::Job(outcome) });
+            }
+        }
+        let Some((job_read, keys)) = self.core.take_job_read() else { return };
+        let read = self.begin_read(OpenRead { job_read: Some(job_read), ..OpenRead::rows(self.durable) });
+        if keys.iter().any(|key| matches!(key, RowKey::Claim(_))) {
+            self.claim_reads.push((self.core.next_commit(), read, keys));
+        } else {
+            actions.push(Action::Rows(read, keys));
+        }
+    }
+}
+
+/// Returns whether a fetch that did not wait found nothing, although a job may have been committed from SQL.
+fn may_miss(mail: &Mail, outcome: &JobOutcome) -> bool {
+    let Request::Job(command) = &mail.request else { return false };
+    let is_empty = matches!(outcome, JobOutcome::Fetched(jobs) if jobs.is_empty());
+    is_empty && matches!(&**command, JobCommand::Fetch(_, fetch) if fetch.wait == Span::ZERO)
+}
+
+/// Returns whether a command's effect can depend on SQL commands that were committed before it.
+pub(super) fn follows_intake(command: &JobCommand) -> bool {
+    let is_keyed = |job: &NewJob| job.key.is_some() || job.throttle.is_some();
+    match command {
+        JobCommand::Flow(jobs) => jobs.iter().any(|flow| is_keyed(&flow.job)),
+        JobCommand::Publish(_, job) => is_keyed(job),
+        JobCommand::Send(_, jobs) => jobs.iter().any(is_keyed),
+        JobCommand::Settle(_, settle) => {
+            settle.action != JobAction::Complete && !settle.jobs.iter().all(JobTarget::is_fenced)
+        }
+        JobCommand::CreateQueue(..) | JobCommand::Fetch(..) => false,
+        _ => true,
+    }
+}
+
+/// Returns a command's size as counted against `mailbox_bytes` and `batch_bytes`.
+pub(super) fn job_command_bytes(command: &JobCommand) -> usize {
+    let text = |text: &Option<Box<str>>| text.as_deref().map_or(0, str::len);
+    let job = |job: &NewJob| JOB_BYTES + text(&job.data);
+    match command {
+        JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
+        JobCommand::Publish(_, new) => job(new),
+        JobCommand::Send(_, jobs) => jobs.iter().map(job).sum(),
+        JobCommand::Settle(_, settle) => {
+            text(&settle.output)
+                + settle.jobs.iter().map(|target| JOB_BYTES + text(&target.output)).sum::<usize>()
+        }
+        JobCommand::Update(_, update) => update.data.as_ref().map_or(0, text),
+        _ => 0,
+    }
+}
