@@ -174,6 +174,6 @@ function mayConcernOneJob(error: unknown): boolean {
 }
 
 /** Resolves after all pending promise callbacks, which may add calls, and before any I/O or timer. */
-function endOfTick(): Promise<void> {
+export function endOfTick(): Promise<void> {
   return new Promise((resolve) => queueMicrotask(() => process.nextTick(resolve)))
 }

@@ -2,14 +2,15 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import { hasCode, invalidField, MillpondError } from './errors.js'
+import type { Attachment } from './attached/index.js'
+import { hasCode, invalidField, messageOf, MillpondError } from './errors.js'
 import { Transport, type Method, type Request, type Response } from './transport.js'
 import type { Problem } from './wire.js'
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
 const RETRY_FOR_MS = 30_000
 const RETRY_DELAY_MIN_MS = 20
-const RETRY_DELAY_MAX_MS = 1000
+const RETRY_DELAY_MAX_MS = 500
 /** Failures that usually pass within seconds. Quota errors are retryable too, but the caller should see them. */
 const TRANSIENT = new Set([
   'unreachable',
@@ -50,7 +51,7 @@ export interface ConnectOptions {
   database?: string | DatabaseConfig
   /** PostgreSQL schema of the attached server. Default: `millpond`. */
   databaseSchema?: string
-  /** Receives events that need no action, such as a restart of the attached server. */
+  /** Receives events that need no action, such as a restart of the attached server. Default: a process warning. */
   onWarning?: (message: string, data: Record<string, unknown>) => void
 }
 
@@ -94,6 +95,14 @@ export async function connect(options: ConnectOptions = {}): Promise<Connection>
     throw new MillpondError('invalid_field', 'apiKey must be printable ASCII without spaces', { field: 'apiKey' })
   }
   const url = options.url ?? (process.env.MILLPOND_URL || undefined)
+  if (options.databaseSchema !== undefined && options.database === undefined) {
+    throw invalidField('databaseSchema', options.databaseSchema, 'database to be set too')
+  }
+  if (url === undefined && (options.database !== undefined || options.dataDir !== undefined)) {
+    // Imported here so that clients of a separate server do not load node-postgres.
+    const attachment = await (await import('./attached/index.js')).attach(options)
+    return new HttpConnection(new Transport('http://localhost', attachment.server), '', environment, apiKey, attachment)
+  }
   const { origin, pathname } = parseUrl(url ?? DEFAULT_URL)
   const base = pathname.replace(/\/+$/, '')
   const transport = new Transport(origin)
@@ -101,8 +110,8 @@ export async function connect(options: ConnectOptions = {}): Promise<Connection>
     await transport.send({ method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined })
   } catch (cause) {
     await transport.close()
-    const remedy = 'start it with `millpond serve`, or pass url, database or dataDir'
-    throw new MillpondError('unreachable', `${(cause as Error).message}; ${remedy}`, { retryable: true, cause })
+    const remedy = `start it with \`millpond serve\`${url === undefined ? ', or pass url, database or dataDir' : ''}`
+    throw new MillpondError('unreachable', `${messageOf(cause)}; ${remedy}`, { retryable: true, cause })
   }
   return new HttpConnection(transport, base, environment, apiKey)
 }
@@ -117,7 +126,8 @@ function parseUrl(text: string): URL {
 
 class HttpConnection implements Connection {
   readonly environment: string | undefined
-  readonly attached = false
+  readonly attached: boolean
+  readonly #attachment: Attachment | undefined
   readonly #transport: Transport
   readonly #root: string
   readonly #prefix: string
@@ -125,8 +135,10 @@ class HttpConnection implements Connection {
   readonly #jsonHeaders: Record<string, string>
   #closing: Promise<void> | undefined
 
-  constructor(transport: Transport, base: string, environment: string | undefined, apiKey: string | undefined) {
+  constructor(transport: Transport, base: string, environment?: string, apiKey?: string, attachment?: Attachment) {
     this.environment = environment
+    this.attached = attachment !== undefined
+    this.#attachment = attachment
     this.#transport = transport
     this.#root = `${base}/v1`
     this.#prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
@@ -151,7 +163,7 @@ class HttpConnection implements Connection {
   }
 
   close(): Promise<void> {
-    return (this.#closing ??= this.#transport.close())
+    return (this.#closing ??= this.#transport.close().then(() => this.#attachment?.release()))
   }
 
   async #call<T>(method: Method, path: string, options: RequestOptions): Promise<T> {

@@ -19,7 +19,7 @@ export class MillpondError extends Error {
   override readonly name = 'MillpondError'
   /**
    * A server error code such as `queue_not_found`, or one of the SDK's own: `unreachable`, `connection_lost`,
-   * `unexpected_response`, `attach_failed` or `closed`.
+   * `unexpected_response`, `attach_failed`, `closed`, or the reason that a handler was aborted.
    */
   readonly code: string
   /** The HTTP status, if there was a response. */
@@ -55,6 +55,15 @@ export function invalidField(field: string, value: unknown, expected: string, li
     value: shown,
     limit: limit?.toString()
   })
+}
+
+/** Throws unless `options` is an object with only the `known` fields. */
+export function refuseUnknown(options: object, known: readonly string[]): void {
+  // Only the type is shown, because a connection string passed by mistake contains a password.
+  if (typeof options !== 'object' || options === null) throw invalidField('typeof options', typeof options, 'an object')
+  const field = Object.keys(options).find((name) => !known.includes(name))
+  if (field === undefined) return
+  throw new MillpondError('unknown_field', `${field} is not an option; known options: ${known.join(', ')}`, { field })
 }
 
 /** Returns whether `error` is a {@link MillpondError} with this code. */

@@ -6,6 +6,7 @@
 import type { Socket } from 'node:net'
 import { buildConnector, Client, Pool, type Dispatcher } from 'undici'
 
+import type { Attachment } from './attached/index.js'
 import { MillpondError, messageOf } from './errors.js'
 
 /** Maximum connections for calls without a signal; further calls wait for a free one. */
@@ -37,19 +38,21 @@ interface Dedicated {
 
 export class Transport {
   readonly #origin: string
-  readonly #name: string
+  readonly #attached: Attachment['server'] | undefined
   readonly #options: Client.Options
   readonly #connector: buildConnector.connector
   readonly #shared: Pool
   readonly #dedicated: Dedicated[] = []
   readonly #idle: Dedicated[] = []
 
-  /** Connects to `origin`, or to `socketPath` if it is given. */
-  constructor(origin: string, socketPath?: string) {
+  /** Connects to `origin`, or to the socket of `attached`, which can change with the server. */
+  constructor(origin: string, attached?: Attachment['server']) {
     this.#origin = origin
-    this.#name = socketPath ?? origin
+    this.#attached = attached
     this.#options = { headersTimeout: RESPONSE_TIMEOUT_MS, bodyTimeout: RESPONSE_TIMEOUT_MS }
-    this.#connector = buildConnector({ socketPath })
+    this.#connector = attached
+      ? (options, done) => buildConnector({ socketPath: attached.socketPath })(options, done)
+      : buildConnector({})
     this.#shared = new Pool(origin, { ...this.#options, connect: this.#connector, connections: SHARED_CONNECTIONS })
   }
 
@@ -128,6 +131,7 @@ export class Transport {
           resolve({ status, text: Buffer.concat(chunks).toString() })
         },
         onError: (cause: NodeJS.ErrnoException) => {
+          if (cause.code === 'ENOENT') this.#attached?.recheck()
           // A write that fails with EPIPE means that the server never received the whole request.
           reject(this.#failure(cause, sent && cause.code !== 'EPIPE'))
         }
@@ -137,7 +141,9 @@ export class Transport {
 
   #failure(cause: Error, sent: boolean): MillpondError {
     const [code, what] = sent ? ['connection_lost', 'no response from'] : ['unreachable', 'cannot reach']
-    return new MillpondError(code, `${what} the Millpond server at ${this.#name}: ${messageOf(cause)}`, {
+    const address = this.#attached?.socketPath ?? this.#origin
+    const reason = this.#attached?.failure ?? messageOf(cause)
+    return new MillpondError(code, `${what} the Millpond server at ${address}: ${reason}`, {
       retryable: true,
       effect: sent ? 'unknown' : 'none',
       cause

@@ -1,0 +1,141 @@
+/**
+ * A PostgreSQL store. node-postgres resolves the settings, so defaults, PG* variables and `sslmode` mean what they
+ * mean in the application; the result is translated into the server's connection string.
+ */
+
+import { createHash, randomUUID } from 'node:crypto'
+import { readFile, rename, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { rootCertificates, type ConnectionOptions } from 'node:tls'
+import pg from 'pg'
+
+import type { DatabaseConfig } from '../connection.js'
+import { invalidField } from '../errors.js'
+import { attachFailed } from './failure.js'
+import { SOCKET_NAME, socketName } from './host.js'
+import type { Store } from './store.js'
+
+const CONNECTIONS_NEEDED = 12
+const CONNECT_TIMEOUT_MS = 10_000
+
+/** Free connections under each limit, not counting this session or a server that is starting on this schema. */
+const FREE_CONNECTIONS = `
+  with used as (
+    select datid, usesysid from pg_catalog.pg_stat_activity
+    where datid is not null and usesysid is not null and pid <> pg_backend_pid()
+      and not (datname = current_database() and starts_with(application_name, $1))
+  )
+  select setting, free::int from pg_catalog.pg_roles r, pg_catalog.pg_database d, lateral (values
+    ('max_connections', current_setting('max_connections')::int - (select count(*) from used)
+      - case when r.rolsuper then 0 else current_setting('superuser_reserved_connections')::int end),
+    ('the connection limit of the role', case when r.rolconnlimit >= 0 and not r.rolsuper
+      then r.rolconnlimit - (select count(*) from used where usesysid = r.oid) end),
+    ('the connection limit of the database', case when d.datconnlimit >= 0 and not r.rolsuper
+      then d.datconnlimit - (select count(*) from used where datid = d.oid) end)
+  ) as limits (setting, free)
+  where r.rolname = session_user and d.datname = current_database()
+  order by free limit 1`
+
+const SERVERS = `
+  select distinct application_name from pg_catalog.pg_stat_activity
+  where datname = current_database() and usename = session_user and starts_with(application_name, $1)`
+
+/** The settings after node-postgres has applied the connection string, the environment and its defaults. */
+interface Resolved {
+  host: string
+  port: number
+  user?: string
+  database?: string
+  password?: string | null
+  options?: string
+  ssl: boolean | string | ConnectionOptions
+}
+
+export function postgresStore(database: string | DatabaseConfig, schema: string, directory: string): Store {
+  const config = clientConfig(database)
+  const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved }).connectionParameters
+  const sslmode = sslMode(resolved, config)
+  const { host, port, user, database: dbname, password, options } = resolved
+  // Two addresses can lead to one database, so a server also announces its socket in its application_name.
+  const prefix = `millpond ${createHash('sha256').update(schema).digest('hex').slice(0, 16)} `
+  return {
+    name: socketName(host, port, dbname ?? '', schema),
+
+    async otherNames() {
+      const rows = await query<{ application_name: string }>(config, SERVERS, prefix)
+      return rows.map((row) => row.application_name.slice(prefix.length)).filter((name) => SOCKET_NAME.test(name))
+    },
+
+    async checkCapacity() {
+      const [tightest] = await query<{ setting: string; free: number }>(config, FREE_CONNECTIONS, prefix)
+      if (tightest && tightest.free < CONNECTIONS_NEEDED) {
+        const { setting, free } = tightest
+        throw attachFailed(`it needs ${CONNECTIONS_NEEDED} database connections and ${free} are free: raise ${setting}`)
+      }
+    },
+
+    async settings(name) {
+      const sslrootcert = sslmode.startsWith('verify') ? await writeAuthorities(resolved, directory, name) : undefined
+      const all = { host, port, user, dbname, password, options, sslmode, sslrootcert, application_name: prefix + name }
+      const pairs = Object.entries(all).flatMap(([key, value]) =>
+        value ? `${key}='${String(value).replace(/['\\]/g, '\\$&')}'` : []
+      )
+      return { database_url: pairs.join(' '), database_schema: schema }
+    }
+  }
+}
+
+function clientConfig(database: string | DatabaseConfig): pg.ClientConfig {
+  const given = typeof database === 'string' ? { connectionString: database } : database
+  if (!database || typeof given !== 'object') {
+    throw invalidField('database', database, 'a connection string or node-postgres settings')
+  }
+  const { connectionString, host, port, user, password, ssl, options } = given
+  if (typeof password === 'function') {
+    throw attachFailed('password is a function, which the server process cannot call: pass a string')
+  }
+  const connectionTimeoutMillis = given.connectionTimeoutMillis ?? CONNECT_TIMEOUT_MS
+  return { connectionString, host, port, user, password, database: given.database, ssl, options, connectionTimeoutMillis }
+}
+
+function sslMode({ ssl, host }: Resolved, config: pg.ClientConfig): string {
+  if (!ssl) return 'disable'
+  if (typeof ssl !== 'object') return 'verify-full'
+  // For a libpq-style sslmode=verify-ca, node-postgres itself installs a checkServerIdentity that accepts any name.
+  const anyName = ssl.checkServerIdentity !== undefined && ssl !== config.ssl
+  const honoured = ['ca', 'rejectUnauthorized', 'require', anyName && 'checkServerIdentity']
+  if (ssl.servername === host) honoured.push('servername')
+  // node-postgres makes `key` non-enumerable.
+  const unsupported = Object.getOwnPropertyNames(ssl).find(
+    (name) => !honoured.includes(name) && ssl[name as keyof ConnectionOptions] !== undefined
+  )
+  if (unsupported) throw attachFailed(`ssl.${unsupported} is not supported, only ssl.ca and ssl.rejectUnauthorized`)
+  return ssl.rejectUnauthorized === false ? 'require' : anyName ? 'verify-ca' : 'verify-full'
+}
+
+/** Writes the certificate authorities that Node trusts for this connection to a file, and returns its path. */
+async function writeAuthorities({ ssl }: Resolved, directory: string, name: string): Promise<string> {
+  const own = typeof ssl === 'object' ? ssl.ca : undefined
+  const extra = process.env.NODE_EXTRA_CA_CERTS
+  // Node also ignores a file that it cannot read.
+  const authorities = own ? [own].flat() : [...rootCertificates, extra ? await readFile(extra).catch(() => '') : '']
+  const path = join(directory, `${name}.pem`)
+  // Renamed into place because another process's server may be reading the file.
+  const draft = `${path}.${randomUUID()}`
+  await writeFile(draft, authorities.join('\n'))
+  await rename(draft, path)
+  return path
+}
+
+/** Runs one query on its own connection. Errors are those of node-postgres, such as a wrong password. */
+async function query<Row extends object>(config: pg.ClientConfig, text: string, value: string): Promise<Row[]> {
+  const client = new pg.Client(config)
+  // A lost connection also fails the query; without a listener it would end the process.
+  client.on('error', () => {})
+  try {
+    await client.connect()
+    return (await client.query<Row>(text, [value])).rows
+  } finally {
+    await client.end()
+  }
+}

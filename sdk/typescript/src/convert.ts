@@ -1,0 +1,92 @@
+/**
+ * Converts between the client's names and values and those of the HTTP API: `expireInMs: 1500` is
+ * `"expire_in": "1.5s"`. Every field is converted, so the server reports unknown options instead of the client
+ * dropping them.
+ */
+
+import { invalidField, MillpondError } from './errors.js'
+
+/** Fields whose values, including their keys, belong to the user. */
+const VERBATIM = new Set(['data', 'output', 'annotations', 'tiers', 'extensions'])
+const TIME = /^(time|.*_time|start_at|keep_until|since|until)$/
+const DURATIONS = new Set([
+  ...['retry_delay', 'retry_delay_max', 'expire_in', 'retention', 'delete_after', 'heartbeat', 'delay', 'throttle'],
+  ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention'],
+  ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'max']
+])
+
+interface Field {
+  name: string
+  kind: 'verbatim' | 'time' | 'duration' | 'other'
+}
+
+/** Converted names, cached because responses repeat them for every job. */
+const clientFields = new Map<string, Field>()
+
+/** Converts options into a request body. */
+export function toWire<Body = Record<string, unknown>>(options: object): Body {
+  if (typeof options !== 'object' || options === null || Array.isArray(options)) {
+    throw invalidField('options', options, 'an object')
+  }
+  const body: Record<string, unknown> = {}
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined) continue
+    const snake = name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+    if (snake.endsWith('_ms') && DURATIONS.has(snake.slice(0, -3))) {
+      body[snake.slice(0, -3)] = value === null ? null : duration(name, value)
+    } else if (DURATIONS.has(snake)) {
+      throw new MillpondError('unknown_field', `${name} is not an option; pass ${name}Ms in milliseconds`, { field: name })
+    } else {
+      body[snake] = VERBATIM.has(name) ? value : valueToWire(name, value)
+    }
+  }
+  return body as Body
+}
+
+function duration(name: string, value: unknown): string {
+  if (typeof value !== 'number' || !(value >= 0 && value <= Number.MAX_SAFE_INTEGER)) {
+    throw invalidField(name, value, 'a number of milliseconds, 0 or more')
+  }
+  return `${Math.ceil(value) / 1000}s`
+}
+
+/** Refuses the values that `JSON.stringify` would turn into `null` or drop, which the server reads as absent. */
+function valueToWire(name: string, value: unknown): unknown {
+  if (value instanceof Date) {
+    if (Number.isNaN(value.getTime())) throw invalidField(name, value, 'a valid date')
+    return value.toISOString()
+  }
+  if (Array.isArray(value)) return value.map((item) => valueToWire(name, item))
+  if (typeof value === 'object' && value !== null) return toWire(value)
+  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return value
+  throw invalidField(name, value, 'a string, a finite number, a boolean or a date')
+}
+
+/** Converts a response body. */
+export function fromWire<T>(body: unknown): T {
+  if (Array.isArray(body)) return body.map(fromWire) as T
+  if (typeof body !== 'object' || body === null) return body as T
+  const result: Record<string, unknown> = {}
+  for (const [key, value] of Object.entries(body as Record<string, unknown>)) {
+    let field = clientFields.get(key)
+    if (!field) clientFields.set(key, (field = clientField(key)))
+    if (field.kind === 'verbatim' || value === null) result[field.name] = value
+    else if (field.kind === 'time') result[field.name] = new Date(value as string)
+    else if (field.kind === 'duration') result[field.name] = Math.round(parseFloat(value as string) * 1000)
+    else result[field.name] = fromWire(value)
+  }
+  return result as T
+}
+
+function clientField(key: string): Field {
+  const name = key.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase())
+  if (DURATIONS.has(key)) return { name: `${name}Ms`, kind: 'duration' }
+  return { name, kind: VERBATIM.has(key) ? 'verbatim' : TIME.test(key) ? 'time' : 'other' }
+}
+
+/** Rethrows an error with the client's name for its field, without the part of the path that matches `prefix`. */
+export function rethrowWithClientField(error: unknown, prefix = /^/): never {
+  if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined) throw error
+  const field = error.field.replace(prefix, '').replace(/\w+/g, (key) => clientField(key).name)
+  throw new MillpondError(error.code, error.message.replace(error.field, () => field), { ...error, field })
+}

@@ -1,0 +1,253 @@
+/** The calls on one job queue. */
+
+import { call, pages, type CallOptions } from './api.js'
+import type { JobBatcher } from './batching.js'
+import type { Connection } from './connection.js'
+import { fromWire, rethrowWithClientField, toWire } from './convert.js'
+import { hasCode, invalidField } from './errors.js'
+import { jobQueuePath, segment } from './paths.js'
+import type * as T from './types.js'
+import { JOBS_PER_REQUEST, type JobInput, type SettleVerb } from './wire.js'
+import { Worker, type BatchHandler, type BatchWorkerOptions, type Handler, type WorkerOptions } from './worker.js'
+
+/** What the handles of one client share. */
+export interface Session {
+  connection: Connection
+  batcher: JobBatcher
+  workers: Set<Worker>
+}
+
+type Targets = T.JobTarget | readonly T.JobTarget[]
+
+/** A handle to a job queue. Creating the handle sends no request. */
+export class JobQueue<Data = unknown, Output = unknown> {
+  readonly name: string
+  readonly #session: Session
+  readonly #connection: Connection
+  readonly #path: string
+
+  constructor(session: Session, name: string) {
+    this.name = name
+    this.#session = session
+    this.#connection = session.connection
+    this.#path = jobQueuePath(name)
+  }
+
+  /** Creates the queue. Fails with `queue_already_exists` if it exists. */
+  create(options: T.JobQueueOptions = {}): Promise<T.JobQueueInfo> {
+    return call(this.#connection, 'POST', '/jobQueues', { query: { queueId: this.name }, body: options })
+  }
+
+  /** Creates the queue, or updates the given options of an existing one. Fails if its policy differs. */
+  async ensure(options: T.JobQueueOptions = {}): Promise<T.JobQueueInfo> {
+    try {
+      const request = { query: { queueId: this.name }, body: options, idempotent: true }
+      return await call(this.#connection, 'POST', '/jobQueues', request)
+    } catch (error) {
+      if (!hasCode(error, 'queue_already_exists')) throw error
+    }
+    const { policy, ...changes } = options
+    const existing = await this.get()
+    if (policy !== undefined && policy !== existing.spec.policy) {
+      throw invalidField('policy', policy, `${existing.spec.policy}, the policy of the existing queue ${this.name}`)
+    }
+    return Object.keys(changes).length > 0 ? this.update(changes) : existing
+  }
+
+  /** Returns the queue's options and exact counts. */
+  get(): Promise<T.JobQueueInfo> {
+    return call(this.#connection, 'GET', this.#path)
+  }
+
+  /** Changes the defaults of jobs that are sent from now on. */
+  update(changes: T.JobQueueChanges): Promise<T.JobQueueInfo> {
+    return call(this.#connection, 'PATCH', this.#path, { body: changes, idempotent: true })
+  }
+
+  /** Deletes the queue and its jobs, if it exists. */
+  async delete(): Promise<void> {
+    await call(this.#connection, 'DELETE', this.#path, { query: { allowMissing: true }, idempotent: true })
+  }
+
+  /** Stops delivery. Sends and active jobs continue. */
+  async pause(): Promise<void> {
+    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:pause`, { body: {}, idempotent: true })
+  }
+
+  async resume(): Promise<void> {
+    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:resume`, { body: {}, idempotent: true })
+  }
+
+  /** Sends one job. Concurrent sends to a queue share requests and are stored in the order of the calls. */
+  async send(data: Data, options: T.SendOptions = {}): Promise<T.SendResult> {
+    const job = toWire<JobInput>(options)
+    if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
+    job.data = data
+    try {
+      return fromWire(await this.#session.batcher.send(this.name, job))
+    } catch (error) {
+      rethrowWithClientField(error, /^jobs\[\d+\]\./)
+    }
+  }
+
+  /** Sends any number of jobs. Each request, of up to 1,000 jobs and 16 MiB, is atomic. */
+  async sendAll(jobs: readonly T.NewJob<Data>[]): Promise<T.SendResult[]> {
+    const inputs = jobs.map((job) => toWire<JobInput>(job))
+    return fromWire(await this.#session.batcher.sendAll(this.name, inputs).catch(rethrowWithClientField))
+  }
+
+  /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
+  work(handler: Handler<Data, Output>, options: WorkerOptions = {}): Promise<Worker> {
+    return Worker.forJobs(this.#session, this, handler, options)
+  }
+
+  /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
+  workBatches(handler: BatchHandler<Data, Output>, options: BatchWorkerOptions): Promise<Worker> {
+    return Worker.forBatches(this.#session, this, handler, options)
+  }
+
+  /** Leases jobs. Complete, fail or release each one before it expires. */
+  async fetch({ signal, ...options }: T.FetchOptions = {}): Promise<T.ActiveJob<Data>[]> {
+    // A signal gives a long poll its own connection, so that it does not delay other calls.
+    signal ??= options.waitMs ? new AbortController().signal : undefined
+    const body = { ...options, includeMetadata: true }
+    return (await this.#post<{ jobs: T.ActiveJob<Data>[] }>('fetch', body, { signal, idempotent: true })).jobs
+  }
+
+  /** Completes active jobs, and with `includeQueued` also waiting ones. Returns the IDs of the affected jobs. */
+  complete(jobs: Targets, options: { output?: Output; includeQueued?: boolean } = {}): Promise<string[]> {
+    return this.#settle('complete', jobs, options)
+  }
+
+  /** Fails jobs; `terminal` skips their remaining retries. Returns the IDs of the affected jobs. */
+  fail(jobs: Targets, options: { output?: unknown; terminal?: boolean } = {}): Promise<string[]> {
+    return this.#settle('fail', jobs, options)
+  }
+
+  /** Sends a heartbeat. Returns the IDs of the jobs that are still active. */
+  touch(jobs: Targets): Promise<string[]> {
+    return this.#settle('touch', jobs)
+  }
+
+  /** Returns active jobs to the queue without using an attempt. */
+  release(jobs: Targets): Promise<string[]> {
+    return this.#settle('release', jobs)
+  }
+
+  cancelJobs(jobs: Targets): Promise<string[]> {
+    return this.#settle('cancel', jobs)
+  }
+
+  /** Queues cancelled jobs again. */
+  resumeJobs(jobs: Targets): Promise<string[]> {
+    return this.#settle('resume', jobs)
+  }
+
+  /** Queues failed jobs again. */
+  retryJobs(jobs: Targets): Promise<string[]> {
+    return this.#settle('retry', jobs)
+  }
+
+  deleteJobs(jobs: Targets): Promise<string[]> {
+    return this.#settle('delete', jobs)
+  }
+
+  /** Changes waiting jobs. */
+  updateJobs(target: T.UpdateTarget, changes: T.JobChanges<Data>): Promise<T.UpdateResult> {
+    return this.#post('update', { ...target, job: changes }, { fieldPrefix: /^job\./ })
+  }
+
+  /** Returns a job, or undefined if it does not exist. */
+  async getJob(id: string): Promise<T.Job<Data, Output> | undefined> {
+    try {
+      return await call(this.#connection, 'GET', `${this.#path}/jobs/${segment('id', id)}`)
+    } catch (error) {
+      if (hasCode(error, 'job_not_found')) return undefined
+      throw error
+    }
+  }
+
+  /** Yields matching jobs in the order they were created. */
+  findJobs({ after, ...filter }: T.FindOptions = {}): AsyncGenerator<T.Job<Data, Output>, void, undefined> {
+    return pages('jobs', (pageToken) =>
+      this.#post('find', { ...filter, ...(pageToken ? { pageToken } : { after }) }, { idempotent: true })
+    )
+  }
+
+  /** Returns the jobs that a job of a flow depends on. */
+  parents(id: string): Promise<T.JobAddress[]> {
+    return this.#relatives(id, 'parents')
+  }
+
+  /** Returns the jobs that depend on a job of a flow. */
+  children(id: string): Promise<T.JobAddress[]> {
+    return this.#relatives(id, 'children')
+  }
+
+  /** Yields the keys of a `key_strict_fifo` queue that a failed job blocks. */
+  blockedKeys(): AsyncGenerator<string, void, undefined> {
+    return pages('keys', (pageToken) =>
+      call(this.#connection, 'GET', `${this.#path}/blockedKeys`, { query: { pageSize: 1000, pageToken } })
+    )
+  }
+
+  /** Deletes all jobs in these states and returns their number. */
+  async purge(states: readonly T.JobState[]): Promise<number> {
+    return (await this.#post<{ deletedCount: number }>('purge', { states })).deletedCount
+  }
+
+  /** Moves jobs from this dead-letter queue back to their source queues. */
+  redrive(options: T.RedriveOptions = {}): Promise<T.RedriveResult> {
+    return this.#post('redrive', options)
+  }
+
+  /** Makes the queue receive a job for every `publish` of this event. */
+  async subscribe(event: string): Promise<void> {
+    await this.#post('subscribe', { event }, { idempotent: true })
+  }
+
+  async unsubscribe(event: string): Promise<void> {
+    await this.#post('unsubscribe', { event }, { idempotent: true })
+  }
+
+  /** Creates or replaces a schedule. `expression` is a cron expression or an RRULE. */
+  schedule(expression: string, options: T.ScheduleOptions<Data> = {}): Promise<T.Schedule<Data>> {
+    return this.#post('schedule', { ...options, expression }, { idempotent: true })
+  }
+
+  async unschedule(key?: string): Promise<void> {
+    await this.#post('unschedule', { key }, { idempotent: true })
+  }
+
+  /** Returns recorded samples, newest first. */
+  async statistics({ percentiles, ...options }: T.StatisticsOptions = {}): Promise<T.Sample[]> {
+    const path = `/queues/${segment('queue', this.name)}/statistics`
+    const query = { ...options, percentiles: percentiles?.join() }
+    return (await call<{ samples: T.Sample[] }>(this.#connection, 'GET', path, { query })).samples
+  }
+
+  #post<Result>(verb: string, body: object, options?: CallOptions): Promise<Result> {
+    return call(this.#connection, 'POST', `${this.#path}:${verb}`, { ...options, body })
+  }
+
+  async #relatives(id: string, kind: 'parents' | 'children'): Promise<T.JobAddress[]> {
+    const path = `${this.#path}/jobs/${segment('id', id)}/${kind}`
+    return (await call<{ jobs: T.JobAddress[] }>(this.#connection, 'GET', path)).jobs
+  }
+
+  async #settle(verb: SettleVerb, targets: Targets, options: object = {}): Promise<string[]> {
+    const rest = [targets].flat().map((job) => {
+      if (typeof job === 'string') return { id: job }
+      if (typeof job?.id !== 'string') throw invalidField('jobs', job, 'job IDs or jobs')
+      return { id: job.id, leaseGeneration: job.leaseGeneration }
+    })
+    // Without a fence, a repeated call could hit the job's next attempt.
+    const idempotent = rest.every((job) => job.leaseGeneration !== undefined)
+    const ids: string[] = []
+    while (rest.length > 0) {
+      const jobs = rest.splice(0, JOBS_PER_REQUEST)
+      ids.push(...(await this.#post<{ ids: string[] }>(verb, { ...options, jobs }, { idempotent })).ids)
+    }
+    return ids
+  }
+}

@@ -1,0 +1,142 @@
+/** The calls on one plain queue, which holds CloudEvents and deletes a message when it is acked. */
+
+import { randomUUID } from 'node:crypto'
+
+import { call, type CallOptions } from './api.js'
+import type { Connection } from './connection.js'
+import { segment } from './paths.js'
+
+export interface QueueOptions {
+  /** Default lease duration, 1 s to 12 hours. Default: 30 s. */
+  visibilityTimeoutMs?: number
+  /** 1 to 100. Default: 5. */
+  maxDeliveries?: number
+  /** Delay before a retry. Default: none. */
+  backoff?: { initialMs?: number; factor?: number; maxMs?: number; jitterMin?: number; jitterMax?: number }
+  /** Queue that receives messages with no attempts left. Default: the queue's own dead-letter set. */
+  deadLetterQueue?: string
+  /** Maximum messages in flight across all workers. Default: no limit. */
+  concurrencyMax?: number
+  /** Message lifetime, 60 s to 14 days. Default: 4 days. */
+  retentionMs?: number
+  /** Default delay of a send, up to 12 hours. Default: 0. */
+  delayMs?: number
+}
+
+export interface MessageOptions {
+  /** CloudEvents attributes. Defaults: a random UUID, `millpond-sdk` and `message`. */
+  id?: string
+  source?: string
+  type?: string
+  subject?: string
+  extensions?: Record<string, string | number | boolean>
+  /** Up to 12 hours. Default: the queue's. */
+  delayMs?: number
+  /** Higher is delivered first. Default: 0. */
+  priority?: number
+  /** Shortens the message's lifetime. */
+  ttlMs?: number
+  /** Makes a repeat of the same call return the first one's message ID. Pass `id` too, so that they match. */
+  idempotencyKey?: string
+}
+
+export interface LeaseOptions {
+  /** 1 to 100. Default: 1. */
+  maxMessages?: number
+  /** Long-poll timeout, up to 20 s. Default: 0. */
+  waitMs?: number
+  /** Default: the queue's. */
+  visibilityTimeoutMs?: number
+  /** Cancels the call. It still returns messages that the server had already delivered. */
+  signal?: AbortSignal
+}
+
+export interface Lease {
+  messageId: string
+  leaseGeneration: string
+}
+
+export interface Message<Data = unknown> {
+  messageId: string
+  event: {
+    id: string
+    source: string
+    type: string
+    subject?: string
+    eventTime?: Date
+    dataContentType?: string
+    extensions?: Record<string, string | number | boolean>
+    /** Absent if another producer sent a binary payload (`dataBase64`) or one over 256 KiB (`dataUrl`). */
+    data: Data
+    dataBase64?: string
+    dataUrl?: string
+  }
+  lease: Lease
+  deliveryCount: number
+  leaseExpireTime: Date
+}
+
+type Leased = Pick<Message, 'lease'> | readonly Pick<Message, 'lease'>[]
+
+/** A handle to a plain queue. `ack`, `nack` and `extend` take up to 100 messages and return the stale leases. */
+export class Queue<Data = unknown> {
+  readonly name: string
+  readonly #connection: Connection
+  readonly #path: string
+
+  constructor(connection: Connection, name: string) {
+    this.name = name
+    this.#connection = connection
+    this.#path = `/queues/${segment('queue', name)}`
+  }
+
+  /** Creates the queue. Fails with `queue_already_exists` if it exists. */
+  async create(options: QueueOptions = {}): Promise<void> {
+    const request = { query: { queueId: this.name }, body: { spec: options }, fieldPrefix: /^spec\./ }
+    await call(this.#connection, 'POST', '/queues', { ...request, idempotencyKey: retryKey() })
+  }
+
+  /** Sends a JSON payload of up to 256 KiB and returns its message ID. */
+  async send(data: Data, options: MessageOptions = {}): Promise<string> {
+    const { delayMs, priority, ttlMs, idempotencyKey = retryKey(), ...attributes } = options
+    const { id = randomUUID(), source = 'millpond-sdk', type = 'message' } = attributes
+    const body = { events: [{ ...attributes, id, source, type, data }] }
+    const request = { query: { delayMs, priority, ttlMs }, idempotencyKey, fieldPrefix: /^events\[0\]\./ }
+    return (await this.#post<{ messageIds: [string] }>('send', body, request)).messageIds[0]
+  }
+
+  async lease({ signal, ...options }: LeaseOptions = {}): Promise<Message<Data>[]> {
+    // A signal gives a long poll its own connection, so that it does not delay other calls.
+    signal ??= options.waitMs ? new AbortController().signal : undefined
+    return (await this.#post<{ messages: Message<Data>[] }>('lease', options, { signal })).messages
+  }
+
+  ack(messages: Leased): Promise<Lease[]> {
+    return this.#settle('ack', messages, {})
+  }
+
+  /** Fails the attempts. `delayMs` replaces the queue's backoff. */
+  nack(messages: Leased, options: { delayMs?: number } = {}): Promise<Lease[]> {
+    return this.#settle('nack', messages, options)
+  }
+
+  /** Extends the leases, by default by the queue's visibility timeout. */
+  extend(messages: Leased, options: { visibilityTimeoutMs?: number } = {}): Promise<Lease[]> {
+    return this.#settle('extend', messages, options)
+  }
+
+  async #settle(verb: string, messages: Leased, options: object): Promise<Lease[]> {
+    const leases = [messages].flat().map((message) => message.lease)
+    if (leases.length === 0) return []
+    return (await this.#post<{ staleLeases: Lease[] }>(verb, { ...options, leases })).staleLeases
+  }
+
+  #post<Result>(verb: string, body: object, options?: CallOptions): Promise<Result> {
+    return call(this.#connection, 'POST', `${this.#path}:${verb}`, { ...options, body, idempotent: true })
+  }
+}
+
+/** Returns an idempotency key that the server keeps for only ten minutes. */
+function retryKey(): string {
+  return `millpond-retry-${randomUUID()}`
+}

@@ -1,0 +1,319 @@
+/** Types of the native client. Durations are milliseconds and times are `Date`s. */
+
+import type { Group, JobState, Policy, RefusalReason } from './wire.js'
+
+export type { Group, JobState, Policy, RefusalReason }
+
+/** Options of a job. On a queue they are defaults, copied to each job when it is sent. */
+export interface JobOptions {
+  /** Retries after the first attempt, 0 to 2^31 − 1. Default: 2. */
+  retryLimit?: number
+  /** Delay before a retry. Default: 0, or 1 s with `retryBackoff`. */
+  retryDelayMs?: number
+  /** Double the delay after each failure, with jitter. Default: false. */
+  retryBackoff?: boolean
+  /** Upper bound of the backoff; `null` removes it. Default: none. */
+  retryDelayMaxMs?: number | null
+  /** How long an attempt may run, 1 s to 14 days. Default: 15 minutes. */
+  expireInMs?: number
+  /** How long a job may wait before it is deleted, 1 s to 100 years. Default: 14 days. */
+  retentionMs?: number
+  /** How long a finished job is kept; 0 keeps it forever. Default: 7 days. */
+  deleteAfterMs?: number
+  /** Fail an attempt after this long without a heartbeat, 1 s to 14 days; `null` turns it off. Default: off. */
+  heartbeatMs?: number | null
+  /** Job queue that receives a copy of a job with no retries left; `null` removes it. Default: none. */
+  deadLetter?: string | null
+}
+
+export interface StoredJobOptions {
+  retryLimit: number
+  retryDelayMs: number
+  retryBackoff: boolean
+  retryDelayMaxMs?: number
+  expireInMs: number
+  retentionMs: number
+  deleteAfterMs: number
+  heartbeatMs?: number
+  deadLetter?: string
+}
+
+export interface SendOptions extends JobOptions {
+  /** A UUID that is unique in the queue. Default: a generated UUIDv7. */
+  id?: string
+  /** A 32-bit integer; higher runs first. Default: 0. */
+  priority?: number
+  /** Earliest start. Excludes `delayMs`. */
+  startAt?: Date
+  delayMs?: number
+  /** The key that the queue's policy and `throttleMs` apply to, 1 to 1,024 bytes. */
+  singletonKey?: string
+  /** Accept one job per key in each window of this length, in whole seconds. */
+  throttleMs?: number
+  /** Put a throttled job into the next window instead of refusing it. */
+  debounce?: boolean
+  /** The concurrency key that `groupLimit` counts by. */
+  group?: Group
+}
+
+export interface NewJob<Data> extends SendOptions {
+  /** Any JSON value, up to 4 MiB. */
+  data?: Data
+}
+
+/** The outcome of a send. A refusal is a result, not an error. */
+export type SendResult =
+  | { created: true; id: string }
+  | { created: false; id: string; reason: RefusalReason; /** The job that caused the refusal. */ existingId?: string }
+
+export type PublishResult = SendResult & { queue: string }
+
+export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions {
+  id: string
+  queue: string
+  messageId: string
+  state: JobState
+  policy: Policy
+  /** `null` if the job was sent without data. */
+  data: Data
+  priority: number
+  /** 0 in the first attempt. */
+  retryCount: number
+  /** Identifies the attempt while the job is active. */
+  leaseGeneration?: string
+  group?: Group
+  singletonKey?: string
+  throttleTime?: Date
+  createTime: Date
+  startAt: Date
+  keepUntil: Date
+  startTime?: Date
+  heartbeatTime?: Date
+  finishTime?: Date
+  /** Whether the job waits for its parents in a flow. */
+  blocked: boolean
+  /** Whether the job has children in a flow. */
+  blocking: boolean
+  pendingDependencies: number
+  /** The result of a completed job, or the error of the last failed attempt. */
+  output?: Output | StoredError
+  /** The original of a job in a dead-letter queue. */
+  source?: { queue: string; id: string; rootId: string; createTime: Date; retryCount: number; output?: unknown }
+}
+
+/** A serialized error. A `Worker` stores `name`, `message`, `stack` and the error's own properties. */
+export interface StoredError {
+  [property: string]: unknown
+}
+
+export interface ActiveJob<Data = unknown> extends Job<Data> {
+  leaseGeneration: string
+}
+
+/** A job ID, or a job. A job with a `leaseGeneration` is affected only while that attempt is active. */
+export type JobTarget = string | { id: string; leaseGeneration?: string }
+
+export interface JobAddress {
+  queue: string
+  id: string
+}
+
+export interface JobQueueChanges extends JobOptions {
+  /** Number of queued jobs above which `backlogWarning` is set. Default: 10,000. */
+  warningSize?: number
+  annotations?: Record<string, string>
+}
+
+export interface JobQueueOptions extends JobQueueChanges {
+  /** Cannot be changed later. Default: `standard`. */
+  policy?: Policy
+}
+
+export interface JobQueueInfo {
+  /** The full resource name. */
+  name: string
+  /** The queue's name. */
+  id: string
+  uid: string
+  createTime: Date
+  updateTime: Date
+  spec: StoredJobOptions & { policy: Policy; warningSize: number; annotations: Record<string, string> }
+  /** The events that the queue subscribes to. */
+  events: string[]
+  status: {
+    queuedCount: number
+    deferredCount: number
+    blockedCount: number
+    readyCount: number
+    activeCount: number
+    completedCount: number
+    cancelledCount: number
+    failedCount: number
+    totalCount: number
+    paused: boolean
+    backlogWarning: boolean
+    activeKeys?: string[]
+    /** Why the queue is or is not delivering. */
+    why: { reason: string; detail: string; since?: Date; until?: Date }
+    lastSample?: Sample
+  }
+}
+
+/** Which jobs a fetch or a worker takes. */
+export interface JobFilter {
+  minPriority?: number
+  maxPriority?: number
+  /** Maximum active jobs per `group.id` across all workers, optionally by `group.tier`. */
+  groupLimit?: { default: number; tiers?: Record<string, number> }
+  ignoreGroups?: string[]
+}
+
+export interface FetchOptions extends JobFilter {
+  /** 1 to 1,000. Default: 1. */
+  maxJobs?: number
+  /** Long-poll timeout, up to 20 s. Default: 0. */
+  waitMs?: number
+  /** Also take jobs whose `startAt` is in the future. */
+  ignoreStartAt?: boolean
+  /** Extra time before the jobs expire, up to 60 s. Default: 0. */
+  graceMs?: number
+  /** Cancels the fetch. It still returns jobs that the server had already delivered. */
+  signal?: AbortSignal
+}
+
+export interface FindOptions {
+  ids?: string[]
+  singletonKey?: string
+  states?: JobState[]
+  /** Matches jobs whose data contains this value, like PostgreSQL's `@>`. */
+  data?: unknown
+  /** Start after the job with this ID. */
+  after?: string
+  /** Jobs per request, up to 1,000. Default: 50. */
+  pageSize?: number
+}
+
+export type UpdateTarget = ({ id: string } | { singletonKey: string; match?: 'newest' | 'oldest' | 'all' }) & {
+  /** Send a job if none matches. */
+  upsert?: boolean
+}
+
+export interface JobChanges<Data> extends JobOptions {
+  data?: Data | null
+  priority?: number
+  startAt?: Date
+  delayMs?: number
+  group?: Group | null
+  /** The key of the job that an upsert by ID sends. */
+  singletonKey?: string
+}
+
+export interface UpdateResult {
+  ids: string[]
+  updatedCount: number
+  insertedCount: number
+}
+
+export interface RedriveOptions {
+  /** Default: the queue that each job came from. */
+  destination?: string
+  sourceQueue?: string
+  /** Matches jobs whose data contains this value. */
+  data?: unknown
+  createdBefore?: Date
+  ids?: string[]
+  /** Up to 100,000. Default: 1,000. */
+  limit?: number
+  /** Count the jobs without moving them. */
+  validateOnly?: boolean
+}
+
+export interface RedriveResult {
+  redrivenCount: number
+  destinations: { queue: string; count: number }[]
+  unroutableCount: number
+  conflictCount: number
+}
+
+export interface FlowJob extends NewJob<unknown> {
+  /** The job's name within the flow. */
+  ref: string
+  queue: string
+  /** The refs of the jobs that must complete first. */
+  dependsOn?: string[]
+}
+
+export interface ScheduleOptions<Data> {
+  /** Distinguishes several schedules of one queue. Default: the empty string. */
+  key?: string
+  /** An IANA name. Default: `UTC`. */
+  timeZone?: string
+  /** Whether occurrences missed while no server ran send no job or one. Default: `skip`. */
+  missed?: 'skip' | 'once'
+  /** Send at most one job in each window of this length. Default: 0. */
+  minIntervalMs?: number
+  /** A new schedule also fires for an occurrence this recent, up to 60 s. Default: 0. */
+  lookBackMs?: number
+  /** The job to send, with up to 256 KiB of data. */
+  job?: Omit<NewJob<Data>, 'id'>
+  annotations?: Record<string, string>
+}
+
+export interface Schedule<Data = unknown> {
+  queue: string
+  key: string
+  kind: 'cron' | 'rrule'
+  expression: string
+  timeZone: string
+  missed: 'skip' | 'once'
+  minIntervalMs: number
+  job: NewJob<Data>
+  annotations: Record<string, string>
+  createTime: Date
+  updateTime: Date
+  nextTime?: Date
+  lastTime?: Date
+  lastJobId?: string
+}
+
+export interface StatisticsOptions {
+  from?: Date
+  to?: Date
+  /** 1 to 100,000. Default: 1,000. */
+  limit?: number
+  /** Merge samples into buckets of this length, or into at most `maxPoints` buckets. */
+  bucketMs?: number
+  maxPoints?: number
+  /** How the counts in a bucket are merged. */
+  aggregate?: 'max' | 'min' | 'avg'
+  /** For example `[50, 95]`. */
+  percentiles?: number[]
+}
+
+export interface Sample {
+  time: Date
+  queuedCount: number
+  deferredCount: number
+  readyCount: number
+  activeCount: number
+  failedCount: number
+  totalCount: number
+  readyOldestSeconds: number
+  createdDelta: number
+  completedDelta: number
+  failedDelta: number
+  deltaSeconds?: number
+  /** Histograms of 48 bins. */
+  waitBins: number[]
+  runBins: number[]
+  percentiles?: { p: number; waitSeconds: number | null; runSeconds: number | null }[]
+}
+
+export interface SuperviseOptions {
+  /** Also write a statistics sample now. */
+  sample?: boolean
+  /** Only this queue. */
+  queue?: string
+  /** Sets how long samples are kept, 1 to 365 days. Default: 7 days. */
+  statisticsRetentionMs?: number
+}

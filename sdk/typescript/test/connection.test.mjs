@@ -1,0 +1,152 @@
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { test } from 'node:test'
+
+import { JobBatcher } from '../dist/batching.js'
+import { connect } from '../dist/connection.js'
+import { newJobId } from '../dist/ids.js'
+import { problem, startMock } from './support/mock.mjs'
+import { eventually } from './support/wait.mjs'
+
+async function connectToMock(t, respond, options) {
+  const mock = await startMock(t, respond)
+  const connection = await connect({ url: mock.url, ...options })
+  t.after(() => connection.close())
+  return { ...mock, connection, batcher: new JobBatcher(connection) }
+}
+
+const created = ({ body }) => ({ results: body.jobs.map(({ id }) => ({ id, created: true })) })
+const batches = (requests) => requests.map(({ body }) => body.jobs.map((job) => job.data))
+
+test('job IDs are ascending UUIDv7s, even if the clock stands still or steps back', (t) => {
+  const now = Date.now()
+  let calls = 0
+  t.mock.method(Date, 'now', () => (calls++ < 5000 ? now : now - 1000))
+  const ids = Array.from({ length: 10_000 }, newJobId)
+  assert.deepEqual([...new Set(ids)].sort(), ids)
+  for (const id of ids) assert.match(id, /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/)
+  assert.equal(parseInt(ids[0].replace('-', '').slice(0, 12), 16), now)
+})
+
+test('a request carries the key, the environment and an encoded query', async (t) => {
+  const environment = 'orgs/o/projects/p/envs/e'
+  const { connection, requests } = await connectToMock(t, () => ({}), { apiKey: 'secret', environment })
+  await connection.request('GET', '/jobQueues', { query: { page_token: 'a&b=c', page_size: undefined } })
+  assert.equal(requests[0].url, `/v1/${environment}/jobQueues?page_token=a%26b%3Dc`)
+  assert.equal(requests[0].headers.authorization, 'Bearer secret')
+})
+
+test('invalid settings are refused by name, without showing a password', async () => {
+  await assert.rejects(connect({ url: 'postgres://app:hunter2@127.0.0.1/shop' }), (error) => {
+    return error.field === 'url' && !error.message.includes('hunter2')
+  })
+  await assert.rejects(connect({ environment: 'orgs/../x' }), { code: 'invalid_field', field: 'environment' })
+  await assert.rejects(connect({ apiKey: 'a\r\nb' }), { code: 'invalid_field', field: 'apiKey' })
+})
+
+test('an unreachable url fails the connect and does not fall back to an attached server', async (t) => {
+  const { url, server } = await startMock(t, () => ({}))
+  await once(server.close(), 'close')
+  await assert.rejects(connect({ url, dataDir: '/dev/null/data' }), { code: 'unreachable', message: /millpond serve/ })
+})
+
+test('any call is retried after a failure that stored nothing', async (t) => {
+  const failures = [[503, 'shutting_down'], [429, 'server_overloaded'], [503, 'storage_unavailable']]
+  const { connection, requests } = await connectToMock(t, (_, response) =>
+    failures.length > 0 ? problem(response, ...failures.shift()) : { done: true }
+  )
+  assert.deepEqual(await connection.request('POST', '/jobs:publish', { body: {} }), { done: true })
+  assert.equal(requests.length, 4)
+})
+
+for (const [code, fail] of Object.entries({
+  connection_lost: (response) => void response.destroy(),
+  outcome_unknown: (response) => problem(response, 503, 'outcome_unknown', { effect: 'unknown' }),
+  unexpected_response: (response) => void response.writeHead(502).end('<html>')
+})) {
+  test(`after ${code}, only an idempotent call is repeated`, async (t) => {
+    const { connection, requests } = await connectToMock(t, (_, response) => (requests.length < 3 ? fail(response) : {}))
+    await assert.rejects(connection.request('POST', '/x', { body: {} }), { code, effect: 'unknown' })
+    assert.equal(requests.length, 1)
+    await connection.request('POST', '/x', { body: {}, idempotent: true })
+    assert.equal(requests.length, 3)
+  })
+}
+
+test('a quota error reaches the caller at once, with its fields', async (t) => {
+  const fields = { field: 'jobs', value: '11', limit: '10' }
+  const { connection, requests } = await connectToMock(t, (_, response) => problem(response, 429, 'message_limit', fields))
+  await assert.rejects(connection.request('GET', '/x'), { code: 'message_limit', status: 429, retryable: true, ...fields })
+  assert.equal(requests.length, 1)
+})
+
+test('a cancelled call rejects with the reason, unless the server had already responded', async (t) => {
+  let controller
+  const { connection } = await connectToMock(t, ({ body }, response) => {
+    if (body.respond) response.end('{"jobs":[1]}')
+    // In the same tick, so the client cannot have read the response yet.
+    process.nextTick(() => controller.abort(new Error('stop')))
+  })
+  const call = (body) => connection.request('POST', '/x', { body, signal: (controller = new AbortController()).signal })
+  await assert.rejects(call({ respond: false }), { message: 'stop' })
+  assert.deepEqual(await call({ respond: true }), { jobs: [1] })
+})
+
+test('closing fails the calls in flight and later ones', async (t) => {
+  const { connection, requests } = await connectToMock(t, () => undefined)
+  const inFlight = assert.rejects(connection.request('GET', '/x'), { code: 'closed', effect: 'unknown' })
+  await eventually('the request arrives', () => requests.length === 1)
+  await connection.close()
+  await inFlight
+  await assert.rejects(connection.request('GET', '/x'), { code: 'closed', effect: 'none' })
+})
+
+test('sends of one tick share a request, and so do those made while it is in flight', async (t) => {
+  let respond
+  const gate = new Promise((resolve) => (respond = resolve))
+  const { batcher, requests } = await connectToMock(t, (request) => gate.then(() => created(request)))
+  const sends = [1, 2].map((data) => batcher.send('q', { data }))
+  await eventually('the first request arrives', () => requests.length === 1)
+  sends.push(batcher.send('q', { data: 3 }))
+  await new Promise(setImmediate)
+  sends.push(batcher.send('q', { data: 4 }))
+  respond()
+  await batcher.drain()
+  assert.deepEqual(batches(requests), [[1, 2], [3, 4]])
+  const ids = requests.flatMap(({ body }) => body.jobs.map((job) => job.id))
+  assert.deepEqual((await Promise.all(sends)).map((result) => result.id), ids)
+})
+
+test('a request holds at most 1,000 jobs and 16 MiB', async (t) => {
+  const { batcher, requests } = await connectToMock(t, created)
+  await Promise.all(Array.from({ length: 1001 }, () => batcher.send('q', {})))
+  await batcher.sendAll('q', Array(5).fill({ data: 'é'.repeat(1_900_000) }))
+  assert.deepEqual(requests.map(({ body }) => body.jobs.length), [1000, 1, 4, 1])
+})
+
+test('a send uses the data as it was at the call', async (t) => {
+  const { batcher, requests } = await connectToMock(t, created)
+  const data = { step: 1 }
+  const sent = batcher.send('q', { data })
+  data.step = 2
+  await sent
+  assert.deepEqual(batches(requests), [[{ step: 1 }]])
+})
+
+test('a send whose response was lost is repeated with the same ID and reported as created', async (t) => {
+  const { batcher, requests } = await connectToMock(t, ({ body: { jobs: [{ id }] } }, response) => {
+    if (requests.length > 1) return { results: [{ id, created: false, reason: 'duplicate_id', existing_id: id }] }
+    response.destroy()
+  })
+  assert.deepEqual(await batcher.send('q', {}), { id: requests[0].body.jobs[0].id, created: true })
+  assert.deepEqual(requests[1].body, requests[0].body)
+})
+
+test('two completions of one job get separate results', async (t) => {
+  const { batcher } = await connectToMock(t, ({ body }) => ({
+    ids: body.jobs.filter((job) => job.retry_count === 1).map((job) => job.id)
+  }))
+  const id = newJobId()
+  const results = [0, 1].map((attempt) => batcher.complete('q', { id, retry_count: attempt }))
+  assert.deepEqual(await Promise.all(results), [false, true])
+})
