@@ -28,7 +28,7 @@ use crate::commands::topic::TopicCommand;
 use crate::commands::trigger::TriggerCommand;
 use crate::commands::why::Why;
 use crate::commands::work::Work;
-use crate::serve_arguments::ServeArguments;
+use crate::serve::Serve;
 
 /// A durable queue server and its command-line client
 #[derive(Debug, Parser)]
@@ -96,7 +96,7 @@ pub(crate) enum Command {
     /// Send messages to a queue or topic
     Send(Send),
     /// Run the server on SQLite or PostgreSQL
-    Serve(ServeArguments),
+    Serve(Serve),
     /// Show or rotate the secret that signs push requests
     #[command(subcommand)]
     SigningSecret(SigningSecretCommand),

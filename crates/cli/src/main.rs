@@ -35,7 +35,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
-        Command::Serve(arguments) => return finish(serve::run(arguments, &matches)),
+        Command::Serve(command) => return command.run(&matches),
         Command::Ack(command) => run(command.run()),
         Command::Backup(command) => run(command.run()),
         Command::Completions(command) => command.run(),

@@ -1,11 +1,14 @@
 //! `millpond serve`: opens the store, starts the engine, serves HTTP and shuts down gracefully on a signal.
 
+mod attached;
+
 use std::fmt::{self, Display};
 use std::io::Write as _;
+use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
-use clap::ArgMatches;
+use clap::{ArgMatches, Args};
 use millpond_engine::{Engine, EngineSettings};
 use millpond_push::{PushSettings, Pusher};
 use millpond_server::{
@@ -14,24 +17,64 @@ use millpond_server::{
 };
 use millpond_store::StoreError;
 
+use crate::exit::Exit;
 use crate::serve_arguments::ServeArguments;
-use crate::{descriptors, log, wiring};
+use crate::{descriptors, finish, log, one_line, wiring};
+use attached::{Attachment, Status};
 
-/// `matches` are those of the whole command line.
-pub(crate) fn run(arguments: ServeArguments, matches: &ArgMatches) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the async runtime")?;
-    // Before anything else: until then a signal to stop ends the process as if it had failed.
-    let signals = {
-        let _inside = runtime.enter();
-        StopSignals::install().context("cannot install signal handlers")?
-    };
-    matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check_location(own))?;
-    log::start(arguments.log_filter()?, arguments.log_format);
-    let settings = arguments.settings().resolve()?;
-    runtime.block_on(serve_until_stopped(settings, signals))
+/// Options that `--attached` replaces with its settings on stdin, or that need a TCP port.
+const NOT_ATTACHED: [&str; 7] =
+    ["listen", "data_dir", "database_url", "database_schema", "allow_host", "tls_cert", "tls_key"];
+
+#[derive(Debug, Args)]
+pub(crate) struct Serve {
+    /// Run as the child of an SDK: read the store and a Unix socket from stdin, and exit when stdin closes
+    #[arg(long, conflicts_with_all = NOT_ATTACHED)]
+    attached: bool,
+
+    #[command(flatten)]
+    arguments: ServeArguments,
+}
+
+impl Serve {
+    /// `matches` are those of the whole command line.
+    pub(crate) fn run(self, matches: &ArgMatches) -> ExitCode {
+        let is_attached = self.attached;
+        match self.start(matches) {
+            // The parent reports the failure, so it is not written to stderr too.
+            Err(error) if is_attached => match (Status::Failed { message: one_line(&error) }).report() {
+                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => finish(Err(error.into())),
+                _ => Exit::Refused.into(),
+            },
+            done => finish(done),
+        }
+    }
+
+    fn start(self, matches: &ArgMatches) -> anyhow::Result<()> {
+        let Self { attached, arguments } = self;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .enable_all()
+            .build()
+            .context("cannot start the async runtime")?;
+        // Before anything else: until then a signal to stop ends the process as if it had failed.
+        let signals = {
+            let _inside = runtime.enter();
+            StopSignals::install().context("cannot install signal handlers")?
+        };
+        matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check_location(own))?;
+        log::start(arguments.log_filter()?, arguments.log_format);
+        let mut settings = arguments.settings();
+        if !attached {
+            return runtime.block_on(serve_until_stopped(settings.resolve()?, signals, None));
+        }
+        let Some(attachment) = Attachment::acquire(&mut settings)? else {
+            return Ok(Status::Served.report()?);
+        };
+        let served = runtime.block_on(serve_until_stopped(settings.resolve()?, signals, Some(&attachment)));
+        // The store must be closed before the lock lets the next server open it.
+        drop(runtime);
+        served
+    }
 }
 
 /// Opens the store and creates the environments that the settings name. Also returns where the data is.
@@ -80,14 +123,24 @@ async fn load_access(engine: &Engine, settings: &Settings) -> anyhow::Result<Acc
     Ok(access)
 }
 
-async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> anyhow::Result<()> {
+/// An attached server catches the signals but ignores them, so that its parent's handlers can finish their jobs.
+async fn serve_until_stopped(
+    settings: Settings,
+    mut signals: StopSignals,
+    attachment: Option<&Attachment>,
+) -> anyhow::Result<()> {
     let tls = settings.access.tls.clone().map(Tls::load).transpose().map_err(SettingsError::Access)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let (engine, location) = start_engine(&settings).await?;
     let access = load_access(&engine, &settings).await?;
-    let listener =
-        bind(settings.listen).await.with_context(|| format!("cannot listen on {}", settings.listen))?;
-    let address = listener.local_addr().context("cannot determine the listen address")?;
+    let (listener, address) = if let Some(attachment) = attachment {
+        (Listener::from(attachment.listen()?), settings.listen)
+    } else {
+        let tcp =
+            bind(settings.listen).await.with_context(|| format!("cannot listen on {}", settings.listen))?;
+        let address = tcp.local_addr().context("cannot determine the listen address")?;
+        (Listener::new(tcp, tls), address)
+    };
 
     let shutdown = Shutdown::default();
     let hosts = AllowedHosts::new(address, settings.allow_hosts.clone());
@@ -104,16 +157,23 @@ async fn serve_until_stopped(settings: Settings, mut signals: StopSignals) -> an
     }
     let connections = served.connections(descriptors::connections_that_fit(settings.max_connections));
     let router = app(served);
-    if let Err(error) = announce(&format!("{scheme}://{address}"), &location) {
+    let announced = match attachment {
+        Some(_) => Status::Listening.report(),
+        None => announce(&format!("{scheme}://{address}"), &location),
+    };
+    if let Err(error) = announced {
         engine.shut_down().await;
         return Err(error).context("cannot write to stdout to announce the listen address");
     }
     // Handlers under way can still say what becomes of their messages while nothing new is pushed.
     let stop = async {
-        signals.received().await;
+        match attachment {
+            Some(attachment) => attachment.detached().await,
+            None => signals.received().await,
+        }
         pusher.stop(DRAIN_MAX).await;
     };
-    serve(Listener::new(listener, tls), router, &connections, &shutdown, stop).await;
+    serve(listener, router, &connections, &shutdown, stop).await;
     engine.shut_down().await;
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use millpond_store::Outage;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
 use crate::connection::serve_connection;
@@ -28,23 +28,48 @@ pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
 
-/// A socket that serves plain HTTP or TLS.
+/// A TCP socket that serves plain HTTP or TLS, or a Unix socket that serves plain HTTP.
 pub struct Listener {
-    tcp: TcpListener,
+    socket: Socket,
     tls: Option<Arc<Tls>>,
+}
+
+enum Socket {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+enum Stream {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+}
+
+impl Socket {
+    async fn accept(&self) -> io::Result<Stream> {
+        Ok(match self {
+            Self::Tcp(listener) => Stream::Tcp(listener.accept().await?.0),
+            Self::Unix(listener) => Stream::Unix(listener.accept().await?.0),
+        })
+    }
 }
 
 impl Listener {
     /// Creates a listener that serves TLS if `tls` is given.
     #[must_use]
     pub fn new(tcp: TcpListener, tls: Option<Tls>) -> Self {
-        Self { tcp, tls: tls.map(Arc::new) }
+        Self { socket: Socket::Tcp(tcp), tls: tls.map(Arc::new) }
     }
 }
 
 impl From<TcpListener> for Listener {
     fn from(tcp: TcpListener) -> Self {
         Self::new(tcp, None)
+    }
+}
+
+impl From<UnixListener> for Listener {
+    fn from(unix: UnixListener) -> Self {
+        Self { socket: Socket::Unix(unix), tls: None }
     }
 }
 
@@ -57,7 +82,7 @@ pub async fn serve(
     shutdown: &Shutdown,
     stop: impl Future<Output = ()>,
 ) {
-    let Listener { tcp: listener, tls } = listener.into();
+    let Listener { socket: listener, tls } = listener.into();
     let reloading = tls.clone().map(|tls| tokio::spawn(tls.watch()));
     let (alive, mut all_gone) = mpsc::channel::<()>(1);
     let mut stop = std::pin::pin!(stop);
@@ -68,11 +93,15 @@ pub async fn serve(
             () = stop.as_mut() => break,
         };
         match accepted {
-            Ok((stream, _)) => {
+            Ok(stream) => {
                 if let Some(lasted) = outage.over(begun.elapsed()) {
                     tracing::info!(?lasted, "connections are accepted again");
                 }
-                take(stream, tls.clone(), &app, connections, shutdown, alive.clone());
+                let alive = alive.clone();
+                match stream {
+                    Stream::Tcp(stream) => take(stream, tls.clone(), &app, connections, shutdown, alive),
+                    Stream::Unix(stream) => take_unix(stream, &app, connections, shutdown, alive),
+                }
             }
             // What a single connection did wrong is passed over; where the process lacks something, waiting helps.
             Err(error) if is_of_one_connection(&error) => (),
@@ -139,6 +168,28 @@ fn take(
                     }
                 }
             }
+            drop(alive);
+        });
+    }
+}
+
+/// Like [`take`], for a connection without TCP options or TLS.
+fn take_unix(
+    stream: UnixStream,
+    app: &Router,
+    connections: &Connections,
+    shutdown: &Shutdown,
+    alive: mpsc::Sender<()>,
+) {
+    if let Some(admitted) = connections.admit() {
+        let (app, watch) = (app.clone(), shutdown.watch());
+        tokio::spawn(async move {
+            serve_connection(stream, app, watch).await;
+            drop((admitted, alive));
+        });
+    } else if let Some(refusal) = connections.refuse() {
+        tokio::spawn(async move {
+            refusal.answer(stream).await;
             drop(alive);
         });
     }

@@ -19,12 +19,19 @@ for (const name of Object.keys(process.env)) {
 }
 process.env.MILLPOND_BINARY = binary
 process.env.MILLPOND_LOG = 'error'
+
+const directories = []
+const children = new Set()
+process.once('exit', () => {
+  for (const child of children) child.kill('SIGKILL')
+  for (const directory of directories) rmSync(directory, { recursive: true, force: true, maxRetries: 3 })
+})
 process.env.MILLPOND_SOCKET_DIR = temporaryDirectory()
 
 /** Creates a directory that is removed when the process exits. */
 export function temporaryDirectory() {
   const directory = mkdtempSync(join(tmpdir(), 'millpond-sdk-'))
-  process.once('exit', () => rmSync(directory, { recursive: true, force: true, maxRetries: 3 }))
+  directories.push(directory)
   return directory
 }
 
@@ -46,6 +53,7 @@ export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
       env: { ...process.env, ...env },
       stdio: ['ignore', 'pipe', 'inherit']
     })
+    children.add(child)
     await once(child, 'spawn')
     exited = once(child, 'exit')
     for await (const line of createInterface(child.stdout)) return line.replace('listening on ', '')
@@ -55,7 +63,6 @@ export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
     child.kill(signal)
     await exited
   }
-  process.once('exit', () => child.kill('SIGKILL'))
   const url = await start('127.0.0.1:0')
   return { url, dataDir, stop, restart: () => stop().then(() => start(new URL(url).host)) }
 }

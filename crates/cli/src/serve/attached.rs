@@ -1,0 +1,172 @@
+//! `millpond serve --attached`: a server that lives as long as its parent keeps stdin open.
+//!
+//! Several processes may start one for the same socket at once. A lock file beside the socket elects one of
+//! them, and only the holder of the lock creates or removes the socket.
+
+use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
+use std::io::{self, BufRead as _, Read as _, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+use millpond_server::RawSettings;
+use millpond_server::config::{DEFAULT_SCHEMA, Database};
+use serde::{Deserialize, Serialize};
+use tokio::net::UnixListener;
+use tokio::sync::watch;
+
+/// The maximum length of the line of settings.
+const SETTINGS_BYTES_MAX: u64 = 64 << 10;
+/// How long to wait for the holder of the lock to listen or to exit.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
+const LOCK_POLL: Duration = Duration::from_millis(10);
+
+/// The settings on stdin, where other users cannot read the database password.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Input {
+    socket: PathBuf,
+    data_dir: Option<PathBuf>,
+    database_url: Option<String>,
+    database_schema: Option<String>,
+}
+
+/// The one line that the server writes to stdout.
+#[derive(Serialize)]
+#[serde(tag = "status", rename_all = "snake_case")]
+pub(super) enum Status {
+    /// This server accepts connections.
+    Listening,
+    /// Another server accepts connections on the socket, so this one exits.
+    Served,
+    /// This server could not start.
+    Failed { message: String },
+}
+
+impl Status {
+    pub(super) fn report(&self) -> io::Result<()> {
+        let mut stdout = io::stdout().lock();
+        writeln!(stdout, "{}", serde_json::to_string(self)?)?;
+        stdout.flush()
+    }
+}
+
+/// The exclusive right to listen on a socket. Dropping it removes the socket.
+pub(super) struct Attachment {
+    socket: PathBuf,
+    /// Closed when stdin is.
+    parent: watch::Receiver<()>,
+    _lock: File,
+}
+
+impl Attachment {
+    /// Reads the store's location from stdin into `settings` and acquires the socket's lock. Returns `None` if
+    /// another server listens on the socket.
+    pub(super) fn acquire(settings: &mut RawSettings) -> anyhow::Result<Option<Self>> {
+        let socket = read_settings(settings)?;
+        let parent = watch_stdin()?;
+        let directory = socket.parent().filter(|_| socket.is_absolute());
+        prepare_directory(
+            directory.with_context(|| format!("socket is {socket:?}, expected an absolute path"))?,
+        )?;
+
+        let path = socket.with_extension("lock");
+        let failed = || format!("cannot lock {}", path.display());
+        let lock = File::options().create(true).append(true).open(&path).with_context(failed)?;
+        let begun = Instant::now();
+        loop {
+            match lock.try_lock() {
+                Ok(()) => return Ok(Some(Self { socket, parent, _lock: lock })),
+                Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
+                Err(TryLockError::WouldBlock) if UnixStream::connect(&socket).is_ok() => return Ok(None),
+                Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
+            }
+            ensure!(parent.has_changed().is_ok(), "stdin was closed");
+            ensure!(
+                begun.elapsed() < LOCK_WAIT_MAX,
+                "the server that holds {} does not listen",
+                path.display()
+            );
+        }
+    }
+
+    pub(super) fn listen(&self) -> anyhow::Result<UnixListener> {
+        let bind = || {
+            self.remove_socket()?;
+            let listener = UnixListener::bind(&self.socket)?;
+            fs::set_permissions(&self.socket, Permissions::from_mode(0o600))?;
+            io::Result::Ok(listener)
+        };
+        bind().with_context(|| format!("cannot listen on {}", self.socket.display()))
+    }
+
+    /// Waits until stdin closes.
+    pub(super) async fn detached(&self) {
+        // Nothing is ever sent, so this returns only when the sender is dropped.
+        let _ = self.parent.clone().changed().await;
+    }
+
+    /// Removes this server's socket, or the one that a crashed server left. Other kinds of files stay.
+    fn remove_socket(&self) -> io::Result<()> {
+        let is_socket = fs::symlink_metadata(&self.socket).is_ok_and(|found| found.file_type().is_socket());
+        if is_socket { fs::remove_file(&self.socket) } else { Ok(()) }
+    }
+}
+
+impl Drop for Attachment {
+    fn drop(&mut self) {
+        if let Err(error) = self.remove_socket() {
+            tracing::warn!(%error, socket = %self.socket.display(), "cannot remove the socket");
+        }
+    }
+}
+
+/// Applies the line on stdin to `settings` and returns the socket's path.
+fn read_settings(settings: &mut RawSettings) -> anyhow::Result<PathBuf> {
+    let mut line = String::new();
+    io::stdin().lock().take(SETTINGS_BYTES_MAX).read_line(&mut line).context("cannot read stdin")?;
+    let input: Input = serde_json::from_str(&line).with_context(|| {
+        format!("expected one line of JSON settings on stdin, up to {SETTINGS_BYTES_MAX} bytes")
+    })?;
+    match (input.data_dir, input.database_url, input.database_schema) {
+        (Some(directory), None, None) => settings.data_dir = directory,
+        (None, Some(url), schema) => {
+            settings.database =
+                Some(Database { url, schema: schema.unwrap_or_else(|| DEFAULT_SCHEMA.to_owned()) });
+        }
+        _ => bail!("expected either data_dir, or database_url and an optional database_schema"),
+    }
+    Ok(input.socket)
+}
+
+/// Returns a channel that closes when stdin does. A plain thread reads it, because the async runtime would wait
+/// for a blocked read at shutdown.
+fn watch_stdin() -> anyhow::Result<watch::Receiver<()>> {
+    let (sender, receiver) = watch::channel(());
+    let read = move || {
+        // A read error also means that the parent is gone.
+        let _ = io::copy(&mut io::stdin(), &mut io::sink());
+        drop(sender);
+    };
+    std::thread::Builder::new()
+        .name("millpond-stdin".to_owned())
+        .spawn(read)
+        .context("cannot start a thread")?;
+    Ok(receiver)
+}
+
+/// Creates the socket's directory and checks that no other user can connect to the socket or replace it.
+fn prepare_directory(directory: &Path) -> anyhow::Result<()> {
+    let shown = directory.display();
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
+    let found = created.and_then(|()| fs::symlink_metadata(directory));
+    let found = found.with_context(|| format!("cannot create the socket directory {shown}"))?;
+    let user = rustix::process::geteuid().as_raw();
+    ensure!(
+        found.is_dir() && found.uid() == user && found.mode() & 0o777 == 0o700,
+        "the socket directory {shown} must be a directory, not a link, that user {user} owns with mode 0700"
+    );
+    Ok(())
+}

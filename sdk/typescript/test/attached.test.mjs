@@ -1,0 +1,274 @@
+import assert from 'node:assert/strict'
+import { execFileSync, spawn, spawnSync } from 'node:child_process'
+import { once } from 'node:events'
+import { chmodSync, existsSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { after, before, beforeEach, describe, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { Millpond } from 'millpond'
+
+import { freePort, query, startPostgres, unprivileged } from './support/postgres.mjs'
+import { binary, startServer, temporaryDirectory } from './support/server.mjs'
+import { eventually } from './support/wait.mjs'
+
+const REMEDY = /run `millpond serve` once and set `url` or MILLPOND_URL/
+
+async function connect(t, options) {
+  const millpond = await Millpond.connect(options)
+  t.after(() => millpond.close())
+  return millpond
+}
+
+async function startHolder(t, options) {
+  const script = join(import.meta.dirname, 'support/holder.mjs')
+  const holder = spawn(process.execPath, [script, JSON.stringify(options)], { stdio: ['pipe', 'pipe', 'inherit'] })
+  t.after(() => holder.kill('SIGKILL'))
+  const [line] = await Promise.race([once(holder.stdout, 'data'), once(holder, 'exit')])
+  assert.equal(String(line), 'connected\n')
+  return holder
+}
+
+/** Returns the process IDs of the attached servers that are children of a process. */
+function serversOf({ pid }) {
+  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean).map(Number)
+  return children.filter((child) => commandLine(child) === `${binary} serve --attached`)
+}
+
+/** Returns the empty string for a process that has ended. */
+function commandLine(pid) {
+  try {
+    return readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ').trim()
+  } catch {
+    return ''
+  }
+}
+
+function sockets() {
+  const directory = process.env.MILLPOND_SOCKET_DIR
+  return readdirSync(directory).filter((name) => name.endsWith('.sock')).map((name) => join(directory, name))
+}
+
+function setVariable(t, name, value) {
+  const previous = process.env[name]
+  t.after(() => (previous === undefined ? delete process.env[name] : (process.env[name] = previous)))
+  process.env[name] = value
+}
+
+async function assertRefused(options, reason) {
+  await assert.rejects(Millpond.connect(options), (error) => {
+    assert.equal(error.code, 'attach_failed', error.message)
+    assert.match(error.message, reason)
+    assert.match(error.message, REMEDY)
+    return true
+  })
+}
+
+/** Creates a queue and leases its only message. */
+async function leaseOne(millpond) {
+  const queue = millpond.queue('work')
+  await queue.create({ visibilityTimeoutMs: 3_600_000 })
+  await queue.send('payload')
+  return { queue, leased: await queue.lease() }
+}
+
+describe('an attached server', () => {
+  let postgres
+  before(async () => (postgres = await startPostgres()))
+  after(() => postgres.stop())
+  beforeEach(() => {
+    process.env.MILLPOND_SOCKET_DIR = temporaryDirectory()
+  })
+
+  for (const [name, newStore] of Object.entries({
+    SQLite: async () => ({ dataDir: temporaryDirectory() }),
+    PostgreSQL: async () => ({ database: await postgres.createDatabase() })
+  })) {
+    test(`on ${name} is replaced when its owner is killed, and leases survive`, async (t) => {
+      const store = await newStore()
+      const owner = await startHolder(t, store)
+      const [first] = serversOf(owner)
+      const { queue, leased } = await leaseOne(await connect(t, store))
+      assert.deepEqual(serversOf(process), [])
+      owner.kill('SIGKILL')
+      await eventually('the first server exits', () => commandLine(first) === '')
+      assert.deepEqual(await queue.ack(leased), [])
+      assert.equal(serversOf(process).length, 1)
+    })
+
+    test(`on ${name} is restarted with a warning when it crashes`, async (t) => {
+      const warnings = []
+      const millpond = await connect(t, { ...(await newStore()), onWarning: (_, data) => warnings.push(data) })
+      const { queue, leased } = await leaseOne(millpond)
+      const [pid] = serversOf(process)
+      process.kill(pid, 'SIGKILL')
+      await eventually('the crash is reported', () => warnings.length > 0)
+      assert.deepEqual(await queue.ack(leased), [])
+      assert.deepEqual(warnings, [{ pid, status: 'SIGKILL' }])
+    })
+
+    test(`on ${name} is shared by processes that start at once, and an idle one takes over`, async (t) => {
+      const store = await newStore()
+      let holders = await Promise.all([1, 2, 3].map(() => startHolder(t, store)))
+      while (holders.length > 0) {
+        const running = () => holders.flatMap(serversOf)
+        await eventually('one server runs', () => running().length === 1 && sockets().length === 1)
+        const owner = holders.find((holder) => serversOf(holder).length > 0)
+        const [pid] = serversOf(owner)
+        owner.stdin.end()
+        assert.deepEqual(await once(owner, 'exit'), [0, null])
+        await eventually('the server exits with its owner', () => commandLine(pid) === '')
+        holders = holders.filter((holder) => holder !== owner)
+      }
+      assert.deepEqual(sockets(), [])
+    })
+
+    test(`on ${name} waits for a separate server to leave, and gives up after 30 s`, async (t) => {
+      const { database } = await newStore()
+      const separate = await startServer({ databaseUrl: database })
+      t.after(() => separate.stop())
+      const store = database ? { database } : { dataDir: separate.dataDir }
+      let now = performance.now()
+      const clock = t.mock.method(performance, 'now', () => (now += 31_000))
+      await assertRefused(store, /after 30 s: .*another (server|process)/)
+      // With the clock stopped, the deadline is read once at the start and again after each failed attempt.
+      clock.mock.resetCalls()
+      clock.mock.mockImplementation(() => now)
+      const connecting = connect(t, store)
+      while (clock.mock.callCount() < 2) await sleep(20)
+      await separate.stop()
+      assert.equal((await leaseOne(await connecting)).leased.length, 1)
+    })
+  }
+
+  test('ignores SIGINT and SIGTERM, and stops when the last client of its process closes', async (t) => {
+    const dataDir = temporaryDirectory()
+    const link = join(temporaryDirectory(), 'link')
+    symlinkSync(dataDir, link)
+    const [first, second] = await Promise.all([connect(t, { dataDir }), connect(t, { dataDir: link })])
+    const [pid] = serversOf(process)
+    assert.equal(statSync(sockets()[0]).mode & 0o777, 0o600)
+    for (const signal of ['SIGINT', 'SIGTERM']) process.kill(pid, signal)
+    await first.close()
+    await leaseOne(second)
+    assert.deepEqual(serversOf(process), [pid])
+    await second.close()
+    assert.deepEqual([serversOf(process), sockets()], [[], []])
+  })
+
+  test('is restarted when its socket file is deleted', async (t) => {
+    const millpond = await connect(t, { dataDir: temporaryDirectory() })
+    rmSync(sockets()[0])
+    assert.equal((await leaseOne(millpond)).leased.length, 1)
+  })
+
+  test('is found through another address of its database, but not from another database or schema', async (t) => {
+    const database = await postgres.createDatabase()
+    await startHolder(t, { database })
+    await leaseOne(await connect(t, { database: database.replace('127.0.0.1', 'localhost') }))
+    assert.deepEqual(serversOf(process), [])
+    await leaseOne(await connect(t, { database, databaseSchema: "other's" }))
+    await leaseOne(await connect(t, { database: await postgres.createDatabase() }))
+    assert.equal(serversOf(process).length, 2)
+  })
+
+  test('delivers a SQL send that was made while no process ran', async (t) => {
+    const database = await postgres.createDatabase()
+    const first = await connect(t, { database })
+    await first.queue('work').create()
+    await first.close()
+    await query(database, `select millpond.send('work', '"from SQL"'::jsonb)`)
+    const [message] = await (await connect(t, { database })).queue('work').lease({ waitMs: 20_000 })
+    assert.equal(message.event.data, 'from SQL')
+  })
+
+  test('takes node-postgres settings, verifies TLS, and keeps the password out of its environment', async (t) => {
+    const account = unprivileged()
+    const file = (name) => join(account.cwd, name)
+    const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key -out cert'
+    const extensions = ['subjectAltName=DNS:localhost', 'basicConstraints=CA:FALSE'].flatMap((text) => ['-addext', text])
+    execFileSync('openssl', [...request.split(' '), ...extensions], { ...account, stdio: 'ignore' })
+    writeFileSync(file('hba'), 'host all postgres all trust\nhostssl all all all scram-sha-256\n')
+    const secure = await startPostgres({ ssl: 'on', ssl_cert_file: file('cert'), ssl_key_file: file('key'), hba_file: file('hba') })
+    const password = "it's a \\ pass=word"
+    await query(secure.url, `create role app login password $$${password}$$; grant create on database postgres to app`)
+    const database = { host: 'localhost', port: secure.port, user: 'app', password, database: 'postgres' }
+    try {
+      for (const ssl of [{ ca: readFileSync(file('cert')) }, { rejectUnauthorized: false }]) {
+        const millpond = await connect(t, { database: { ...database, ssl } })
+        assert.ok(!readFileSync(`/proc/${serversOf(process)[0]}/environ`, 'utf8').includes(password))
+        await assert.rejects(Millpond.connect({ database: { ...database, ssl, password: 'wrong' } }), { code: '28P01' })
+        await millpond.close()
+      }
+      await assert.rejects(Millpond.connect({ database: { ...database, ssl: true } }), /certificate/)
+      await assertRefused({ database: { ...database, ssl: { key: 'key' } } }, /ssl\.key is not supported/)
+    } finally {
+      await secure.stop()
+    }
+  })
+
+  test('is refused behind a transaction pooler', async (t) => {
+    const account = unprivileged()
+    const port = await freePort()
+    const settings = `listen_addr = 127.0.0.1\nlisten_port = ${port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction`
+    const databases = `* = host=127.0.0.1 port=${postgres.port} user=postgres`
+    writeFileSync(join(account.cwd, 'pgbouncer.ini'), `[databases]\n${databases}\n[pgbouncer]\n${settings}\n`)
+    const env = { PATH: `${process.env.PATH}:/usr/sbin` }
+    const pooler = spawn('pgbouncer', ['pgbouncer.ini'], { ...account, env, stdio: 'ignore' })
+    t.after(() => pooler.kill('SIGKILL'))
+    const database = `postgres://postgres@127.0.0.1:${port}/postgres`
+    await eventually('PgBouncer accepts connections', () => query(database, 'select 1').catch(() => false))
+    await assertRefused({ database }, /use pool_mode = session/)
+  })
+
+  test('is refused with too few connections or a password function', async () => {
+    await query(postgres.url, 'create role limited login connection limit 5')
+    const database = postgres.url.replace('postgres@', 'limited@')
+    await assertRefused({ database }, /needs 12 database connections and 5 are free: raise the connection limit of the role/)
+    await assertRefused({ database: { host: '127.0.0.1', port: postgres.port, password: () => 'x' } }, /password is a function/)
+    await assert.rejects(Millpond.connect({ database, dataDir: temporaryDirectory() }), { field: 'dataDir' })
+  })
+
+  test('is refused without a binary, on a serverless platform and on Windows', async (t) => {
+    const store = { dataDir: temporaryDirectory() }
+    setVariable(t, 'MILLPOND_BINARY', join(store.dataDir, 'missing'))
+    await assertRefused(store, /ENOENT/)
+    delete process.env.MILLPOND_BINARY
+    await assertRefused(store, /install the archive millpond-/)
+    setVariable(t, 'AWS_LAMBDA_FUNCTION_NAME', 'function')
+    await assertRefused(store, /serverless/)
+    const { platform } = process
+    t.after(() => Object.defineProperty(process, 'platform', { value: platform }))
+    Object.defineProperty(process, 'platform', { value: 'win32' })
+    await assertRefused(store, /Windows/)
+  })
+
+  test('is refused, by the SDK and by the binary, in a socket directory that is not private', async () => {
+    const [open, link, dataDir] = [temporaryDirectory(), join(temporaryDirectory(), 'link'), temporaryDirectory()]
+    chmodSync(open, 0o755)
+    symlinkSync(temporaryDirectory(), link)
+    // Only root can create a directory that another user owns.
+    const foreign = process.getuid() === 0 ? [unprivileged().cwd] : []
+    for (const directory of [open, link, ...foreign]) {
+      process.env.MILLPOND_SOCKET_DIR = directory
+      await assertRefused({ dataDir }, /owns with mode 0700; MILLPOND_SOCKET_DIR/)
+      const input = JSON.stringify({ socket: join(directory, 'x.sock'), data_dir: dataDir })
+      const { status, stdout } = spawnSync(binary, ['serve', '--attached'], { input })
+      assert.equal(status, 1)
+      assert.match(JSON.parse(stdout).message, /owns with mode 0700/)
+      assert.ok(!existsSync(join(directory, 'x.lock')))
+    }
+  })
+
+  test('refuses invalid settings on stdin, and flags that they replace', () => {
+    const socket = join(temporaryDirectory(), 'x.sock')
+    for (const [input, message] of [
+      ['', /one line of JSON/],
+      [JSON.stringify({ socket, port: 1 }), /unknown field `port`/],
+      [JSON.stringify({ socket }), /either data_dir, or database_url/],
+      [JSON.stringify({ socket: 'x.sock', data_dir: temporaryDirectory() }), /absolute path/]
+    ]) {
+      assert.match(JSON.parse(spawnSync(binary, ['serve', '--attached'], { input }).stdout).message, message)
+    }
+    assert.equal(spawnSync(binary, ['serve', '--attached', '--listen', '127.0.0.1:0']).status, 2)
+  })
+})
