@@ -1,0 +1,60 @@
+/** Leasing jobs, for `fetch()` and for workers. */
+
+import assert from 'node:assert'
+import type * as wire from '../wire.js'
+import { JOBS_PER_REQUEST } from '../wire.js'
+import { fromFetchedJob, fromJob } from './job-mapping.js'
+import { queuePath } from './names.js'
+import type { Session } from './session.js'
+import { refuseDb } from './sql.js'
+import type { FetchOptions, Job } from './types/index.js'
+import { checkFetchOptions, groupLimit } from './validation/work.js'
+
+export async function fetch<T>(session: Session, name: string, options: FetchOptions): Promise<Job<T>[]> {
+  assert(name, 'missing queue name')
+  checkFetchOptions(options)
+  refuseDb('fetch', options)
+  const jobs = await lease(session, name, toFetchRequest(options))
+  return jobs.map((job) => fromLeasedJob(name, job, options))
+}
+
+export function toFetchRequest(options: FetchOptions): wire.FetchRequest {
+  const limit = groupLimit(options.groupConcurrency)
+  return {
+    max_jobs: options.batchSize ?? 1,
+    include_metadata: options.includeMetadata,
+    ignore_start_at: options.ignoreStartAfter,
+    min_priority: options.minPriority,
+    max_priority: options.maxPriority,
+    group_limit: limit && { default: limit.default, tiers: limit.tiers ?? undefined },
+    ignore_groups: options.ignoreGroups ?? undefined
+  }
+}
+
+export function fromLeasedJob<T>(name: string, job: wire.FetchedJob, options: FetchOptions): Job<T> {
+  return options.includeMetadata ? fromJob(name, job as wire.Job) : fromFetchedJob(name, job)
+}
+
+/** Leases up to `max_jobs`, in several requests if necessary. Only the first waits, and `signal` cancels its wait. */
+export async function lease(
+  session: Session,
+  name: string,
+  request: wire.FetchRequest,
+  signal?: AbortSignal
+): Promise<wire.FetchedJob[]> {
+  const next = async (count: number, wait?: string): Promise<wire.FetchedJob[]> => {
+    const body = { ...request, max_jobs: Math.min(count, JOBS_PER_REQUEST), wait }
+    const options = { body, idempotent: true, signal: wait === undefined ? undefined : signal }
+    return (await session.connection.request<{ jobs: wire.FetchedJob[] }>('POST', `${queuePath(name)}:fetch`, options))
+      .jobs
+  }
+  const wanted = request.max_jobs ?? 1
+  let page = await next(wanted, request.wait)
+  const jobs = [...page]
+  while (page.length === JOBS_PER_REQUEST && jobs.length < wanted) {
+    // Failing here would strand the jobs that are already leased. The next fetch reports a lasting error.
+    page = await next(wanted - jobs.length).catch(() => [])
+    jobs.push(...page)
+  }
+  return jobs
+}

@@ -1,0 +1,21 @@
+/** `millpond/pg-boss`: the API of pg-boss 12.38.0 on a Millpond server. */
+
+export { PgBoss } from './boss.js'
+export * from './constants.js'
+export { addBins, percentile } from './histogram.js'
+export * from './orm.js'
+export type { JobDataSelector, JobSelector, JobSpyInterface, JobSpyState, SpyJob } from './spy.js'
+export type * from './types/index.js'
+export {
+  CLOCK_OVERRIDE_SETTING,
+  disableClockOverride,
+  enableClockOverride,
+  fromPglite,
+  getConstructionPlans,
+  getIndexBloatPlans,
+  getMigrationPlans,
+  getRollbackPlans,
+  getUninstallPlans,
+  TestClock,
+  type PGliteLike
+} from './unsupported.js'

@@ -1,0 +1,35 @@
+/** How pg-boss's schema and queue names appear in Millpond. */
+
+import { createHash } from 'node:crypto'
+import { jobQueuePath } from '../paths.js'
+import { resolveSchema } from './validation/config.js'
+import { checkName } from './validation/jobs.js'
+
+/** The queue in which the import command records what it has imported. Lists leave it out. */
+export const LEDGER_QUEUE = '__millpond__pg-boss-import'
+
+/** Returns the environment for a schema. A name that is not a valid ID gets a hash, which keeps it distinct. */
+export function environmentOf(schema: string): string {
+  const name = resolveSchema(schema)
+  const id = (name.toLowerCase().match(/[a-z\d]+/g) ?? ['schema']).join('-')
+  const suffix = id === name ? '' : `-${createHash('sha256').update(name).digest('hex').slice(0, 8)}`
+  return `orgs/default/projects/default/envs/${id}${suffix}`
+}
+
+/** Returns the server's name for a queue. Slashes become tildes, which pg-boss does not allow in names. */
+export function queueId(name: string): string {
+  checkName(name)
+  return name.replaceAll('/', '~')
+}
+
+export function queueName(id: string): string {
+  return id.replaceAll('~', '/')
+}
+
+export function queuePath(name: string): string {
+  return jobQueuePath(queueId(name))
+}
+
+export function quoteIdentifier(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`
+}

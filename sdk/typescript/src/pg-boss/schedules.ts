@@ -1,0 +1,103 @@
+/** Storing and listing schedules. The server fires them. */
+
+import assert from 'node:assert'
+import { hasCode } from '../errors.js'
+import type * as wire from '../wire.js'
+import { unless } from './errors.js'
+import { toJobInput } from './job-mapping.js'
+import { queueId, queueName } from './names.js'
+import { collect } from './paging.js'
+import { checkTimeZone, previewSchedule } from './preview.js'
+import type { Session } from './session.js'
+import { refuseDb } from './sql.js'
+import type { ConnectionOptions, ListOptions, Schedule, ScheduleOptions } from './types/index.js'
+import { unsupported } from './unsupported.js'
+import { checkName, checkSendOptions } from './validation/jobs.js'
+import { checkAfterRow, checkLimit } from './validation/lists.js'
+
+/** The annotation that holds the caller's options, which `getSchedules()` returns as they were given. */
+const OPTIONS = 'pg-boss-options'
+
+/** pg-boss checks the past minute for an occurrence, and sends at most one job per minute. */
+const MINUTE = '60s'
+
+export function toScheduleInput(expression: string, data: unknown, options: ScheduleOptions): wire.ScheduleInput {
+  const { key, missed } = options
+  assert(
+    previewSchedule(expression, { tz: options.tz, count: 1 }).length > 0,
+    'rrule expression has no occurrence left, so the schedule would never send a job'
+  )
+  checkSendOptions(options)
+  if (key) checkName(key, 'Key')
+  assert([undefined, null, 'skip', 'once'].includes(missed), 'missed must be one of: skip, once')
+  if (options.id) throw unsupported('schedule() with id', 'every occurrence needs its own job id')
+  return {
+    key: key ?? undefined,
+    expression,
+    time_zone: checkTimeZone(options.tz),
+    missed: missed ?? undefined,
+    min_interval: MINUTE,
+    job: toJobInput(data, options),
+    annotations: { [OPTIONS]: JSON.stringify(options) }
+  }
+}
+
+export async function schedule(
+  session: Session,
+  name: string,
+  expression: string,
+  data: unknown,
+  options: ScheduleOptions
+): Promise<void> {
+  refuseDb('schedule', options)
+  const body = { ...toScheduleInput(expression, data, options), look_back: MINUTE }
+  await session.post(name, 'schedule', body, true).catch((cause) => {
+    throw hasCode(cause, 'queue_not_found') ? new Error(`Queue ${name} not found`, { cause }) : cause
+  })
+}
+
+export async function unschedule(
+  session: Session,
+  name: string,
+  key: string,
+  options: ConnectionOptions
+): Promise<void> {
+  refuseDb('unschedule', options)
+  await unless(['queue_not_found'], session.post(name, 'unschedule', { key }, true))
+}
+
+export async function getSchedules(
+  session: Session,
+  name?: string,
+  key?: string,
+  options?: ListOptions<Pick<Schedule, 'name' | 'key'>>
+): Promise<Schedule[]> {
+  const limit = checkLimit('getSchedules', options?.limit)
+  checkAfterRow('getSchedules', options?.after, 'key')
+  const queue = name ? queueId(name) : undefined
+  // A space sorts before every character of a queue name, so this orders by queue and then by key.
+  const after = options?.after ? `${queueId(options.after.name)} ${options.after.key}` : ''
+  const keep = (found: wire.Schedule): boolean =>
+    `${found.queue} ${found.key}` > after && (!name || key === undefined || found.key === key)
+  const read = collect<'schedules', wire.Schedule>(
+    'schedules',
+    (page) => session.connection.request('GET', '/jobSchedules', { query: { queue, ...page } }),
+    { limit, keep }
+  )
+  return ((await unless(['queue_not_found'], read)) ?? []).map(fromSchedule)
+}
+
+function fromSchedule(stored: wire.Schedule): Schedule {
+  return {
+    name: queueName(stored.queue),
+    key: stored.key,
+    kind: stored.kind,
+    cron: stored.expression,
+    timezone: stored.time_zone,
+    data: (stored.job.data ?? null) as object,
+    options: JSON.parse(stored.annotations[OPTIONS] ?? '{}') as ScheduleOptions,
+    createdOn: new Date(stored.create_time),
+    updatedOn: new Date(stored.update_time),
+    lastJobId: stored.last_job_id ?? null
+  }
+}

@@ -1,0 +1,134 @@
+/** Creating and editing jobs, over HTTP or in the caller's transaction. */
+
+import assert from 'node:assert'
+import { hasCode } from '../errors.js'
+import { newJobId } from '../ids.js'
+import type * as wire from '../wire.js'
+import { JOBS_PER_REQUEST } from '../wire.js'
+import { KEY_REQUIRED } from './errors.js'
+import { toChangedSettings, toJobInput } from './job-mapping.js'
+import { queueId, queueName } from './names.js'
+import { chunks } from './paging.js'
+import type { Session } from './session.js'
+import { refuseDb, runSql } from './sql.js'
+import type * as types from './types/index.js'
+import { checkFlow } from './validation/flow.js'
+import { checkInsertedJob, checkSendOptions } from './validation/jobs.js'
+
+const FLOW_CONFLICT =
+  'one or more jobs could not be created. This usually means a job id was duplicated, collided with an existing job, ' +
+  'or was rejected by a queue policy (short, singleton, stately, or exclusive).'
+
+export async function send(session: Session, { name, data, options }: Required<types.Request>): Promise<string | null> {
+  const job = toJobInput(data, options)
+  const [result] = options.db
+    ? await sendInTransaction(session, options.db, name, [job])
+    : [await session.batcher.send(queueId(name), job)]
+  if (!result?.created) return null
+  session.host.spies.get(name)?.record(result.id, data ?? {}, 'created')
+  return result.id
+}
+
+export async function insert(
+  session: Session,
+  name: string,
+  jobs: types.JobInsert[],
+  options: types.InsertOptions
+): Promise<string[] | null> {
+  assert(Array.isArray(jobs), 'jobs argument should be an array')
+  const seen = new Set<string>()
+  const inputs = jobs.map((job) => {
+    checkInsertedJob(job)
+    const input = toJobInput(job.data, job)
+    if (input.id === undefined) return input
+    if (seen.has(input.id)) throw new Error(`duplicate job id in insert batch: ${input.id}`)
+    seen.add(input.id)
+    return input
+  })
+  // With no request, nothing would report a missing queue. With several, a late error would leave earlier jobs stored.
+  if (inputs.length === 0 || inputs.length > JOBS_PER_REQUEST) checkKeys(await session.readQueue(name), inputs)
+  const results = options.db
+    ? await sendInTransaction(session, options.db, name, inputs)
+    : await session.batcher.sendAll(queueId(name), inputs)
+  const spy = session.host.spies.get(name)
+  results.forEach(({ id, created }, index) => created && spy?.record(id, jobs[index]?.data ?? {}, 'created'))
+  const ids = results.filter((result) => result.created).map((result) => result.id)
+  return (options.returnId || spy) && ids.length > 0 ? ids : null
+}
+
+/** Reports every job as created: the server checks policies only after the commit. */
+async function sendInTransaction(
+  session: Session,
+  db: types.Db,
+  name: string,
+  inputs: wire.JobInput[]
+): Promise<wire.SendResult[]> {
+  const queue = await session.cachedQueue(name)
+  checkKeys(queue, inputs)
+  const jobs = inputs.map((job) => ({ ...job, id: job.id ?? newJobId() }))
+  for (const chunk of chunks(jobs)) await runSql(session, db, 'send', queue, [chunk])
+  return jobs.map(({ id }) => ({ id, created: true }))
+}
+
+function checkKeys(queue: wire.JobQueue, jobs: wire.JobInput[]): void {
+  if (queue.spec.policy === 'key_strict_fifo' && jobs.some((job) => !job.singleton_key)) throw new Error(KEY_REQUIRED)
+}
+
+export async function flow(
+  session: Session,
+  steps: types.FlowJob[],
+  { db }: types.ConnectionOptions
+): Promise<Record<string, string>> {
+  checkFlow(steps)
+  const jobs = steps.map(({ ref, name, data, options, dependsOn }) => {
+    const job = toJobInput(data, options ?? {})
+    return { ...job, id: job.id ?? newJobId(), ref, queue: queueId(name), depends_on: [...new Set(dependsOn)] }
+  })
+  if (db) {
+    await runSql(session, db, 'flow', await session.cachedQueue(steps[0]!.name), [jobs])
+  } else {
+    await session.connection.request('POST', '/jobs:flow', { body: { jobs } }).catch((cause) => {
+      throw hasCode(cause, 'job_conflict') ? new Error(FLOW_CONFLICT, { cause }) : cause
+    })
+  }
+  return Object.fromEntries(jobs.map((job) => [job.ref, job.id]))
+}
+
+export async function publish(
+  session: Session,
+  event: string,
+  data: unknown,
+  options: types.SendOptions
+): Promise<void> {
+  assert(event, 'Missing required argument')
+  checkSendOptions(options)
+  const body = { event, job: toJobInput(data, options) }
+  if (options.db) {
+    // Any queue will do to verify the database, and without one there are no subscribers.
+    const page = await session.connection.request<wire.Page<'job_queues', wire.JobQueue>>('GET', '/jobQueues', {
+      query: { page_size: 1 }
+    })
+    for (const queue of page.job_queues) await runSql(session, options.db, 'publish', queue, [body])
+    return
+  }
+  const { results } = await session.connection.request<{ results: wire.PublishResult[] }>('POST', '/jobs:publish', {
+    body
+  })
+  for (const { queue, id, created } of results) {
+    if (created) session.host.spies.get(queueName(queue))?.record(id, data ?? {}, 'created')
+  }
+}
+
+export async function update(
+  session: Session,
+  verb: 'update' | 'upsert',
+  { name, data, options }: Required<types.UpdateRequest>
+): Promise<types.UpsertResponse> {
+  refuseDb(verb, options)
+  const { id, singleton_key, priority, start_at, delay, group } = toJobInput(undefined, options)
+  const job = { ...toChangedSettings(options), data, priority, start_at, delay, group }
+  const body: wire.UpdateRequest = { id, singleton_key, match: options.match, upsert: verb === 'upsert', job }
+  const { ids, updated_count, inserted_count } = await session.post<wire.UpdateResponse>(name, 'update', body)
+  if (inserted_count > 0) for (const id of ids) session.host.spies.get(name)?.record(id, data ?? {}, 'created')
+  return { jobs: ids, updated: updated_count, inserted: inserted_count }
+}

@@ -1,0 +1,90 @@
+/** The state of an instance between `start()` and `stop()`: its connection and what it knows about its queues. */
+
+import assert from 'node:assert'
+import type { EventEmitter } from 'node:events'
+import { JobBatcher } from '../batching.js'
+import { connect, type Connection } from '../connection.js'
+import type * as wire from '../wire.js'
+import { environmentOf, queuePath } from './names.js'
+import { databaseSettings } from './pool.js'
+import type { Spy } from './spy.js'
+import type { Db, PgBossEventMap } from './types/index.js'
+import type { Config } from './validation/config.js'
+
+/** The parts of an instance that outlive a session. */
+export interface Host {
+  config: Config
+  events: EventEmitter<PgBossEventMap>
+  spies: Map<string, Spy>
+  /** The application's database, if it named one. */
+  db: Db | undefined
+}
+
+export class Session {
+  readonly host: Host
+  readonly connection: Connection
+  readonly batcher: JobBatcher
+  readonly #queues = new Map<string, { queue: wire.JobQueue; expires: number }>()
+
+  static async open(host: Host): Promise<Session> {
+    const { url, apiKey, dataDir, databaseSchema, schema, db, backend = 'postgres' } = host.config
+    const database = dataDir === undefined ? databaseSettings(host.config) : undefined
+    if (!(url ?? process.env.MILLPOND_URL) && dataDir === undefined) {
+      assert(
+        database !== undefined || db === undefined,
+        'the Millpond server cannot connect through a db adapter: also pass connectionString, or the url of a server'
+      )
+      assert(
+        backend === 'postgres' || backend === 'citus',
+        `the Millpond server does not run on backend ${backend}: pass dataDir, or the url of a server`
+      )
+    }
+    const connection = await connect({
+      ...{ url, apiKey, dataDir, databaseSchema, database },
+      environment: host.config.environment ?? environmentOf(schema),
+      onWarning: (message, data) => host.events.emit('warning', { message, data })
+    })
+    try {
+      await connection.ensureEnvironment()
+    } catch (error) {
+      await connection.close()
+      throw error
+    }
+    return new Session(host, connection)
+  }
+
+  private constructor(host: Host, connection: Connection) {
+    this.host = host
+    this.connection = connection
+    this.batcher = new JobBatcher(connection)
+  }
+
+  /** Calls `POST /jobQueues/NAME:VERB`. An `idempotent` call is repeated if its response is lost. */
+  post<T>(name: string, verb: string, body: object, idempotent = false): Promise<T> {
+    return this.connection.request('POST', `${queuePath(name)}:${verb}`, { body, idempotent })
+  }
+
+  async readQueue(name: string): Promise<wire.JobQueue> {
+    return this.remember(name, await this.connection.request('GET', queuePath(name)))
+  }
+
+  /** Returns a queue as it was at most `queueCacheIntervalSeconds` ago. */
+  async cachedQueue(name: string): Promise<wire.JobQueue> {
+    const cached = this.#queues.get(name)
+    return cached && performance.now() < cached.expires ? cached.queue : this.readQueue(name)
+  }
+
+  remember(name: string, queue: wire.JobQueue): wire.JobQueue {
+    const { queueCacheIntervalSeconds = 60 } = this.host.config
+    this.#queues.set(name, { queue, expires: performance.now() + queueCacheIntervalSeconds * 1000 })
+    return queue
+  }
+
+  forget(name: string): void {
+    this.#queues.delete(name)
+  }
+
+  warn(type: string, message: string, data: object): void {
+    this.host.events.emit('warning', { message, data: { type, ...data } })
+  }
+}

@@ -1,0 +1,132 @@
+/** Commands on jobs by ID: complete, fail, touch, cancel, resume, retry and delete. */
+
+import assert from 'node:assert'
+import type * as wire from '../wire.js'
+import { toOutput } from './job-mapping.js'
+import { chunks } from './paging.js'
+import { findWireJobs } from './read.js'
+import type { Session } from './session.js'
+import { refuseDb, runSql } from './sql.js'
+import type { CommandResponse, CompleteOptions, Db, JobAttempt, JobTargets } from './types/index.js'
+import { unsupported } from './unsupported.js'
+import { checkId } from './validation/jobs.js'
+import { integer, isObject } from './validation/rules.js'
+
+export type Method = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'deleteJob'
+
+/**
+ * The jobs that a transactional handler holds, by the `db` it was given. They fence the handler's calls by bare ID.
+ * A job that the handler settles is removed, so that the worker does not settle it again.
+ */
+export const heldByTransaction = new WeakMap<Db, { name: string; jobs: Map<string, wire.JobReference> }>()
+
+/** The queues, by `uid`, on which this process has allowed settlement from SQL. */
+const sqlSettlementAllowed = new WeakMap<Session, Set<string>>()
+
+export async function settle(
+  session: Session,
+  method: Method,
+  name: string,
+  targets: JobTargets,
+  data: unknown,
+  options: CompleteOptions
+): Promise<CommandResponse> {
+  const { ids, jobs } = readTargets(method, targets)
+  const output = toOutput(data)
+  const verb = method === 'deleteJob' ? 'delete' : method
+  let settled: string[] = []
+  if (verb === 'resume' || verb === 'retry') {
+    refuseDb(method, options)
+  } else if (options.db) {
+    if (options.includeQueued) refuseDb('complete({ includeQueued })', options)
+    settled = await settleInTransaction(session, options.db, verb, name, jobs, output)
+  }
+  if (!options.db) {
+    // Repeating one of the others could affect a later attempt.
+    const idempotent = !['fail', 'resume', 'retry'].includes(verb) || jobs.every(isFenced)
+    for (const chunk of chunks(jobs)) {
+      const body: wire.SettleRequest = { jobs: chunk, output, include_queued: options.includeQueued || undefined }
+      settled.push(...(await session.post<wire.SettleResponse>(name, verb, body, idempotent)).ids)
+    }
+  }
+  return { jobs: ids, requested: ids.length, affected: settled.length, settled }
+}
+
+function readTargets(method: Method, targets: JobTargets): { ids: string[]; jobs: wire.JobReference[] } {
+  const items: unknown[] = [targets].flat()
+  assert(targets && items.length > 0, `${method}() requires an id`)
+  const fenced = method !== 'resume' && method !== 'retry' && items.some((item) => typeof item !== 'string')
+  assert(
+    !fenced || items.every((item) => isObject(item) && typeof item.id === 'string' && integer(0)(item.retryCount)),
+    `${method}() requires either ids or jobs with an id and an integer retryCount, not a mix`
+  )
+  const attempts = (fenced ? items : items.map((id) => ({ id }))) as JobAttempt[]
+  const jobs = new Map(attempts.map(({ id, retryCount }) => [checkId(id), retryCount]))
+  return { ids: attempts.map(({ id }) => id), jobs: Array.from(jobs, ([id, retry_count]) => ({ id, retry_count })) }
+}
+
+function isFenced(job: wire.JobReference): boolean {
+  return job.retry_count !== undefined || job.lease_generation !== undefined
+}
+
+/** Settles jobs when the caller's transaction commits, and returns the IDs that this will affect. */
+export async function settleInTransaction(
+  session: Session,
+  db: Db,
+  verb: 'complete' | 'fail' | 'touch' | 'cancel' | 'delete',
+  name: string,
+  targets: wire.JobReference[],
+  output: object | undefined
+): Promise<string[]> {
+  const queue = await session.cachedQueue(name)
+  const handler = heldByTransaction.get(db)
+  const held = handler?.name === name ? handler.jobs : undefined
+  const jobs = targets.map((job) => (isFenced(job) ? job : (held?.get(job.id) ?? job)))
+  const run = async (call: typeof verb, subjects: wire.JobReference[]): Promise<wire.JobReference[]> => {
+    if (subjects.length === 0) return []
+    const items = subjects.map(({ id, ...fence }) => ({ id, fence, output }))
+    const results = await runSql(session, db, call, queue, items)
+    return subjects.filter((_, index) => results[index] !== 'false')
+  }
+  const [fenced, bare] = [jobs.filter(isFenced), jobs.filter((job) => !isFenced(job))]
+  let affected: wire.JobReference[]
+  if (verb === 'cancel') {
+    // `cancel_job` takes no fence, so a heartbeat checks the attempt first.
+    affected = await run('cancel', [...bare, ...(await run('touch', fenced))])
+  } else {
+    const attempts = [...fenced, ...(await currentAttempts(session, verb, name, bare))]
+    if (verb !== 'touch') await allowSqlSettlement(session, name, queue.uid)
+    affected = await run(verb, attempts)
+  }
+  if (verb !== 'touch') for (const { id } of affected) held?.delete(id)
+  return affected.map(({ id }) => id)
+}
+
+/** Looks up the active attempts of bare IDs, because SQL can settle only an attempt. */
+async function currentAttempts(
+  session: Session,
+  verb: string,
+  name: string,
+  jobs: wire.JobReference[]
+): Promise<wire.JobReference[]> {
+  const attempts: wire.JobReference[] = []
+  for (const chunk of chunks(jobs)) {
+    for (const { id, state, retry_count } of await findWireJobs(session, name, { ids: chunk.map((job) => job.id) })) {
+      const waiting = state === 'created' || state === 'retry'
+      if (state === 'active') {
+        attempts.push({ id, retry_count })
+      } else if (verb === 'delete' || (verb === 'fail' && waiting)) {
+        const method = verb === 'delete' ? 'deleteJob' : verb
+        throw unsupported(`${method}() with db on a job that is not active`, `job ${id} is in the state ${state}`)
+      }
+    }
+  }
+  return attempts
+}
+
+async function allowSqlSettlement(session: Session, name: string, uid: string): Promise<void> {
+  const allowed = sqlSettlementAllowed.get(session) ?? new Set()
+  if (allowed.has(uid)) return
+  await session.post(name, 'fetch', { max_jobs: 0, settled_by_sql: true }, true)
+  sqlSettlementAllowed.set(session, allowed.add(uid))
+}
