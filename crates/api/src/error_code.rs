@@ -64,6 +64,8 @@ error_codes! {
     Internal "internal" 500 final "internal error",
     InvalidField "invalid_field" 400 final "field has an invalid value",
     InvalidState "invalid_state" 409 final "operation is not allowed in the current state",
+    JobConflict "job_conflict" 409 final "job conflicts with another job",
+    JobNotFound "job_not_found" 404 final "job does not exist",
     KeyLimit "key_limit" 429 final "too many access keys",
     KeyNotFound "key_not_found" 404 final "access key does not exist",
     LeaseStale "lease_stale" 409 final "lease is no longer held",

@@ -16,6 +16,7 @@
 //! | [`error_code`], [`problem`], [`input_error`] | error codes, error bodies and validation errors |
 //! | [`event`] | CloudEvents in four formats |
 //! | [`filter`], [`page`] | filtering and pagination |
+//! | [`job`], [`shape`] | the requests of the job API, and the tables that declare them |
 //! | [`lease`], [`purge`], [`send`], [`settle`] | requests and responses of the custom verbs |
 //! | [`limits`] | input limits |
 //! | [`message`], [`queue`], [`name`] | resources and their names |
@@ -35,6 +36,7 @@ pub mod error_code;
 pub mod event;
 pub mod filter;
 pub mod input_error;
+pub mod job;
 pub mod lease;
 pub mod limits;
 pub mod message;
@@ -49,6 +51,7 @@ mod reader;
 pub mod schema;
 pub mod send;
 pub mod settle;
+pub mod shape;
 pub mod signing_secret;
 pub mod subscription;
 pub mod sylphx;

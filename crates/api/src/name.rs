@@ -2,19 +2,22 @@
 //!
 //! An id is 1 to 63 lower-case ASCII letters, digits and hyphens, starting and ending with a letter or digit.
 //! Percent-encoding and `..` are refused, so a name has one spelling and cannot cause path traversal. Ids of
-//! topics, groups and partitions also allow upper case and `_` (`resource.rs`).
+//! topics, groups and partitions also allow upper case and `_` (`resource.rs`), and those of job queues
+//! `.` and `~` as well.
 
 mod resource;
 
 use std::fmt;
 
 use crate::input_error::{Fault, InputError};
-use crate::limits::ID_BYTES_MAX;
+use crate::limits::{ID_BYTES_MAX, TOPIC_ID_BYTES_MAX};
 
 pub use resource::{Kind, ResourceName, TOPIC_ID_PATTERN, TopicReference, check_topic_id};
 
 /// What [`check_id`] takes, as a pattern, lengths aside.
 pub const ID_PATTERN: &str = "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$";
+/// The pattern of [`check_job_queue_id`], without the length.
+pub(crate) const JOB_QUEUE_ID_PATTERN: &str = "^(\\.{0,2}[A-Za-z0-9_~-]|\\.{3})[A-Za-z0-9_.~-]*$";
 /// What [`QueueName::parse`] takes.
 pub(crate) const QUEUE_NAME_PATTERN: &str = concat!(
     "^orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
@@ -62,6 +65,18 @@ pub fn check_id(id: &str) -> Result<(), Fault> {
     let expected =
         "an id of lower-case letters, digits and hyphens that starts and ends with a letter or digit";
     Err(Fault::new(expected))
+}
+
+/// Checks the name of a job queue.
+pub fn check_job_queue_id(id: &str) -> Result<(), Fault> {
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.~-".contains(&byte);
+    if id.len() > TOPIC_ID_BYTES_MAX {
+        return Err(Fault::beyond(TOPIC_ID_BYTES_MAX, format!("an id of 1 to {TOPIC_ID_BYTES_MAX} bytes")));
+    }
+    if id.bytes().all(allowed) && !matches!(id, "" | "." | "..") {
+        return Ok(());
+    }
+    Err(Fault::new("an id of letters, digits, _, ., ~ and -, other than . and .."))
 }
 
 /// Checks an id that stood in `field`.

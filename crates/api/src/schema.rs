@@ -9,6 +9,7 @@ mod access;
 mod backups;
 mod calls;
 mod events;
+mod jobs;
 mod messages;
 mod problem;
 mod queues;
@@ -31,7 +32,7 @@ pub use triggers::deployment_id;
 pub fn components() -> Map<String, Value> {
     let all = [calls::all(), events::all(), messages::all(), problem::all(), queues::all(), topics::all()];
     all.into_iter()
-        .chain([access::all(), backups::all(), subscriptions::all(), triggers::all()])
+        .chain([access::all(), backups::all(), jobs::all(), subscriptions::all(), triggers::all()])
         .flatten()
         .map(|(name, schema)| (name.to_owned(), schema))
         .collect()
@@ -100,6 +101,17 @@ pub fn topic_id() -> Value {
     json!({ "type": "string", "pattern": name::TOPIC_ID_PATTERN, "maxLength": TOPIC_ID_BYTES_MAX })
 }
 
+/// The name of a job queue, which includes every plain queue's id.
+pub fn job_queue_id() -> Value {
+    let pattern = name::JOB_QUEUE_ID_PATTERN;
+    json!({ "type": "string", "pattern": pattern, "maxLength": TOPIC_ID_BYTES_MAX, "examples": ["emails"] })
+}
+
+/// A UUID.
+pub fn uuid() -> Value {
+    json!({ "type": "string", "format": "uuid", "examples": ["019b5780-7c00-7000-8000-000000000000"] })
+}
+
 /// An array of so many items.
 pub fn list(items: Value, length: RangeInclusive<usize>) -> Value {
     json!({ "type": "array", "items": items, "minItems": length.start(), "maxItems": length.end() })
@@ -111,7 +123,7 @@ fn count() -> Value {
 }
 
 /// A 64-bit count as it is read: a string or a number.
-fn count_input() -> Value {
+pub(crate) fn count_input() -> Value {
     json!({ "type": ["string", "integer"], "pattern": "^[0-9]+$", "minimum": 0, "maximum": u64::MAX })
 }
 
@@ -153,7 +165,7 @@ fn input(names: &[&str], must: Vec<(&'static str, Value)>, may: Vec<(&'static st
 }
 
 /// The same schema, and null.
-fn nullable(mut schema: Value) -> Value {
+pub(crate) fn nullable(mut schema: Value) -> Value {
     match schema.get("type") {
         None if schema.get("$ref").is_some() => json!({ "anyOf": [schema, { "type": "null" }] }),
         // Whatever has no type takes null already.

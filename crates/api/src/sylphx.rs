@@ -20,13 +20,14 @@ fn codes(code: ErrorCode) -> (&'static str, &'static str) {
         PageTokenInvalid => ("PAGE_TOKEN_MISMATCH", "INVALID_ARGUMENT"),
         CredentialInvalid => ("UNAUTHENTICATED", "UNAUTHENTICATED"),
         CredentialScope | CrossOrigin | HostNotAllowed => ("PERMISSION_DENIED", "PERMISSION_DENIED"),
-        DeploymentNotFound | EnvironmentNotFound | EventNotFound | GroupNotFound | KeyNotFound
-        | MessageNotFound | PartitionNotFound | QueueNotFound | SubscriptionNotFound | TopicNotFound
-        | TriggerNotFound | ValueNotFound => ("RESOURCE_NOT_FOUND", "NOT_FOUND"),
+        DeploymentNotFound | EnvironmentNotFound | EventNotFound | GroupNotFound | JobNotFound
+        | KeyNotFound | MessageNotFound | PartitionNotFound | QueueNotFound | SubscriptionNotFound
+        | TopicNotFound | TriggerNotFound | ValueNotFound => ("RESOURCE_NOT_FOUND", "NOT_FOUND"),
         NotFound => ("NOT_FOUND", "NOT_FOUND"),
         MethodNotAllowed => ("UNIMPLEMENTED", "UNIMPLEMENTED"),
         EventConflict
         | GroupAlreadyExists
+        | JobConflict
         | QueueAlreadyExists
         | SubscriptionAlreadyExists
         | TopicAlreadyExists

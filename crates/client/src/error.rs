@@ -206,6 +206,8 @@ error_codes! {
     Internal "internal",
     InvalidField "invalid_field",
     InvalidState "invalid_state",
+    JobConflict "job_conflict",
+    JobNotFound "job_not_found",
     KeyLimit "key_limit",
     KeyNotFound "key_not_found",
     LeaseStale "lease_stale",

@@ -157,6 +157,19 @@ impl App {
         }
     }
 
+    /// Applies a job command. A rejection is an error here.
+    pub(crate) async fn submit_job(
+        &self,
+        environment: &Environment,
+        command: millpond_core::JobCommand,
+    ) -> Result<millpond_engine::JobAnswer, ApiError> {
+        let answer = Phases::engine(self.engine.submit_job(&environment.text, command)).await?;
+        if let millpond_core::JobOutcome::Rejected(rejection) = answer.outcome {
+            return Err(rejection.into());
+        }
+        Ok(answer)
+    }
+
     /// Has the engine do it. A refusal is an error here.
     pub(crate) async fn submit(
         &self,

@@ -1,5 +1,7 @@
 //! Conversion between wire types and core types. It contains no queue logic.
 
+pub(crate) mod job;
+pub(crate) mod job_input;
 pub(crate) mod message;
 pub(crate) mod name;
 pub(crate) mod queue;

@@ -14,7 +14,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
 use bytes::{Bytes, BytesMut};
 use http_body::Body as _;
-use millpond_api::name::{EnvironmentName, Kind, ResourceName, check_topic_id};
+use millpond_api::name::{EnvironmentName, Kind, ResourceName, check_job_queue_id, check_topic_id};
 use millpond_api::send::SendForm;
 use millpond_api::{ErrorCode, InputError, sylphx};
 use percent_encoding::percent_decode_str;
@@ -96,6 +96,9 @@ impl<'a> ResourcePath<'a> {
 
     /// Validates the ids and returns the core's name for the resource.
     pub(crate) fn queue(&self) -> Result<Box<str>, ApiError> {
+        if self.kind == Kind::Queue && check_job_queue_id(self.id).is_ok() {
+            return Ok(self.id.into());
+        }
         self.member(self.kind.noun(), self.id)
     }
 

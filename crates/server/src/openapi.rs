@@ -54,6 +54,8 @@ pub fn document() -> Value {
             { "name": "dead letters", "description": "List, replay and redrive dead letters." },
             { "name": "events", "description": "Publish and read deduplicated events." },
             { "name": "subscriptions", "description": "Route a topic's events into queues." },
+            { "name": "job queues", "description": "Manage job queues, their schedules and subscriptions." },
+            { "name": "jobs", "description": "Send, fetch, settle and inspect jobs." },
             { "name": "triggers", "description": "Push delivery and its signing secret." },
             { "name": "deployments", "description": "Triggers that are deployed and removed together." },
             { "name": "environments", "description": "Isolated sets of queues and topics." },

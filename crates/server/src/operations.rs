@@ -40,6 +40,7 @@ macro_rules! handler {
 mod access;
 mod cache;
 mod events;
+mod jobs;
 mod parameters;
 mod queues;
 mod server;
@@ -60,6 +61,7 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         queues::all,
         topics::all,
         events::all,
+        jobs::all,
         triggers::all,
         cache::all,
         vercel::all,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{EnvironmentName, QueueName, check_id};
+use super::{EnvironmentName, QueueName, check_id, check_job_queue_id};
 use crate::input_error::{Fault, InputError};
 use crate::limits::TOPIC_ID_BYTES_MAX;
 
@@ -75,6 +75,11 @@ impl Kind {
         }
     }
 
+    /// Checks the id of a resource that may exist. A queue may be a job queue, whose ids are less restricted.
+    pub fn check_existing_id(self, id: &str) -> Result<(), Fault> {
+        if self == Self::Queue && check_job_queue_id(id).is_ok() { Ok(()) } else { self.check_id(id) }
+    }
+
     fn form(self) -> &'static str {
         match self {
             Self::Group => "orgs/{org}/projects/{project}/envs/{env}/topics/{topic}/groups/{group}",
@@ -112,7 +117,7 @@ impl ResourceName {
                     .at("name", path));
             }
         };
-        kind.check_id(id).map_err(|fault| fault.at(kind.noun(), id))?;
+        kind.check_existing_id(id).map_err(|fault| fault.at(kind.noun(), id))?;
         if let Some(topic) = topic {
             check_topic_id(topic).map_err(|fault| fault.at("topic", topic))?;
         }

@@ -45,7 +45,7 @@ impl ListQueuesRequest {
         };
         if let Some(token) = parameter("page_token") {
             let id = page::read_token(&request.scope(), token)?;
-            kind.check_id(&id).map_err(|_| page::refuse(token))?;
+            kind.check_existing_id(&id).map_err(|_| page::refuse(token))?;
             request.after = Some(id);
         }
         Ok(request)

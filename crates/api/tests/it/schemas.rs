@@ -5,6 +5,7 @@ use millpond_api::access::KeyRequest;
 use millpond_api::dead_letters::{RedriveRequest, ReplayRequest};
 use millpond_api::deployment::DeploymentBody;
 use millpond_api::event::{batch, structured};
+use millpond_api::job;
 use millpond_api::lease::LeaseRequest;
 use millpond_api::message::PeekRequest;
 use millpond_api::name::Kind;
@@ -52,6 +53,14 @@ const BODIES: [(&str, Parse); 27] = [
     ("TriggerInput", |body| TriggerBody::parse(body).map(drop)),
 ];
 
+type Parser = Box<dyn Fn(&[u8]) -> Result<(), InputError>>;
+
+fn bodies() -> impl Iterator<Item = (&'static str, Parser)> {
+    let jobs = job::BODIES
+        .map(|(name, shape)| (name, Box::new(move |body: &[u8]| shape.parse(body).map(drop)) as Parser));
+    BODIES.into_iter().map(|(name, parse)| (name, Box::new(parse) as Parser)).chain(jobs)
+}
+
 /// The schema with every reference in it followed.
 fn resolve(schema: &Value, components: &Map<String, Value>) -> Value {
     match schema {
@@ -88,6 +97,9 @@ fn string(schema: &Value) -> Value {
     }
     if schema["format"] == "date-time" {
         return json!("2026-10-07T12:30:00Z");
+    }
+    if schema["format"] == "uuid" {
+        return schema["examples"][0].clone();
     }
     let Some(pattern) = schema["pattern"].as_str() else { return json!("x") };
     if let Some(example) = schema.pointer("/examples/0") {
@@ -215,14 +227,14 @@ fn make_consistent(body: &mut Value) {
     }
 }
 
-fn takes(parse: Parse, body: &Value) -> bool {
+fn takes(parse: &Parser, body: &Value) -> bool {
     parse(body.to_string().as_bytes()).is_ok()
 }
 
 #[test]
 fn every_body_has_its_schema() {
     let components = components();
-    let bodies = BODIES.map(|(name, _)| name);
+    let bodies: Vec<_> = bodies().map(|(name, _)| name).collect();
     // Those that only stand inside others, and what has no body of its own.
     let inside = [
         "EventInput",
@@ -243,7 +255,7 @@ fn every_body_has_its_schema() {
 #[test]
 fn what_fits_a_schema_is_taken() {
     let components = components();
-    for (name, parse) in BODIES {
+    for (name, parse) in bodies() {
         let schema = resolve(&components[name], &components);
         for whole in [false, true] {
             let mut body = sample(&schema, whole);
@@ -264,11 +276,11 @@ fn what_fits_a_schema_is_taken() {
 fn what_breaks_a_schema_is_refused() {
     let components = components();
     let mut tried = 0;
-    for (name, parse) in BODIES {
+    for (name, parse) in bodies() {
         let schema = resolve(&components[name], &components);
         let mut body = sample(&schema, true);
         make_consistent(&mut body);
-        assert!(takes(parse, &body), "{name}: {body}");
+        assert!(takes(&parse, &body), "{name}: {body}");
         places(&schema, "", &mut |path, place| {
             // One of two properties that exclude each other is not in the sample.
             let Some(there) = body.pointer(path).cloned() else { return };
@@ -279,22 +291,22 @@ fn what_breaks_a_schema_is_refused() {
             };
             for value in broken(place) {
                 let body = set(value.clone());
-                assert!(!takes(parse, &body), "{name}{path} as {value} is taken: {body}");
+                assert!(!takes(&parse, &body), "{name}{path} as {value} is taken: {body}");
                 tried += 1;
             }
             let inner = bare(place);
             if inner["additionalProperties"] == json!(false) && inner.get("patternProperties").is_none() {
                 let mut more = there.clone();
                 more["nosuchfield"] = json!(1);
-                assert!(!takes(parse, &set(more)), "{name}{path} takes a field that it has not");
+                assert!(!takes(&parse, &set(more)), "{name}{path} takes a field that it has not");
             }
             for required in inner["required"].as_array().into_iter().flatten() {
                 let mut less = there.clone();
                 less.as_object_mut().expect("an object").remove(required.as_str().expect("a name"));
-                assert!(!takes(parse, &set(less)), "{name}{path} does not need {required}");
+                assert!(!takes(&parse, &set(less)), "{name}{path} does not need {required}");
             }
             if has_type(place, "null") || place.get("anyOf").is_some() {
-                assert!(takes(parse, &set(Value::Null)), "{name}{path} as null is refused");
+                assert!(takes(&parse, &set(Value::Null)), "{name}{path} as null is refused");
             }
         });
     }

@@ -22,6 +22,7 @@ fn every_answer_is_a_documented_one() {
     let server = Launch::of(directory.path()).argument("--runtime-cache=8388608").start();
     let url = format!("http://{}", server.address());
     server.client().create_queue("q", json!({})).expect("it is made");
+    server.client().call("POST", "/v1/jobQueues?queue_id=j", &[], Some(&json!({}))).expect("it is created");
     server.client().call("POST", "/v1/topics?topic_id=t", &[], Some(&json!({}))).expect("it is made");
     let trigger = json!({ "topic": "t", "group": "g", "target": "http://127.0.0.1:9/" });
     server.client().call("POST", "/v1/triggers?trigger_id=trg", &[], Some(&trigger)).expect("it is made");

@@ -156,7 +156,7 @@ pub struct GroupLimit {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Fetch {
-    /// The most jobs to lease. Range: 1 to 1,000. Default: 1.
+    /// The most jobs to lease. Range: 0 to 1,000. Default: 1.
     pub max_jobs: usize,
     /// How long to wait for the first job. Range: 0 to 20 s. Default: 0.
     pub wait: Span,

@@ -7,6 +7,7 @@
 use millpond_api::duration::render as show;
 use millpond_api::queue::Why;
 use millpond_api::time;
+use millpond_core::job::{JobQueueView, JobWhy};
 use millpond_core::outcome::{QueueView, Why as CoreWhy};
 use millpond_core::row::Role;
 use millpond_core::time::Timestamp;
@@ -79,6 +80,37 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
         CoreWhy::Empty => {
             because("empty", format!("the queue is empty; messages are retained {}", kept(view)))
         }
+    }
+}
+
+/// The same for a job queue, whose keys, groups and flows can also hold jobs back.
+pub(crate) fn job_why(view: &JobQueueView) -> Why {
+    let jobs = |count: u64| if count == 1 { "1 job is".to_owned() } else { format!("{count} jobs are") };
+    let (ready, failed) = (jobs(view.counts.ready), jobs(view.queue.counters.dead));
+    match (&view.why, &view.queue.why) {
+        (Some(JobWhy::GroupSaturated(group, active)), _) => {
+            let detail = format!(
+                "{ready} ready, but group {group} is at the workers' limit: {} active",
+                jobs(*active)
+            );
+            because("group_saturated", detail)
+        }
+        (Some(JobWhy::KeyBlocked(key, id)), _) => because(
+            "key_blocked",
+            format!("{ready} ready, but failed job {id} blocks key {key}; retry or delete it"),
+        ),
+        (Some(JobWhy::KeysBusy), _) => because(
+            "keys_busy",
+            format!("{ready} ready, but waiting for earlier jobs with the same singleton key"),
+        ),
+        (Some(JobWhy::WaitingForParents(count)), _) => {
+            let detail =
+                format!("{} waiting for parents in a flow to complete, and none is ready", jobs(*count));
+            because("waiting_for_parents", detail)
+        }
+        (_, CoreWhy::AllDead) => because("all_dead", format!("{failed} out of retries and none is ready")),
+        (_, CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
+        _ => why_of(&view.queue),
     }
 }
 

@@ -2,12 +2,12 @@
 //!
 //! The detail of `byte_limit` counts the declared sizes of uploads in flight as bytes already held.
 
-use millpond_api::name::Kind;
+use millpond_api::name::{Kind, check_id};
 use millpond_api::{ErrorCode, time};
 use millpond_core::command::TriggersOf;
 use millpond_core::outcome::DeadLetterProblem;
 use millpond_core::time::Timestamp;
-use millpond_core::{EventRejection, Rejection};
+use millpond_core::{EventRejection, JobRejection, Rejection};
 
 use super::{ApiError, RETRY_UNAVAILABLE_MS};
 use crate::convert::name::called;
@@ -59,7 +59,7 @@ impl From<Rejection> for ApiError {
             Rejection::QueueAlreadyExists { name } => already_exists(&name),
             Rejection::QueueInUse { by } => of_state(in_use(&by)),
             Rejection::QueueLimit { what, limit } => queue_limit(what, limit),
-            Rejection::QueueNotFound { name } => not_found(&name),
+            Rejection::QueueNotFound { name } => invalid_or_not_found(&name),
             Rejection::RunLimit { limit } => run_limit(limit),
             Rejection::StorageFull => {
                 Self::new(ErrorCode::StorageFull, "storage is too full to accept new messages")
@@ -108,6 +108,32 @@ impl From<EventRejection> for ApiError {
             }
             other => Self::internal(format!("event command rejected: {other:?}")),
         }
+    }
+}
+
+impl From<JobRejection> for ApiError {
+    fn from(rejection: JobRejection) -> Self {
+        match rejection {
+            JobRejection::Common(Rejection::QueueNotFound { name }) => not_found(&name),
+            JobRejection::Common(Rejection::DeadLetterQueueInvalid { name, problem }) => {
+                dead_letter_queue_invalid(&name, problem).under(|_| "dead_letter".to_owned())
+            }
+            JobRejection::Common(rejection) => rejection.into(),
+            JobRejection::Conflict(id, refusal) => {
+                let detail =
+                    format!("job {id} conflicts with job {} ({})", refusal.existing, refusal.reason.word());
+                Self::new(ErrorCode::JobConflict, detail)
+            }
+            other => Self::internal(format!("job command rejected: {other:?}")),
+        }
+    }
+}
+
+/// Plain calls accept a job queue's less restricted id only if that queue exists.
+fn invalid_or_not_found(name: &str) -> ApiError {
+    match check_id(name) {
+        Err(fault) if called(name).0 == Kind::Queue => fault.at("queue", name).into(),
+        _ => not_found(name),
     }
 }
 

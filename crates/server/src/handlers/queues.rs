@@ -8,10 +8,12 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::Kind;
 use millpond_api::purge::{PurgeRequest, render_purged};
+use millpond_api::queue::Why;
 use millpond_api::queue::{QueueBody, QueueUpdate};
 use millpond_core::command::DeleteQueue;
 use millpond_core::outcome::QueueView;
 use millpond_core::{Command, Outcome};
+use millpond_core::{JobCommand, JobOutcome};
 use serde_json::json;
 
 use super::unexpected;
@@ -91,6 +93,17 @@ async fn fetch(app: &App, path: &ResourcePath<'_>, parts: &Parts) -> Result<Outc
     Ok(app.submit(&path.environment, command).await?.outcome)
 }
 
+/// Returns the `why` of a job queue, which needs more than the plain view has.
+async fn why_of_jobs(app: &App, path: &ResourcePath<'_>, view: &QueueView) -> Option<Why> {
+    // Jobs have their own limits, so a queue that has these is a plain one.
+    if view.queue.spec.attempt_limit.is_some() || view.queue.spec.retention.is_some() {
+        return None;
+    }
+    let answer =
+        app.submit_job(&path.environment, JobCommand::GetQueue(view.queue.name.clone())).await.ok()?;
+    if let JobOutcome::Queue(view) = answer.outcome { Some(why::job_why(&view)) } else { None }
+}
+
 pub(crate) async fn why(
     app: &App,
     path: &ResourcePath<'_>,
@@ -99,7 +112,7 @@ pub(crate) async fn why(
 ) -> Result<Response, ApiError> {
     let outcome = fetch(app, path, parts).await?;
     let Outcome::Queue(view) = &outcome else { return Err(unexpected(&outcome)) };
-    let why = why::why_of(view);
+    let why = why_of_jobs(app, path, view).await.unwrap_or_else(|| why::why_of(view));
     Ok(super::json(json!({ "why": why, "sentence": why.detail }).to_string()))
 }
 

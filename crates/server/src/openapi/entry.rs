@@ -205,6 +205,8 @@ fn path_parameters(path: &str) -> Vec<Value> {
             | "trigger" => topic_id(),
             "key" => text(1..=VERCEL_CACHE_KEY_BYTES_MAX),
             "message" => text(1..=MESSAGE_ID_BYTES_MAX),
+            "job" => millpond_api::schema::uuid(),
+            "job_queue" | "queue" => millpond_api::schema::job_queue_id(),
             _ => id(),
         };
         json!({ "name": name, "in": "path", "required": true, "schema": schema })

@@ -14,6 +14,7 @@ mod gate;
 mod guards;
 mod hang_ups;
 mod harness;
+mod jobs;
 mod keys;
 mod large_data;
 mod leases;

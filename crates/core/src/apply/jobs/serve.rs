@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use super::Unfinished;
-use super::check::{check_count, check_span, check_text};
+use super::check::{check_span, check_text};
 use super::transaction::Step;
 use crate::apply::create_queue::check_range;
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
-use crate::job::limits::{GRACE_MAX, NAME_BYTES_MAX};
+use crate::job::limits::{GRACE_MAX, JOBS_MAX, NAME_BYTES_MAX};
 use crate::job::{Fetch, JobCommand, JobOutcome, Span};
 use crate::limits::WAIT_MAX;
 use crate::outcome::Rejection;
@@ -86,7 +86,7 @@ impl Core {
 }
 
 fn check_fetch(fetch: &Fetch) -> Result<(), Rejection> {
-    check_count("max_jobs", fetch.max_jobs)?;
+    check_range("max_jobs", fetch.max_jobs, 0, JOBS_MAX)?;
     check_span("wait", Some(fetch.wait), Span::ZERO, WAIT_MAX.into())?;
     check_span("grace", Some(fetch.grace), Span::ZERO, GRACE_MAX)?;
     check_range("min_priority", fetch.min_priority, i32::MIN, fetch.max_priority)?;

@@ -1,0 +1,287 @@
+//! The request bodies of the job API.
+
+use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, PAGE_TOKEN_BYTES_MAX};
+use crate::shape::Shape::{
+    self, Boolean, Duration, Generation, Integer, Json, List, Map, Object, QueueId, Signed, Text, Time, Uuid,
+    Word,
+};
+use crate::shape::{Field, clearable, optional, required};
+
+/// The largest request body.
+pub const BODY_BYTES_MAX: usize = 16 << 20;
+/// The most jobs in a request or a page.
+pub const JOBS_MAX: usize = 1_000;
+/// The most jobs that one redrive moves, and the most samples in a response.
+pub const LIMIT_MAX: u32 = 100_000;
+/// The names of the policies.
+pub const POLICIES: &[&str] = &["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"];
+/// The names of the states.
+pub const STATES: &[&str] = &["created", "retry", "active", "completed", "cancelled", "failed"];
+
+const DAY: u64 = 86_400;
+const CENTURY: u64 = 36_525 * DAY;
+const COUNT_MAX: u32 = i32::MAX.cast_unsigned();
+
+const NAME: Shape = Text(1, 255);
+const KEY: Shape = Text(1, 1_024);
+const DATA: Shape = Json(4 << 20);
+const OUTPUT: Shape = Json(1 << 20);
+const PAGE: Shape = Integer(1, JOBS_MAX as u32);
+const STATE_LIST: Shape = List(&Word(STATES), 1, STATES.len());
+const ANNOTATIONS: Field = optional(
+    "annotations",
+    Map(&Text(0, ANNOTATION_VALUE_BYTES_MAX), ANNOTATIONS_MAX),
+    "Data for clients, replaced as a whole.",
+);
+
+const OPTIONS: &[Field] = &[
+    optional("retry_limit", Integer(0, COUNT_MAX), "Retries after the first attempt. Default: 2."),
+    optional(
+        "retry_delay",
+        Duration(0, CENTURY),
+        "The delay before a retry. Default: 0s, or 1s with backoff.",
+    ),
+    optional("retry_backoff", Boolean, "Doubles the delay with each retry, and adds up to 100% jitter."),
+    clearable("retry_delay_max", Duration(0, CENTURY), "The longest delay with backoff. Null clears it."),
+    optional("expire_in", Duration(1, 14 * DAY), "How long an attempt may take. Default: 900s."),
+    optional(
+        "retention",
+        Duration(1, CENTURY),
+        "How long a job may wait after its start time. Default: 14 days.",
+    ),
+    optional(
+        "delete_after",
+        Duration(0, CENTURY),
+        "How long a finished job is kept; 0s keeps it. Default: 7 days.",
+    ),
+    clearable("heartbeat", Duration(1, 14 * DAY), "The longest time between heartbeats. Null clears it."),
+    clearable("dead_letter", QueueId, "The job queue that receives a copy of a failed job. Null clears it."),
+];
+
+const GROUP: Shape = Object(&[&[
+    required("id", NAME, "The group, such as a tenant."),
+    optional("tier", NAME, "Selects a limit in the fetch's `group_limit.tiers`."),
+]]);
+
+/// The fields that an update can change, besides the options.
+const EDITABLE: &[Field] = &[
+    clearable("data", DATA, "The payload: any JSON of up to 4 MiB."),
+    optional("priority", Signed, "Higher priorities are fetched first. Default: 0."),
+    optional("start_at", Time, "When the job may start. Excludes `delay`."),
+    optional("delay", Duration(0, CENTURY), "How long from now the job may start."),
+    clearable("group", GROUP, "The concurrency key."),
+    optional("singleton_key", KEY, "The key to which the queue's policy and `throttle` apply."),
+];
+
+const AT_SEND: &[Field] = &[
+    optional("id", Uuid, "Unique in the queue, so that a send can be retried safely. Default: a new UUIDv7."),
+    optional("throttle", Duration(1, CENTURY), "Allows one job per key in each window of this length."),
+    optional("debounce", Boolean, "If the throttle window is taken, defers the job to the next one."),
+];
+
+const JOB: Shape = Object(&[EDITABLE, AT_SEND, OPTIONS]);
+
+const QUEUE: &[Field] = &[
+    optional(
+        "warning_size",
+        Integer(0, COUNT_MAX),
+        "The backlog above which the queue warns; 0 means 10,000.",
+    ),
+    ANNOTATIONS,
+];
+
+/// Creates a job queue.
+pub const CREATE_QUEUE: Shape = Object(&[
+    &[optional("policy", Word(POLICIES), "The restriction on jobs that share a key. Default: `standard`.")],
+    OPTIONS,
+    QUEUE,
+]);
+
+/// Updates a job queue.
+pub const UPDATE_QUEUE: Shape = Object(&[OPTIONS, QUEUE]);
+
+/// `:send`.
+pub const SEND: Shape = Object(&[&[required("jobs", List(&JOB, 1, JOBS_MAX), "The jobs.")]]);
+
+const GROUP_LIMIT: Shape = Object(&[&[
+    required("default", Integer(1, COUNT_MAX), "The limit for jobs without a listed tier."),
+    optional("tiers", Map(&Integer(1, COUNT_MAX), 100), "The limits by tier."),
+]]);
+
+/// `:fetch`.
+pub const FETCH: Shape = Object(&[&[
+    optional(
+        "max_jobs",
+        Integer(0, JOBS_MAX as u32),
+        "Default: 1. With 0, only `settled_by_sql` has an effect.",
+    ),
+    optional("wait", Duration(0, 20), "How long to wait for the first job. Default: 0s."),
+    optional("include_metadata", Boolean, "Returns every field of each job."),
+    optional("ignore_start_at", Boolean, "Fetches deferred jobs too."),
+    optional("min_priority", Signed, "The lowest priority to fetch."),
+    optional("max_priority", Signed, "The highest priority to fetch."),
+    optional("group_limit", GROUP_LIMIT, "The most active jobs per group, across all workers."),
+    optional("ignore_groups", List(&NAME, 0, JOBS_MAX), "Skips jobs of these groups."),
+    optional(
+        "grace",
+        Duration(0, 60),
+        "Added to each job's expiry, so that a worker can report its own timeout.",
+    ),
+    optional("settled_by_sql", Boolean, "Allows the queue's jobs to be settled from SQL from now on."),
+]]);
+
+const TARGET: &[Field] = &[
+    required("id", Uuid, "The job."),
+    optional("lease_generation", Generation, "Skips the job unless it is active under this lease."),
+    optional("retry_count", Integer(0, COUNT_MAX), "Skips the job unless it is active in this attempt."),
+];
+
+const WITH_OUTPUTS: &[Field] = &[
+    required(
+        "jobs",
+        List(&Object(&[TARGET, &[optional("output", OUTPUT, "This job's output.")]]), 1, JOBS_MAX),
+        "The jobs.",
+    ),
+    optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB."),
+];
+
+/// `:complete`.
+pub const COMPLETE: Shape =
+    Object(&[WITH_OUTPUTS, &[optional("include_queued", Boolean, "Completes queued jobs too.")]]);
+
+/// `:fail`.
+pub const FAIL: Shape =
+    Object(&[WITH_OUTPUTS, &[optional("terminal", Boolean, "Skips the remaining retries.")]]);
+
+/// The other changes of state.
+pub const TARGETS: Shape = Object(&[&[required("jobs", List(&Object(&[TARGET]), 1, JOBS_MAX), "The jobs.")]]);
+
+/// `:update`.
+pub const UPDATE: Shape = Object(&[&[
+    optional("id", Uuid, "Selects a job by ID. Excludes `singleton_key`."),
+    optional("singleton_key", KEY, "Selects jobs by key."),
+    optional(
+        "match",
+        Word(&["newest", "oldest", "all"]),
+        "Which of the key's queued jobs. Default: `newest`.",
+    ),
+    optional("upsert", Boolean, "Sends a job if none matches."),
+    optional(
+        "job",
+        Object(&[EDITABLE, OPTIONS]),
+        "The changes. `singleton_key` applies only to an upsert by ID.",
+    ),
+]]);
+
+const CONTAINED: Field =
+    optional("data", OUTPUT, "Only jobs whose payload contains this JSON, as with PostgreSQL's `@>`.");
+const IDS: Field = optional("ids", List(&Uuid, 1, JOBS_MAX), "Only these jobs.");
+
+/// `:find`.
+pub const FIND: Shape = Object(&[&[
+    IDS,
+    optional("singleton_key", KEY, "Only jobs with this key."),
+    optional("states", STATE_LIST, "Only jobs in these states."),
+    CONTAINED,
+    optional("page_size", PAGE, "Default: 50."),
+    optional("page_token", Text(0, PAGE_TOKEN_BYTES_MAX), "The `next_page_token` of the previous page."),
+    optional("after", Uuid, "Only jobs created after this one. `page_token` takes precedence."),
+]]);
+
+/// `:purge`.
+pub const PURGE: Shape = Object(&[&[required("states", STATE_LIST, "Deletes the jobs in these states.")]]);
+
+/// `:redrive`.
+pub const REDRIVE: Shape = Object(&[&[
+    optional("destination", QueueId, "The queue for the new jobs. Default: each job's source queue."),
+    optional("source_queue", QueueId, "Only dead letters from this queue."),
+    CONTAINED,
+    optional("created_before", Time, "Only jobs that arrived before this time."),
+    IDS,
+    optional("limit", Integer(1, LIMIT_MAX), "The most jobs to move, oldest first. Default: 1,000."),
+    optional("validate_only", Boolean, "Reports the result without changing anything."),
+]]);
+
+const IN_FLOW: &[Field] = &[
+    required("ref", NAME, "Names the job within this request."),
+    required("queue", QueueId, "Its queue."),
+    optional("depends_on", List(&NAME, 0, JOBS_MAX), "The `ref` of each job that must complete first."),
+];
+
+/// `jobs:flow`.
+pub const FLOW: Shape = Object(&[&[required(
+    "jobs",
+    List(&Object(&[IN_FLOW, EDITABLE, AT_SEND, OPTIONS]), 1, JOBS_MAX),
+    "The jobs.",
+)]]);
+
+const EVENT: Field = required("event", NAME, "The event's name.");
+
+/// `:subscribe` and `:unsubscribe`.
+pub const SUBSCRIBE: Shape = Object(&[&[EVENT]]);
+
+/// `jobs:publish`.
+pub const PUBLISH: Shape =
+    Object(&[&[EVENT, optional("job", JOB, "The job that each subscribed queue receives.")]]);
+
+const SCHEDULE_KEY: Field =
+    optional("key", Text(0, 255), "Distinguishes the schedules of one queue. Default: empty.");
+
+/// `:schedule`.
+pub const SCHEDULE: Shape = Object(&[&[
+    SCHEDULE_KEY,
+    required(
+        "expression",
+        Text(1, 4_096),
+        "A cron expression of five or six fields, or an RFC 5545 recurrence rule.",
+    ),
+    optional("time_zone", NAME, "An IANA time zone. Default: `UTC`."),
+    optional(
+        "missed",
+        Word(&["skip", "once"]),
+        "Whether occurrences missed by over 60 s send a job. Default: `skip`.",
+    ),
+    optional(
+        "min_interval",
+        Duration(0, CENTURY),
+        "Allows one job in each window of this length. Default: 0s.",
+    ),
+    optional("look_back", Duration(0, 60), "Also sends an occurrence that was this recently. Default: 0s."),
+    optional("job", JOB, "The job to send, without `id` and with at most 256 KiB of data."),
+    ANNOTATIONS,
+]]);
+
+/// `:unschedule`.
+pub const UNSCHEDULE: Shape = Object(&[&[SCHEDULE_KEY]]);
+
+/// `jobs:supervise`.
+pub const SUPERVISE: Shape = Object(&[&[
+    optional("sample", Boolean, "Then writes a sample of each job queue's statistics."),
+    optional("queue", QueueId, "Only this queue."),
+    optional(
+        "statistics_retention",
+        Duration(DAY, 365 * DAY),
+        "Sets how long samples are kept. Default: 7 days.",
+    ),
+]]);
+
+/// Every body, by the name of its OpenAPI component.
+pub const BODIES: [(&str, Shape); 17] = [
+    ("JobCompleteInput", COMPLETE),
+    ("JobFailInput", FAIL),
+    ("JobFetchInput", FETCH),
+    ("JobFindInput", FIND),
+    ("JobFlowInput", FLOW),
+    ("JobPublishInput", PUBLISH),
+    ("JobPurgeInput", PURGE),
+    ("JobQueueInput", CREATE_QUEUE),
+    ("JobQueueUpdateInput", UPDATE_QUEUE),
+    ("JobRedriveInput", REDRIVE),
+    ("JobScheduleInput", SCHEDULE),
+    ("JobSendInput", SEND),
+    ("JobSubscribeInput", SUBSCRIBE),
+    ("JobSuperviseInput", SUPERVISE),
+    ("JobTargetsInput", TARGETS),
+    ("JobUnscheduleInput", UNSCHEDULE),
+    ("JobUpdateInput", UPDATE),
+];

@@ -1,0 +1,207 @@
+//! Jobs, job queues, schedules and statistics. The request bodies come from the tables in [`crate::job`].
+
+use serde_json::{Value, json};
+
+use super::queues::next_page_token;
+use super::{about, answer, answer_with, boolean, component, count, time, uuid, words};
+use crate::job::{BODIES, POLICIES, STATES};
+
+type Fields = Vec<(&'static str, Value)>;
+
+pub(super) fn all() -> Vec<(&'static str, Value)> {
+    let page = |field, of| answer(vec![(field, array(of)), ("next_page_token", next_page_token())]);
+    let ids = || ("ids", array(uuid()));
+    let reference = answer(vec![("queue", string()), ("id", uuid())]);
+    let destinations = array(answer(vec![("queue", string()), ("count", number())]));
+    let redriven = each(&["redriven_count", "unroutable_count", "conflict_count"], number);
+    let responses = vec![
+        ("BlockedKeyList", page("keys", string())),
+        ("Job", job()),
+        ("JobFlow", answer(vec![("ids", map(uuid()))])),
+        ("JobList", page("jobs", component("Job"))),
+        ("JobQueue", job_queue()),
+        ("JobQueueList", page("job_queues", component("JobQueue"))),
+        ("JobReferences", answer(vec![("jobs", array(reference))])),
+        ("JobSchedule", schedule()),
+        ("JobScheduleList", page("schedules", component("JobSchedule"))),
+        ("JobsAffected", answer(vec![ids()])),
+        ("JobsFetched", answer(vec![("jobs", array(component("Job")))])),
+        ("JobsPurged", answer(vec![("deleted_count", number())])),
+        ("JobsRedriven", answer([redriven, vec![("destinations", destinations)]].concat())),
+        ("JobsSent", answer(vec![("results", array(sent()))])),
+        (
+            "JobsUpdated",
+            answer_with(vec![ids(), ("updated_count", number()), ("inserted_count", number())], refusal()),
+        ),
+        ("Sample", sample()),
+        ("SampleList", answer(vec![("samples", array(component("Sample")))])),
+    ];
+    BODIES.iter().map(|(name, shape)| (*name, shape.schema())).chain(responses).collect()
+}
+
+fn string() -> Value {
+    json!({ "type": "string" })
+}
+
+fn number() -> Value {
+    json!({ "type": "integer" })
+}
+
+fn seconds() -> Value {
+    json!({ "type": ["number", "null"] })
+}
+
+fn array(items: Value) -> Value {
+    json!({ "type": "array", "items": items })
+}
+
+fn map(members: Value) -> Value {
+    json!({ "type": "object", "additionalProperties": members })
+}
+
+fn each(names: &[&'static str], schema: fn() -> Value) -> Fields {
+    names.iter().map(|name| (*name, schema())).collect()
+}
+
+fn settings() -> Fields {
+    let texts = [
+        "retry_delay",
+        "retry_delay_max",
+        "expire_in",
+        "retention",
+        "delete_after",
+        "heartbeat",
+        "dead_letter",
+    ];
+    let others = vec![
+        ("policy", words(POLICIES.iter().copied())),
+        ("retry_limit", number()),
+        ("retry_backoff", boolean()),
+    ];
+    [others, each(&texts, string)].concat()
+}
+
+fn job() -> Value {
+    let always = vec![
+        ("id", uuid()),
+        ("queue", string()),
+        ("state", words(STATES.iter().copied())),
+        (
+            "data",
+            about(json!({}), "The payload. A plain message's text is a string, and its bytes are base64."),
+        ),
+        ("priority", number()),
+        ("retry_count", about(number(), "The number of attempts after the first.")),
+    ];
+    let source =
+        vec![("queue", string()), ("id", uuid()), ("create_time", time()), ("retry_count", number())];
+    let others = vec![
+        ("lease_generation", about(count(), "The fence of an active job's lease.")),
+        ("group", answer_with(vec![("id", string())], vec![("tier", string())])),
+        ("blocked", about(boolean(), "Whether it waits for a parent.")),
+        ("blocking", about(boolean(), "Whether children wait for it.")),
+        ("pending_dependencies", number()),
+        ("output", about(json!({}), "The result, or the last error.")),
+        (
+            "source",
+            about(answer_with(source, vec![("output", json!({}))]), "The failed job, for a dead letter."),
+        ),
+        ("root_id", about(uuid(), "The first job in its chain of dead letters and redrives.")),
+    ];
+    let times = [
+        "create_time",
+        "start_at",
+        "keep_until",
+        "throttle_time",
+        "start_time",
+        "heartbeat_time",
+        "finish_time",
+    ];
+    let sometimes = [others, settings(), each(&times, time), each(&["message_id", "singleton_key"], string)];
+    about(
+        answer_with(always, sometimes.concat()),
+        "A job. A fetch without `include_metadata` omits most optional fields.",
+    )
+}
+
+fn refusal() -> Fields {
+    vec![
+        ("reason", about(words(["duplicate_id", "policy", "throttled"]), "Why the job was not created.")),
+        ("existing_id", about(uuid(), "The job that is in its way.")),
+    ]
+}
+
+fn sent() -> Value {
+    answer_with(vec![("queue", string()), ("id", uuid()), ("created", boolean())], refusal())
+}
+
+fn job_queue() -> Value {
+    let counts = [
+        "queued_count",
+        "deferred_count",
+        "blocked_count",
+        "ready_count",
+        "active_count",
+        "completed_count",
+        "cancelled_count",
+        "failed_count",
+        "total_count",
+    ];
+    let status = vec![
+        ("ready_oldest_seconds", seconds()),
+        ("paused", boolean()),
+        ("backlog_warning", about(boolean(), "Whether `queued_count` exceeds the warning size.")),
+        (
+            "active_keys",
+            about(array(string()), "The first 1,000 keys with an active job, if the policy allows one."),
+        ),
+        ("why", component("Why")),
+    ];
+    let status =
+        answer_with([each(&counts, number), status].concat(), vec![("last_sample", component("Sample"))]);
+    let spec = answer_with(vec![("warning_size", number()), ("annotations", map(string()))], settings());
+    let others = vec![("spec", spec), ("events", array(string())), ("status", status)];
+    answer(
+        [each(&["name", "id", "uid"], string), each(&["create_time", "update_time"], time), others].concat(),
+    )
+}
+
+fn schedule() -> Value {
+    let others = vec![
+        ("kind", words(["cron", "rrule"])),
+        ("missed", words(["skip", "once"])),
+        ("job", json!({ "type": "object" })),
+        ("annotations", map(string())),
+    ];
+    let texts = each(&["queue", "key", "expression", "time_zone", "min_interval"], string);
+    let sometimes = [each(&["next_time", "last_time"], time), vec![("last_job_id", uuid())]];
+    answer_with([texts, others, each(&["create_time", "update_time"], time)].concat(), sometimes.concat())
+}
+
+fn sample() -> Value {
+    let counts = [
+        "queued_count",
+        "deferred_count",
+        "ready_count",
+        "active_count",
+        "failed_count",
+        "total_count",
+        "created_delta",
+        "completed_delta",
+        "failed_delta",
+    ];
+    let bins =
+        || about(array(number()), "48 counts: below 10 ms, then each bin √2 times as wide as the last.");
+    let always =
+        vec![("time", time()), ("backlog_warning", boolean()), ("wait_bins", bins()), ("run_bins", bins())];
+    let percentile = answer(each(&["p", "wait_seconds", "run_seconds"], seconds));
+    let sometimes = vec![
+        ("ready_oldest_seconds", about(seconds(), "Absent for a consumer group.")),
+        (
+            "delta_seconds",
+            about(seconds(), "The time that the deltas cover. Absent after a gap of over two hours."),
+        ),
+        ("percentiles", array(percentile)),
+    ];
+    answer_with([always, each(&counts, number)].concat(), sometimes)
+}

@@ -1,0 +1,197 @@
+//! Converts parsed job requests to the core's commands.
+
+use std::collections::BTreeMap;
+
+use millpond_api::shape::Parsed;
+use millpond_core::id::LeaseGeneration;
+use millpond_core::job::{
+    Fetch, FlowJob, GroupLimit, JobAction, JobGroup, JobId, JobOptions, JobQueueChange, JobState, JobTarget,
+    Matching, NewJob, NewSchedule, SettleJobs, Span, StartTime, UpdateJobs,
+};
+use millpond_core::time::Timestamp;
+
+use crate::error::ApiError;
+
+pub(crate) fn span(value: &Parsed<'_>) -> Option<Span> {
+    value.number().map(Span)
+}
+
+pub(crate) fn job_id(value: &Parsed<'_>) -> Option<JobId> {
+    value.uuid().map(JobId)
+}
+
+/// Returns the listed states, or all of them.
+pub(crate) fn states(list: &Parsed<'_>) -> Vec<JobState> {
+    let is_listed = |state: &JobState| list.items().iter().any(|item| item.text() == Some(state.word()));
+    JobState::ALL.into_iter().filter(|state| list.items().is_empty() || is_listed(state)).collect()
+}
+
+fn annotations(map: &Parsed<'_>) -> Option<BTreeMap<String, String>> {
+    let member =
+        |(name, value): &(String, Parsed<'_>)| (name.clone(), value.text().unwrap_or_default().to_owned());
+    map.members().map(|members| members.iter().map(member).collect())
+}
+
+fn options(body: &Parsed<'_>) -> JobOptions {
+    let mut options = JobOptions::default();
+    options.retry_limit = body.get("retry_limit").number();
+    options.retry_delay = span(body.get("retry_delay"));
+    options.retry_backoff = body.get("retry_backoff").boolean();
+    options.retry_delay_max = body.get("retry_delay_max").change(span);
+    options.expire_in = span(body.get("expire_in"));
+    options.retention = span(body.get("retention"));
+    options.delete_after = span(body.get("delete_after"));
+    options.heartbeat = body.get("heartbeat").change(span);
+    options.dead_letter = body.get("dead_letter").change(Parsed::boxed);
+    options
+}
+
+pub(crate) fn queue_change(body: &Parsed<'_>) -> JobQueueChange {
+    let mut change = JobQueueChange::default();
+    change.options = options(body);
+    change.warning_size = body.get("warning_size").number();
+    change.annotations = annotations(body.get("annotations"));
+    change
+}
+
+fn group(value: &Parsed<'_>) -> Option<JobGroup> {
+    let mut group = JobGroup::default();
+    (group.id, group.tier) = (value.get("id").boxed()?, value.get("tier").boxed());
+    Some(group)
+}
+
+fn excluded(field: &str, other: &str) -> ApiError {
+    ApiError::field(field, "set", format!("{field} cannot be used together with {other}"))
+}
+
+fn start(job: &Parsed<'_>) -> Result<Option<StartTime>, ApiError> {
+    match (job.get("start_at").number(), span(job.get("delay"))) {
+        (Some(_), Some(_)) => Err(excluded("delay", "start_at")),
+        (at, delay) => Ok(at.map(Timestamp::from_millis).map(StartTime::At).or(delay.map(StartTime::After))),
+    }
+}
+
+pub(crate) fn new_job(body: &Parsed<'_>) -> Result<NewJob, ApiError> {
+    let mut job = NewJob::default();
+    job.id = job_id(body.get("id"));
+    job.data = body.get("data").boxed();
+    job.priority = body.get("priority").number().unwrap_or_default();
+    job.start = start(body)?;
+    job.key = body.get("singleton_key").boxed();
+    job.throttle = span(body.get("throttle"));
+    job.debounce = body.get("debounce").flag();
+    job.group = group(body.get("group"));
+    job.options = options(body);
+    Ok(job)
+}
+
+/// Returns the jobs of a flow, with each `ref` replaced by its position.
+pub(crate) fn flow(jobs: &[Parsed<'_>]) -> Result<Vec<FlowJob>, ApiError> {
+    let mut positions = BTreeMap::new();
+    for (position, name) in jobs.iter().filter_map(|job| job.get("ref").text()).enumerate() {
+        if positions.insert(name, position).is_some() {
+            let field = format!("jobs[{position}].ref");
+            return Err(ApiError::field(&field, name, format!("{field} is {name}, expected a unique ref")));
+        }
+    }
+    let convert = |(position, body): (usize, &Parsed<'_>)| {
+        let parent = |name: &str| {
+            let field = || format!("jobs[{position}].depends_on");
+            let unknown = || {
+                ApiError::field(field(), name, format!("{} has {name}, expected the ref of a job", field()))
+            };
+            positions.get(name).copied().ok_or_else(unknown)
+        };
+        let mut flow = FlowJob::default();
+        flow.queue = body.get("queue").boxed().unwrap_or_default();
+        flow.job = new_job(body)?;
+        flow.parents = body
+            .get("depends_on")
+            .items()
+            .iter()
+            .filter_map(Parsed::text)
+            .map(parent)
+            .collect::<Result<_, _>>()?;
+        Ok(flow)
+    };
+    jobs.iter().enumerate().map(convert).collect()
+}
+
+pub(crate) fn fetch(body: &Parsed<'_>) -> Fetch {
+    let mut fetch = Fetch::default();
+    fetch.max_jobs = body.get("max_jobs").number().unwrap_or(fetch.max_jobs);
+    fetch.wait = span(body.get("wait")).unwrap_or_default();
+    fetch.outputs = body.get("include_metadata").flag();
+    fetch.ignore_start = body.get("ignore_start_at").flag();
+    fetch.min_priority = body.get("min_priority").number().unwrap_or(fetch.min_priority);
+    fetch.max_priority = body.get("max_priority").number().unwrap_or(fetch.max_priority);
+    fetch.ignore_groups = body.get("ignore_groups").items().iter().filter_map(Parsed::boxed).collect();
+    fetch.grace = span(body.get("grace")).unwrap_or_default();
+    fetch.settled_by_sql = body.get("settled_by_sql").flag();
+    let limits = body.get("group_limit");
+    fetch.group_limit = limits.get("default").number().map(|default| {
+        let tiers = limits.get("tiers").members().unwrap_or_default().iter();
+        let mut limit = GroupLimit::default();
+        limit.default = default;
+        limit.tiers = tiers.filter_map(|(tier, most)| Some((tier.as_str().into(), most.number()?))).collect();
+        limit
+    });
+    fetch
+}
+
+pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
+    use JobAction::{Complete, CompleteQueued, Fail, FailTerminal};
+    let has_outputs = matches!(action, Complete | CompleteQueued | Fail | FailTerminal);
+    let output = |object: &Parsed<'_>| if has_outputs { object.get("output").boxed() } else { None };
+    let target = |job: &Parsed<'_>| {
+        let mut target = JobTarget::default();
+        target.id = job_id(job.get("id")).unwrap_or_default();
+        target.generation = job.get("lease_generation").number().map(LeaseGeneration);
+        target.retry_count = job.get("retry_count").number();
+        target.output = output(job);
+        target
+    };
+    let mut settle = SettleJobs::default();
+    (settle.action, settle.output) = (action, output(body));
+    settle.jobs = body.get("jobs").items().iter().map(target).collect();
+    settle
+}
+
+pub(crate) fn update(body: &Parsed<'_>) -> Result<UpdateJobs, ApiError> {
+    let (job, mut update) = (body.get("job"), UpdateJobs::default());
+    (update.id, update.upsert) = (job_id(body.get("id")), body.get("upsert").flag());
+    update.key = match (update.id, body.get("singleton_key").boxed(), job.get("singleton_key").boxed()) {
+        (Some(_), Some(_), _) => return Err(excluded("singleton_key", "id")),
+        (Some(_), None, Some(key)) if update.upsert => Some(key),
+        (_, _, Some(key)) => {
+            let detail = "job.singleton_key is only for an upsert by id: a job's key cannot change";
+            return Err(ApiError::field("job.singleton_key", key, detail));
+        }
+        (_, key, None) => key,
+    };
+    update.matching = match body.get("match").text() {
+        Some(_) if update.id.is_some() => return Err(excluded("match", "id")),
+        Some("all") => Matching::All,
+        Some("oldest") => Matching::Oldest,
+        _ => Matching::Newest,
+    };
+    update.data = job.get("data").change(Parsed::boxed);
+    update.priority = job.get("priority").number();
+    update.start = start(job)?;
+    update.group = job.get("group").change(group);
+    update.options = options(job);
+    Ok(update)
+}
+
+pub(crate) fn schedule(body: &Parsed<'_>) -> Result<NewSchedule, ApiError> {
+    let mut schedule = NewSchedule::default();
+    schedule.key = body.get("key").boxed().unwrap_or_default();
+    schedule.expression = body.get("expression").boxed().unwrap_or_default();
+    schedule.time_zone = body.get("time_zone").text().unwrap_or("UTC").into();
+    schedule.catch_up = body.get("missed").text() == Some("once");
+    schedule.min_interval = span(body.get("min_interval")).unwrap_or_default();
+    schedule.look_back = span(body.get("look_back")).unwrap_or_default();
+    schedule.job = new_job(body.get("job"))?;
+    schedule.annotations = annotations(body.get("annotations")).unwrap_or_default();
+    Ok(schedule)
+}

@@ -1,0 +1,63 @@
+//! Sets, removes and lists schedules.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::job as request;
+use millpond_api::name::check_job_queue_id;
+use millpond_core::{JobCommand, JobOutcome};
+
+use super::{cut_page, paging, queue_of, read, submit};
+use crate::app::App;
+use crate::convert::job::{self, Object};
+use crate::convert::job_input;
+use crate::error::ApiError;
+use crate::extract::{Query, Target};
+use crate::handlers::{json, unexpected};
+
+pub(crate) async fn put(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let schedule = job_input::schedule(&request::SCHEDULE.parse(&body)?)?;
+    match submit(app, target, JobCommand::PutSchedule(queue_of(target)?, Box::new(schedule))).await? {
+        JobOutcome::Schedules(rows) => {
+            Ok(json(rows.iter().map(|row| job::schedule(row)).collect::<String>()))
+        }
+        other => Err(unexpected(&other)),
+    }
+}
+
+pub(crate) async fn delete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let key = request::UNSCHEDULE.parse(&body)?.get("key").boxed().unwrap_or_default();
+    submit(app, target, JobCommand::DeleteSchedule(queue_of(target)?, key)).await?;
+    Ok(json("{}"))
+}
+
+pub(crate) async fn list(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    let query = Query::of(&parts.uri, &["page_size", "page_token", "queue"])?;
+    let ((after, size), queue) = (paging(&query)?, query.text("queue"));
+    queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
+    let mut rows =
+        match submit(app, target, JobCommand::ListSchedules(queue.map(Into::into), after, size + 1)).await? {
+            JobOutcome::Schedules(rows) => rows,
+            other => return Err(unexpected(&other)),
+        };
+    let token = cut_page(&mut rows, size, |row| row.id());
+    let schedules = rows.iter().map(|row| job::schedule(row));
+    Ok(json(Object::default().list("schedules", schedules).put("next_page_token", token).end()))
+}

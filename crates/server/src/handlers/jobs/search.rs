@@ -1,0 +1,173 @@
+//! Reads jobs, and purges or redrives those that match a filter.
+
+mod pages;
+
+use std::collections::BTreeMap;
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::limits::PAGE_SIZE_DEFAULT;
+use millpond_api::shape::parse_uuid;
+use millpond_api::{ErrorCode, job as request, page};
+use millpond_core::id::Sequence;
+use millpond_core::job::limits::{JOBS_MAX, PAGE_BYTES};
+use millpond_core::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Relation, Selection};
+use millpond_core::time::Timestamp;
+use millpond_core::{JobCommand, JobOutcome};
+use serde_json::json;
+
+use super::{queue_of, read, submit};
+use crate::app::App;
+use crate::convert::job::{self, Object};
+use crate::convert::job_input;
+use crate::error::ApiError;
+use crate::extract::{Query, Target};
+use crate::handlers::{json, unexpected};
+use pages::{Filter, Pages};
+
+/// The most pages that one search examines before it returns what it has.
+const SEARCHED_PAGES_MAX: usize = 20;
+
+fn id_of(target: &Target<'_>) -> Result<JobId, ApiError> {
+    Ok(JobId(parse_uuid(target.raw("job")).map_err(|fault| fault.at("job", target.raw("job")))?))
+}
+
+async fn one(app: &App, target: &Target<'_>, queue: &str, id: JobId) -> Result<JobView, ApiError> {
+    let mut find = Find::default();
+    find.selection = Selection::Ids(vec![id]);
+    let found = submit(app, target, JobCommand::Find(queue.into(), find)).await?;
+    let missing =
+        || ApiError::new(ErrorCode::JobNotFound, format!("job {id} does not exist in queue {queue}"));
+    found.jobs().first().cloned().ok_or_else(missing)
+}
+
+pub(crate) async fn get(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let queue = queue_of(target)?;
+    Ok(json(job::job(&queue, &one(app, target, &queue, id_of(target)?).await?, true)))
+}
+
+/// Lists a job's parents, or its children.
+pub(crate) async fn related<const PARENTS: bool>(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let relation = if PARENTS { Relation::Parents } else { Relation::Children };
+    match submit(app, target, JobCommand::Related(queue_of(target)?, id_of(target)?, relation)).await? {
+        JobOutcome::Related(jobs) => {
+            let jobs: Vec<_> = jobs.iter().map(|(queue, id)| json!({ "queue": queue, "id": id })).collect();
+            Ok(json(json!({ "jobs": jobs }).to_string()))
+        }
+        other => Err(unexpected(&other)),
+    }
+}
+
+pub(crate) async fn find(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
+    let body = request::FIND.parse(&body)?;
+    let mut filter = Filter::new(&body)?;
+    filter.key = body.get("singleton_key").boxed();
+    let size = body.get("page_size").number().unwrap_or(PAGE_SIZE_DEFAULT as usize);
+    let scope = ["jobs", &*queue];
+    let after = match (
+        body.get("page_token").text().filter(|token| !token.is_empty()),
+        job_input::job_id(body.get("after")),
+    ) {
+        (Some(token), _) => {
+            Some(Sequence(page::read_token(&scope, token)?.parse().map_err(|_| page::refuse(token))?))
+        }
+        (None, Some(id)) => Some(one(app, target, &queue, id).await?.delivery.entered),
+        (None, None) => None,
+    };
+    let mut pages =
+        Pages::open(app, target, &queue, filter, job_input::states(body.get("states")), after).await?;
+    let (mut jobs, mut bytes) = (Vec::new(), 0);
+    for _ in 0..SEARCHED_PAGES_MAX {
+        if jobs.len() == size || bytes >= PAGE_BYTES {
+            break;
+        }
+        let Some(found) = pages.next(size - jobs.len()).await? else { break };
+        jobs.extend(
+            found.iter().map(|own| job::job(&queue, own, true)).inspect(|text| bytes += text.len() as u64),
+        );
+    }
+    let token = pages.cursor().map(|cursor| page::token(&scope, &cursor.to_string()));
+    Ok(json(Object::default().list("jobs", jobs).put("next_page_token", token.unwrap_or_default()).end()))
+}
+
+pub(crate) async fn purge(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
+    let states = job_input::states(request::PURGE.parse(&body)?.get("states"));
+    let mut pages = Pages::open(app, target, &queue, Filter::default(), states, None).await?;
+    let mut deleted = 0;
+    while let Some(count) = pages.purge().await? {
+        deleted += count;
+    }
+    Ok(json(json!({ "deleted_count": deleted }).to_string()))
+}
+
+pub(crate) async fn redrive(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
+    let body = request::REDRIVE.parse(&body)?;
+    let mut filter = Filter::new(&body)?;
+    filter.source_queue = body.get("source_queue").boxed();
+    filter.created_before = body.get("created_before").number().map(Timestamp::from_millis);
+    let limit = body.get("limit").number().unwrap_or(JOBS_MAX);
+    let mut redrive = Redrive::default();
+    (redrive.destination, redrive.validate_only) =
+        (body.get("destination").boxed(), body.get("validate_only").flag());
+    // A redriven job that fails again comes back at the end of this queue, and must not be redriven twice.
+    let began = app.engine.now();
+    let mut pages =
+        Pages::open(app, target, &queue, filter, vec![JobState::Created, JobState::Retry], None).await?;
+    let (mut destinations, mut moved, mut conflicts, mut unroutable) = (BTreeMap::<_, usize>::new(), 0, 0, 0);
+    while moved + conflicts < limit
+        && let Some(jobs) = pages.next((limit - moved - conflicts).min(JOBS_MAX)).await?
+    {
+        let is_old = |job: &&JobView| moved == 0 || job.delivery.sent_at <= began;
+        redrive.ids = jobs.iter().filter(is_old).map(|job| job.row.id).collect();
+        if redrive.ids.is_empty() {
+            continue;
+        }
+        let outcome = submit(app, target, JobCommand::Redrive(queue.clone(), redrive.clone())).await?;
+        let JobOutcome::Redriven(results) = outcome else { return Err(unexpected(&outcome)) };
+        for result in results {
+            match result {
+                Redriven::Moved(name) => {
+                    moved += 1;
+                    *destinations.entry(name).or_default() += 1;
+                }
+                Redriven::Conflict => conflicts += 1,
+                _ => unroutable += 1,
+            }
+        }
+    }
+    let destinations: Vec<_> =
+        destinations.iter().map(|(queue, count)| json!({ "queue": queue, "count": count })).collect();
+    let counts = Object::default().put("redriven_count", moved).put("conflict_count", conflicts);
+    Ok(json(counts.put("unroutable_count", unroutable).put("destinations", destinations).end()))
+}

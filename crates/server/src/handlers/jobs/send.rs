@@ -1,0 +1,96 @@
+//! Creates and edits jobs.
+
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::job as request;
+use millpond_core::job::SentJob;
+use millpond_core::{JobCommand, JobOutcome};
+use serde_json::{Map, Value};
+
+use super::{queue_of, read, submit};
+use crate::app::App;
+use crate::convert::job::{self, Object};
+use crate::convert::job_input;
+use crate::error::ApiError;
+use crate::extract::Target;
+use crate::handlers::{json, unexpected};
+
+async fn create(app: &App, target: &Target<'_>, command: JobCommand) -> Result<Vec<SentJob>, ApiError> {
+    match submit(app, target, command).await? {
+        JobOutcome::Sent(sent) => Ok(sent),
+        other => Err(unexpected(&other)),
+    }
+}
+
+fn results(sent: &[SentJob]) -> Response {
+    json(Object::default().list("results", sent.iter().map(job::sent)).end())
+}
+
+pub(crate) async fn send(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let jobs = request::SEND
+        .parse(&body)?
+        .get("jobs")
+        .items()
+        .iter()
+        .map(job_input::new_job)
+        .collect::<Result<_, _>>()?;
+    Ok(results(&create(app, target, JobCommand::Send(queue_of(target)?, jobs)).await?))
+}
+
+pub(crate) async fn publish(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::PUBLISH.parse(&body)?;
+    let (event, job) = (body.get("event").boxed().unwrap_or_default(), job_input::new_job(body.get("job"))?);
+    Ok(results(&create(app, target, JobCommand::Publish(event, Box::new(job))).await?))
+}
+
+pub(crate) async fn flow(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::FLOW.parse(&body)?;
+    let jobs = body.get("jobs").items();
+    let sent = create(app, target, JobCommand::Flow(job_input::flow(jobs)?)).await?;
+    let names = jobs.iter().filter_map(|job| job.get("ref").text()).map(str::to_owned);
+    let ids: Map<_, _> = names.zip(sent.iter().map(|job| Value::from(job.id.to_string()))).collect();
+    Ok(json(Object::default().put("ids", ids).end()))
+}
+
+pub(crate) async fn update(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let update = job_input::update(&request::UPDATE.parse(&body)?)?;
+    let (updated, sent) =
+        match submit(app, target, JobCommand::Update(queue_of(target)?, Box::new(update))).await? {
+            JobOutcome::Affected(ids, _) => (ids, Vec::new()),
+            JobOutcome::Sent(sent) => (Vec::new(), sent),
+            other => return Err(unexpected(&other)),
+        };
+    let inserted: Vec<_> = sent.iter().filter(|job| job.refusal.is_none()).map(|job| job.id).collect();
+    let refusal = sent.first().and_then(|job| job.refusal);
+    let object = Object::default()
+        .put("updated_count", updated.len())
+        .put("inserted_count", inserted.len())
+        .put("ids", serde_json::json!([updated, inserted].concat()))
+        .refusal(refusal);
+    Ok(json(object.end()))
+}

@@ -1,0 +1,99 @@
+//! Fetches and settles jobs. As with leases, jobs whose response does not reach the client return to their queue.
+
+use axum::body::Body;
+use axum::http::HeaderValue;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::response::Response;
+use millpond_api::job as request;
+use millpond_api::shape::Parsed;
+use millpond_core::job::JobAction;
+use millpond_core::{JobCommand, JobOutcome};
+
+use super::{queue_of, read, submit};
+use crate::app::App;
+use crate::convert::job::{self, Object};
+use crate::convert::job_input;
+use crate::delivery::{Deliveries, ReceiptBody};
+use crate::error::ApiError;
+use crate::extract::Target;
+use crate::handlers::{JSON, json, unexpected};
+use crate::request::Phases;
+
+pub(crate) async fn fetch(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
+    let fetch = job_input::fetch(&request::FETCH.parse(&body)?);
+    let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
+    Phases::may_wait(wait);
+    let answer = tokio::select! {
+        biased;
+        answer = app.submit_job(&target.environment, JobCommand::Fetch(queue.clone(), fetch)) => answer?,
+        () = shutdown.draining(), if !wait.is_zero() => return Ok(json(r#"{"jobs":[]}"#)),
+    };
+    let jobs = answer.outcome.jobs().iter().map(|own| job::job(&queue, own, metadata));
+    let text = Object::default().list("jobs", jobs).end();
+    let Some(receipt) = answer.receipt else { return Ok(json(text)) };
+    let deliveries = parts.extensions.get::<Deliveries>().cloned();
+    let mut response = Response::new(Body::new(ReceiptBody::new(text.into(), receipt, deliveries)));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
+    Ok(response)
+}
+
+async fn settle(
+    app: &App,
+    target: &Target<'_>,
+    body: &Parsed<'_>,
+    action: JobAction,
+) -> Result<Response, ApiError> {
+    match submit(app, target, JobCommand::Settle(queue_of(target)?, job_input::settle(body, action))).await? {
+        JobOutcome::Affected(ids, _) => Ok(json(serde_json::json!({ "ids": ids }).to_string())),
+        other => Err(unexpected(&other)),
+    }
+}
+
+pub(crate) async fn complete(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::COMPLETE.parse(&body)?;
+    let action =
+        if body.get("include_queued").flag() { JobAction::CompleteQueued } else { JobAction::Complete };
+    settle(app, target, &body, action).await
+}
+
+pub(crate) async fn fail(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::FAIL.parse(&body)?;
+    let action = if body.get("terminal").flag() { JobAction::FailTerminal } else { JobAction::Fail };
+    settle(app, target, &body, action).await
+}
+
+/// Defines the handlers of actions that take only a list of jobs.
+macro_rules! actions {
+    ($($name:ident => $action:ident),+) => {$(
+        pub(crate) async fn $name(
+            app: &App,
+            target: &Target<'_>,
+            parts: &Parts,
+            body: Body,
+        ) -> Result<Response, ApiError> {
+            let body = read(app, parts, body).await?;
+            settle(app, target, &request::TARGETS.parse(&body)?, JobAction::$action).await
+        }
+    )+};
+}
+
+actions!(cancel => Cancel, delete => Delete, release => Release, resume => Resume, retry => Retry, touch => Touch);

@@ -1,0 +1,123 @@
+//! The job API, on a clock that the tests move.
+
+mod bad_input;
+mod dead_letters;
+mod flows;
+mod plain_calls;
+mod policies;
+mod retries;
+mod schedules;
+mod search;
+mod statistics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millpond_engine::{Engine, EngineSettings};
+use millpond_test_stores::{TestStore, new_store};
+use serde_json::{Value, json};
+
+use crate::harness::{ManualClock, Reply, Server};
+
+const DAY: u64 = 86_400;
+
+/// A server with the job queue `q`.
+struct Jobs {
+    server: Server,
+    clock: Arc<ManualClock>,
+    store: TestStore,
+}
+
+impl Jobs {
+    async fn with(spec: Value) -> Self {
+        let jobs = Self::on(new_store(), Arc::default()).await;
+        jobs.create("q", spec).await;
+        jobs
+    }
+
+    async fn on(store: TestStore, clock: Arc<ManualClock>) -> Self {
+        let engine =
+            Engine::start_with_clock(EngineSettings::default(), Arc::new(store.clone()), clock.clone());
+        Self { server: Server::over(engine).await, clock, store }
+    }
+
+    /// Stops the server, and starts another on the same store `seconds` later.
+    async fn restart(self, seconds: u64) -> Self {
+        self.server.engine.shut_down().await;
+        self.clock.advance(Duration::from_secs(seconds));
+        Self::on(self.store, self.clock).await
+    }
+
+    async fn create(&self, queue: &str, spec: Value) {
+        self.server.post(&format!("/v1/jobQueues?queue_id={queue}"), spec).await.ok();
+    }
+
+    /// Moves the clock and waits for the work that has become due.
+    async fn pass(&self, seconds: u64) {
+        self.clock.advance(Duration::from_secs(seconds));
+        self.server.engine.nudge();
+        self.server.post("/v1/jobs:supervise", json!({})).await.ok();
+    }
+
+    async fn call_on(&self, queue: &str, verb: &str, body: Value) -> Reply {
+        self.server.post(&format!("/v1/jobQueues/{queue}:{verb}"), body).await
+    }
+
+    async fn call(&self, verb: &str, body: Value) -> Reply {
+        self.call_on("q", verb, body).await
+    }
+
+    async fn try_send(&self, job: Value) -> Value {
+        self.call("send", json!({ "jobs": [job] })).await.ok()["results"][0].clone()
+    }
+
+    async fn send(&self, job: Value) -> Value {
+        let result = self.try_send(job).await;
+        assert_eq!(result["created"], true, "{result}");
+        result["id"].clone()
+    }
+
+    /// Fetches up to 100 jobs and returns their payloads.
+    async fn fetch_with(&self, mut options: Value) -> Value {
+        options["max_jobs"] = json!(100);
+        field(&self.call("fetch", options).await.ok()["jobs"], "data")
+    }
+
+    async fn fetch(&self) -> Value {
+        self.fetch_with(json!({})).await
+    }
+
+    /// Applies a verb to one job and returns whether it was affected.
+    async fn settle(&self, verb: &str, id: &Value) -> bool {
+        self.call(verb, json!({ "jobs": [{ "id": id }] })).await.ok()["ids"] == json!([id])
+    }
+
+    async fn lookup(&self, id: &Value) -> Reply {
+        self.server.get(&format!("/v1/jobQueues/q/jobs/{}", id.as_str().expect("an ID"))).await
+    }
+
+    async fn get(&self, id: &Value) -> Value {
+        self.lookup(id).await.ok()
+    }
+
+    async fn all(&self, queue: &str) -> Value {
+        self.call_on(queue, "find", json!({})).await.ok()["jobs"].clone()
+    }
+
+    async fn status(&self) -> Value {
+        self.server.get("/v1/jobQueues/q").await.ok()["status"].clone()
+    }
+
+    async fn why(&self) -> Value {
+        self.server.get("/v1/queues/q:why").await.ok()["why"]["reason"].clone()
+    }
+}
+
+/// Returns one field of each item.
+fn field(list: &Value, name: &str) -> Value {
+    list.as_array().expect("a list").iter().map(|item| item[name].clone()).collect()
+}
+
+fn millis(time: &Value) -> i64 {
+    millpond_api::time::parse(time.as_str().expect("a time")).expect("a valid time")
+}

@@ -1,0 +1,41 @@
+//! Invalid requests name their field and store nothing.
+
+use serde_json::json;
+
+use super::Jobs;
+
+#[tokio::test]
+async fn one_invalid_job_rejects_the_whole_send() {
+    let jobs = Jobs::with(json!({})).await;
+    for (job, field) in [
+        (json!({ "retry_limit": -1 }), "jobs[1].retry_limit"),
+        (json!({ "expire_in": "0s" }), "jobs[1].expire_in"),
+        (json!({ "priority": 1.5 }), "jobs[1].priority"),
+        (json!({ "id": "7" }), "jobs[1].id"),
+        (json!({ "retryLimit": 1 }), "jobs[1].retryLimit"),
+        (json!({ "data": "x".repeat(4 << 20) }), "jobs[1].data"),
+        (json!({ "group": { "tier": "a" } }), "jobs[1].group.id"),
+        (json!({ "singleton_key": "a\u{0}" }), "singleton_key"),
+        (json!({ "dead_letter": "missing" }), "dead_letter"),
+        (json!({ "debounce": true }), "debounce"),
+        (json!({ "start_at": "9999-01-01T00:00:00Z" }), "start_at"),
+        (json!({ "start_at": "2030-01-01T00:00:00Z", "delay": "1s" }), "delay"),
+    ] {
+        assert_eq!(jobs.call("send", json!({ "jobs": [{}, job] })).await.json()["field"], field);
+    }
+    assert_eq!(jobs.status().await["total_count"], 0);
+}
+
+#[tokio::test]
+async fn an_invalid_schedule_is_rejected() {
+    let jobs = Jobs::with(json!({})).await;
+    for (schedule, field) in [
+        (json!({ "expression": "61 * * * *" }), "expression"),
+        (json!({ "expression": "DTSTART:20200101T000000Z\nRRULE:FREQ=DAILY;COUNT=1" }), "expression"),
+        (json!({ "expression": "* * * * *", "time_zone": "Mars/Olympus" }), "time_zone"),
+        (json!({ "expression": "* * * * *", "job": { "data": "x".repeat(256 << 10) } }), "job.data"),
+    ] {
+        assert_eq!(jobs.call("schedule", schedule).await.json()["field"], field);
+    }
+    assert_eq!(jobs.server.get("/v1/jobSchedules").await.ok()["schedules"], json!([]));
+}
