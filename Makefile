@@ -12,12 +12,12 @@ run:
 	@scripts/first-minute $(LISTEN)
 	@exec target/release/millpond serve --listen $(LISTEN) --data-dir $(DATA_DIR)
 
-# Writes the release archive and its checksum to dist/.
+# Writes the release archive, the npm archives and their checksums to dist/. Needs Node.
 dist:
 	cargo build --release --locked --package millpond-cli
 	scripts/dist "$${CARGO_TARGET_DIR:-target}/release/millpond"
 
-# Lints and all tests except those of the real binary.
+# Lints and all tests except those of the real binary and the SDK.
 check:
 	@scripts/parts check
 

@@ -68,15 +68,20 @@ export class Attempt {
       this.#running = false
       clearTimeout(timeout)
       clearInterval(heartbeat)
-      if (outcomes === 'release') await settings.queue.release(this.#jobs).catch((error) => settings.report(error))
-      else await Promise.all(outcomes.map((outcome, index) => this.#settle(jobs[index] as ActiveJob, outcome)))
+      if (outcomes === 'release')
+        await settings.queue.release(this.#jobs).catch((error) => settings.report(error))
+      else
+        await Promise.all(outcomes.map((outcome, index) => this.#settle(jobs[index] as ActiveJob, outcome)))
     })
   }
 
   /** Aborts a handler that is still running and returns its jobs to the queue. */
   abandon(): void {
     this.#abandoned = true
-    this.#abort(new MillpondError('worker_stopped', 'the worker stopped before the handler finished'), 'release')
+    this.#abort(
+      new MillpondError('worker_stopped', 'the worker stopped before the handler finished'),
+      'release'
+    )
   }
 
   #abort(reason: MillpondError, outcomes: Outcomes | 'release'): void {
@@ -100,19 +105,24 @@ export class Attempt {
     const active = new Set(await this.#settings.queue.touch(this.#jobs))
     this.#jobs = this.#jobs.filter((job) => active.has(job.id))
     if (this.#jobs.length > 0) return
-    this.#abort(new MillpondError('lease_lost', 'the job expired, or was cancelled, deleted or settled elsewhere'), [])
+    this.#abort(
+      new MillpondError('lease_lost', 'the job expired, or was cancelled, deleted or settled elsewhere'),
+      []
+    )
   }
 
   async #settle(job: ActiveJob, outcome: PromiseSettledResult<unknown>): Promise<void> {
     const reason: unknown = outcome.status === 'rejected' ? outcome.reason : undefined
-    const verb = outcome.status === 'fulfilled' ? 'complete' : reason instanceof TerminalError ? 'terminal' : 'fail'
+    const verb =
+      outcome.status === 'fulfilled' ? 'complete' : reason instanceof TerminalError ? 'terminal' : 'fail'
     try {
       await this.#store(job, verb, outcome.status === 'fulfilled' ? outcome.value : storedError(reason))
     } catch (error) {
       this.#settings.report(error)
       // An output that is too large or not JSON must not make a finished job run again.
       const invalidOutput = !(error instanceof MillpondError) || error.status === 400 || error.status === 413
-      if (invalidOutput) await this.#store(job, verb, undefined).catch((error) => this.#settings.report(error))
+      if (invalidOutput)
+        await this.#store(job, verb, undefined).catch((error) => this.#settings.report(error))
     }
   }
 
@@ -133,5 +143,7 @@ export class Attempt {
 }
 
 function storedError(reason: unknown): unknown {
-  return typeof reason === 'object' && reason !== null ? serializeError(reason) : { message: messageOf(reason) }
+  return typeof reason === 'object' && reason !== null
+    ? serializeError(reason)
+    : { message: messageOf(reason) }
 }

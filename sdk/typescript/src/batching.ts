@@ -45,7 +45,8 @@ export class JobBatcher {
   async sendAll(queue: string, jobs: readonly JobInput[]): Promise<SendResult[]> {
     const rest = jobs.map(newJob)
     const results: SendResult[] = []
-    while (rest.length > 0) results.push(...(await this.#postSend(queue, rest.splice(0, countThatFits(rest)))))
+    while (rest.length > 0)
+      results.push(...(await this.#postSend(queue, rest.splice(0, countThatFits(rest)))))
     return results
   }
 
@@ -92,7 +93,7 @@ function reference(job: FencedJob): Item {
   return { id: String(job.id).toLowerCase(), json: JSON.stringify(job) }
 }
 
-/** Returns how many leading items fit into one request; at least one, so that the server reports an oversized job. */
+/** Returns how many leading items fit into a request: at least one, so the server reports an oversized job. */
 function countThatFits(items: readonly Item[]): number {
   if (items.length === 1) return 1
   let bytes = '{"jobs":[]}'.length
@@ -144,7 +145,10 @@ class Coalescer<I extends Item, Result> {
 
   async #submit(queue: string, calls: Call<I, Result>[]): Promise<void> {
     try {
-      const results = await this.#post(queue, calls.map((call) => call.item))
+      const results = await this.#post(
+        queue,
+        calls.map((call) => call.item)
+      )
       calls.forEach((call, index) => call.resolve(results[index] as Result))
     } catch (error) {
       if (calls.length > 1 && mayConcernOneJob(error)) {

@@ -59,14 +59,17 @@ export class Millpond {
   /** Sends up to 1,000 jobs that depend on each other, all or none. Returns their IDs by `ref`. */
   async flow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<Record<Ref, string>> {
     // The keys of the response are the caller's refs, so it bypasses the conversion of names.
-    const request = this.#connection.request<{ ids: Record<Ref, string> }>('POST', '/jobs:flow', { body: toWire({ jobs }) })
+    const request = this.#connection.request<{ ids: Record<Ref, string> }>('POST', '/jobs:flow', {
+      body: toWire({ jobs })
+    })
     return (await request.catch(rethrowWithClientField)).ids
   }
 
   /** Sends a job to every queue that subscribes to `event`, in one commit. */
   async publish(event: string, data?: unknown, options: T.SendOptions = {}): Promise<T.PublishResult[]> {
     const request = { body: { event, job: { ...options, data } }, fieldPrefix: /^job\./ }
-    return (await call<{ results: T.PublishResult[] }>(this.#connection, 'POST', '/jobs:publish', request)).results
+    return (await call<{ results: T.PublishResult[] }>(this.#connection, 'POST', '/jobs:publish', request))
+      .results
   }
 
   /** Waits until the server has done all work that is due: expiry, retention and schedules. */

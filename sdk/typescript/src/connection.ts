@@ -51,7 +51,7 @@ export interface ConnectOptions {
   database?: string | DatabaseConfig
   /** PostgreSQL schema of the attached server. Default: `millpond`. */
   databaseSchema?: string
-  /** Receives events that need no action, such as a restart of the attached server. Default: a process warning. */
+  /** Called when the attached server crashes or cannot be restarted. Default: a process warning. */
   onWarning?: (message: string, data: Record<string, unknown>) => void
 }
 
@@ -92,7 +92,9 @@ export async function connect(options: ConnectOptions = {}): Promise<Connection>
   }
   const apiKey = options.apiKey ?? (process.env.MILLPOND_API_KEY || undefined)
   if (apiKey !== undefined && !/^[!-~]+$/.test(apiKey)) {
-    throw new MillpondError('invalid_field', 'apiKey must be printable ASCII without spaces', { field: 'apiKey' })
+    throw new MillpondError('invalid_field', 'apiKey must be printable ASCII without spaces', {
+      field: 'apiKey'
+    })
   }
   const url = options.url ?? (process.env.MILLPOND_URL || undefined)
   if (options.databaseSchema !== undefined && options.database === undefined) {
@@ -101,7 +103,13 @@ export async function connect(options: ConnectOptions = {}): Promise<Connection>
   if (url === undefined && (options.database !== undefined || options.dataDir !== undefined)) {
     // Imported here so that clients of a separate server do not load node-postgres.
     const attachment = await (await import('./attached/index.js')).attach(options)
-    return new HttpConnection(new Transport('http://localhost', attachment.server), '', environment, apiKey, attachment)
+    return new HttpConnection(
+      new Transport('http://localhost', attachment.server),
+      '',
+      environment,
+      apiKey,
+      attachment
+    )
   }
   const { origin, pathname } = parseUrl(url ?? DEFAULT_URL)
   const base = pathname.replace(/\/+$/, '')
@@ -135,7 +143,13 @@ class HttpConnection implements Connection {
   readonly #jsonHeaders: Record<string, string>
   #closing: Promise<void> | undefined
 
-  constructor(transport: Transport, base: string, environment?: string, apiKey?: string, attachment?: Attachment) {
+  constructor(
+    transport: Transport,
+    base: string,
+    environment?: string,
+    apiKey?: string,
+    attachment?: Attachment
+  ) {
     this.environment = environment
     this.attached = attachment !== undefined
     this.#attachment = attachment
@@ -193,7 +207,9 @@ class HttpConnection implements Connection {
           throw uncertain ? Object.assign(error, { effect: 'unknown' }) : error
         }
         const pause = error.status === 429 ? (error.retryAfterMs ?? delay) : delay
-        await sleep(Math.min(pause, RETRY_FOR_MS) * (1 + Math.random() / 2), undefined, { signal }).catch(() => {})
+        await sleep(Math.min(pause, RETRY_FOR_MS) * (1 + Math.random() / 2), undefined, { signal }).catch(
+          () => {}
+        )
       }
     }
   }

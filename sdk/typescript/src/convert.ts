@@ -10,7 +10,16 @@ import { invalidField, MillpondError } from './errors.js'
 const VERBATIM = new Set(['data', 'output', 'annotations', 'tiers', 'extensions'])
 const TIME = /^(time|.*_time|start_at|keep_until|since|until)$/
 const DURATIONS = new Set([
-  ...['retry_delay', 'retry_delay_max', 'expire_in', 'retention', 'delete_after', 'heartbeat', 'delay', 'throttle'],
+  ...[
+    'retry_delay',
+    'retry_delay_max',
+    'expire_in',
+    'retention',
+    'delete_after',
+    'heartbeat',
+    'delay',
+    'throttle'
+  ],
   ...['wait', 'grace', 'min_interval', 'look_back', 'bucket', 'statistics_retention'],
   ...['visibility_timeout', 'max_wait', 'ttl', 'initial', 'max']
 ])
@@ -35,7 +44,9 @@ export function toWire<Body = Record<string, unknown>>(options: object): Body {
     if (snake.endsWith('_ms') && DURATIONS.has(snake.slice(0, -3))) {
       body[snake.slice(0, -3)] = value === null ? null : duration(name, value)
     } else if (DURATIONS.has(snake)) {
-      throw new MillpondError('unknown_field', `${name} is not an option; pass ${name}Ms in milliseconds`, { field: name })
+      throw new MillpondError('unknown_field', `${name} is not an option; pass ${name}Ms in milliseconds`, {
+        field: name
+      })
     } else {
       body[snake] = VERBATIM.has(name) ? value : valueToWire(name, value)
     }
@@ -58,7 +69,8 @@ function valueToWire(name: string, value: unknown): unknown {
   }
   if (Array.isArray(value)) return value.map((item) => valueToWire(name, item))
   if (typeof value === 'object' && value !== null) return toWire(value)
-  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return value
+  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value))
+    return value
   throw invalidField(name, value, 'a string, a finite number, a boolean or a date')
 }
 
@@ -86,7 +98,12 @@ function clientField(key: string): Field {
 
 /** Rethrows an error with the client's name for its field, without the part of the path that matches `prefix`. */
 export function rethrowWithClientField(error: unknown, prefix = /^/): never {
-  if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined) throw error
+  if (!(error instanceof MillpondError) || error.status === undefined || error.field === undefined)
+    throw error
   const field = error.field.replace(prefix, '').replace(/\w+/g, (key) => clientField(key).name)
-  throw new MillpondError(error.code, error.message.replace(error.field, () => field), { ...error, field })
+  throw new MillpondError(
+    error.code,
+    error.message.replace(error.field, () => field),
+    { ...error, field }
+  )
 }

@@ -60,10 +60,13 @@ export function invalidField(field: string, value: unknown, expected: string, li
 /** Throws unless `options` is an object with only the `known` fields. */
 export function refuseUnknown(options: object, known: readonly string[]): void {
   // Only the type is shown, because a connection string passed by mistake contains a password.
-  if (typeof options !== 'object' || options === null) throw invalidField('typeof options', typeof options, 'an object')
+  if (typeof options !== 'object' || options === null)
+    throw invalidField('typeof options', typeof options, 'an object')
   const field = Object.keys(options).find((name) => !known.includes(name))
   if (field === undefined) return
-  throw new MillpondError('unknown_field', `${field} is not an option; known options: ${known.join(', ')}`, { field })
+  throw new MillpondError('unknown_field', `${field} is not an option; known options: ${known.join(', ')}`, {
+    field
+  })
 }
 
 /** Returns whether `error` is a {@link MillpondError} with this code. */

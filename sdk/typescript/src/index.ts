@@ -4,7 +4,21 @@ export type { ConnectOptions, DatabaseConfig } from './connection.js'
 export { MillpondError, type Effect } from './errors.js'
 export { newJobId } from './ids.js'
 export { JobQueue } from './job-queue.js'
-export { Queue, type Lease, type LeaseOptions, type Message, type MessageOptions, type QueueOptions } from './queue.js'
+export {
+  Queue,
+  type Lease,
+  type LeaseOptions,
+  type Message,
+  type MessageOptions,
+  type QueueOptions
+} from './queue.js'
 export type * from './types.js'
 export { Worker } from './worker.js'
-export type { BatchHandler, BatchWorkerOptions, Handler, HandlerContext, StopOptions, WorkerOptions } from './worker.js'
+export type {
+  BatchHandler,
+  BatchWorkerOptions,
+  Handler,
+  HandlerContext,
+  StopOptions,
+  WorkerOptions
+} from './worker.js'

@@ -8,7 +8,13 @@ import { hasCode, invalidField } from './errors.js'
 import { jobQueuePath, segment } from './paths.js'
 import type * as T from './types.js'
 import { JOBS_PER_REQUEST, type JobInput, type SettleVerb } from './wire.js'
-import { Worker, type BatchHandler, type BatchWorkerOptions, type Handler, type WorkerOptions } from './worker.js'
+import {
+  Worker,
+  type BatchHandler,
+  type BatchWorkerOptions,
+  type Handler,
+  type WorkerOptions
+} from './worker.js'
 
 /** What the handles of one client share. */
 export interface Session {
@@ -49,7 +55,11 @@ export class JobQueue<Data = unknown, Output = unknown> {
     const { policy, ...changes } = options
     const existing = await this.get()
     if (policy !== undefined && policy !== existing.spec.policy) {
-      throw invalidField('policy', policy, `${existing.spec.policy}, the policy of the existing queue ${this.name}`)
+      throw invalidField(
+        'policy',
+        policy,
+        `${existing.spec.policy}, the policy of the existing queue ${this.name}`
+      )
     }
     return Object.keys(changes).length > 0 ? this.update(changes) : existing
   }
@@ -71,11 +81,17 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Stops delivery. Sends and active jobs continue. */
   async pause(): Promise<void> {
-    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:pause`, { body: {}, idempotent: true })
+    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:pause`, {
+      body: {},
+      idempotent: true
+    })
   }
 
   async resume(): Promise<void> {
-    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:resume`, { body: {}, idempotent: true })
+    await this.#connection.request('POST', `/queues/${segment('queue', this.name)}:resume`, {
+      body: {},
+      idempotent: true
+    })
   }
 
   /** Sends one job. Concurrent sends to a queue share requests and are stored in the order of the calls. */

@@ -53,7 +53,11 @@ export class Transport {
     this.#connector = attached
       ? (options, done) => buildConnector({ socketPath: attached.socketPath })(options, done)
       : buildConnector({})
-    this.#shared = new Pool(origin, { ...this.#options, connect: this.#connector, connections: SHARED_CONNECTIONS })
+    this.#shared = new Pool(origin, {
+      ...this.#options,
+      connect: this.#connector,
+      connections: SHARED_CONNECTIONS
+    })
   }
 
   /** Rejects with `unreachable` if the request was not sent, and with `connection_lost` if it may have been. */
@@ -109,7 +113,11 @@ export class Transport {
     return connection
   }
 
-  #dispatch(dispatcher: Dispatcher, request: Request, onSend?: (abort: () => void) => void): Promise<Response> {
+  #dispatch(
+    dispatcher: Dispatcher,
+    request: Request,
+    onSend?: (abort: () => void) => void
+  ): Promise<Response> {
     return new Promise((resolve, reject) => {
       const chunks: Buffer[] = []
       let status = 0

@@ -64,7 +64,12 @@ export interface NewJob<Data> extends SendOptions {
 /** The outcome of a send. A refusal is a result, not an error. */
 export type SendResult =
   | { created: true; id: string }
-  | { created: false; id: string; reason: RefusalReason; /** The job that caused the refusal. */ existingId?: string }
+  | {
+      created: false
+      id: string
+      reason: RefusalReason
+      /** The job that caused the refusal. */ existingId?: string
+    }
 
 export type PublishResult = SendResult & { queue: string }
 
@@ -98,7 +103,9 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   /** The result of a completed job, or the error of the last failed attempt. */
   output?: Output | StoredError
   /** The original of a job in a dead-letter queue. */
-  source?: { queue: string; id: string; rootId: string; createTime: Date; retryCount: number; output?: unknown }
+  source?: { queue: string; id: string; createTime: Date; retryCount: number; output?: unknown }
+  /** The first job in a chain of dead letters and redrives. */
+  rootId?: string
 }
 
 /** A serialized error. A `Worker` stores `name`, `message`, `stack` and the error's own properties. */
@@ -150,6 +157,7 @@ export interface JobQueueInfo {
     cancelledCount: number
     failedCount: number
     totalCount: number
+    readyOldestSeconds: number
     paused: boolean
     backlogWarning: boolean
     activeKeys?: string[]
@@ -193,7 +201,9 @@ export interface FindOptions {
   pageSize?: number
 }
 
-export type UpdateTarget = ({ id: string } | { singletonKey: string; match?: 'newest' | 'oldest' | 'all' }) & {
+export type UpdateTarget = (
+  { id: string } | { singletonKey: string; match?: 'newest' | 'oldest' | 'all' }
+) & {
   /** Send a job if none matches. */
   upsert?: boolean
 }
@@ -299,6 +309,7 @@ export interface Sample {
   failedCount: number
   totalCount: number
   readyOldestSeconds: number
+  backlogWarning: boolean
   createdDelta: number
   completedDelta: number
   failedDelta: number

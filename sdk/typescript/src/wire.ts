@@ -74,7 +74,6 @@ export interface FetchedJob {
 export interface JobSource {
   queue: string
   id: string
-  root_id: string
   create_time: Time
   retry_count: number
   output?: unknown
@@ -96,6 +95,7 @@ export interface Job extends FetchedJob, StoredOptions {
   pending_dependencies: number
   output?: unknown
   source?: JobSource
+  root_id?: string
 }
 
 export interface QueueInput extends Options {
@@ -114,6 +114,7 @@ export interface QueueStatus {
   cancelled_count: number
   failed_count: number
   total_count: number
+  ready_oldest_seconds: number
   paused: boolean
   backlog_warning: boolean
   active_keys?: string[]
@@ -141,6 +142,7 @@ export interface Sample {
   failed_count: number
   total_count: number
   ready_oldest_seconds: number
+  backlog_warning: boolean
   created_delta: number
   completed_delta: number
   failed_delta: number

@@ -28,7 +28,10 @@ export interface HandlerContext {
 }
 
 /** Returning completes the job with that output; throwing fails the attempt and stores the error. */
-export type Handler<Data, Output> = (job: ActiveJob<Data>, context: HandlerContext) => Output | Promise<Output>
+export type Handler<Data, Output> = (
+  job: ActiveJob<Data>,
+  context: HandlerContext
+) => Output | Promise<Output>
 
 /**
  * Returning nothing completes all jobs, and throwing fails all. To settle each job separately, return one result
@@ -77,7 +80,12 @@ export class Worker {
   #wake: (() => void) | undefined
 
   /** @internal */
-  static async forJobs<Data>(session: Session, queue: Source, handler: Handler<Data, unknown>, options: WorkerOptions) {
+  static async forJobs<Data>(
+    session: Session,
+    queue: Source,
+    handler: Handler<Data, unknown>,
+    options: WorkerOptions
+  ) {
     refuseUnknown(options, OPTIONS)
     checkFunction('handler', handler)
     const worker = new Worker(session, queue, { ...options, batchSize: 1 }, async ([job], signal) => [
@@ -102,7 +110,12 @@ export class Worker {
     return worker.#started.then(() => worker)
   }
 
-  private constructor(session: Session, queue: Source, options: BatchWorkerOptions, handle: AttemptSettings['handle']) {
+  private constructor(
+    session: Session,
+    queue: Source,
+    options: BatchWorkerOptions,
+    handle: AttemptSettings['handle']
+  ) {
     const { concurrency = 1, batchSize, timeoutMs = TIMER_MAX_MS, signal, onError, ...filter } = options
     this.#freeSlots = checkInteger('concurrency', concurrency, 1, CONCURRENCY_MAX)
     this.#batchSize = checkInteger('batchSize', batchSize, 1, JOBS_PER_REQUEST)
@@ -111,7 +124,9 @@ export class Worker {
     signal?.throwIfAborted()
     // Deferred, so that a listener that throws does not end the worker.
     const report = (error: unknown) =>
-      queueMicrotask(() => onError ? onError(error) : process.emitWarning(`worker of ${queue.name}: ${messageOf(error)}`))
+      queueMicrotask(() =>
+        onError ? onError(error) : process.emitWarning(`worker of ${queue.name}: ${messageOf(error)}`)
+      )
     this.#queue = queue
     this.#filter = filter
     this.#settings = { queue, batcher: session.batcher, handle, timeoutMs, report }
@@ -121,10 +136,15 @@ export class Worker {
     session.workers.add(this)
     // The first fetch does not wait, so a missing queue or an invalid filter fails the start.
     this.#started = this.#fetch(0)
-    this.stopped = this.#started.then(() => this.#run(), () => {}).finally(() => {
-      signal?.removeEventListener('abort', stop)
-      session.workers.delete(this)
-    })
+    this.stopped = this.#started
+      .then(
+        () => this.#run(),
+        () => {}
+      )
+      .finally(() => {
+        signal?.removeEventListener('abort', stop)
+        session.workers.delete(this)
+      })
   }
 
   /** Stops fetching and waits for running handlers. A later call can shorten the wait. */
@@ -160,7 +180,8 @@ export class Worker {
 
   async #fetch(waitMs: number): Promise<void> {
     const { signal } = this.#stopping
-    const maxJobs = Math.min(this.#freeSlots, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
+    const maxJobs =
+      Math.min(this.#freeSlots, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
     const jobs = await this.#queue.fetch({ ...this.#filter, maxJobs, waitMs, graceMs: GRACE_MS, signal })
     while (jobs.length > 0 && !signal.aborted) this.#begin(jobs.splice(0, this.#batchSize))
     await this.#queue.release(jobs)
@@ -189,7 +210,9 @@ function checkFunction(field: string, value: unknown): void {
 }
 
 function checkOutcomes(result: void | Outcomes, count: number): void | Outcomes {
-  const valid = (outcome?: { status?: string }) => outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
-  if (result === undefined || (Array.isArray(result) && result.length === count && result.every(valid))) return result
+  const valid = (outcome?: { status?: string }) =>
+    outcome?.status === 'fulfilled' || outcome?.status === 'rejected'
+  if (result === undefined || (Array.isArray(result) && result.length === count && result.every(valid)))
+    return result
   throw invalidField("the handler's result", result, `undefined or ${count} results of Promise.allSettled`)
 }

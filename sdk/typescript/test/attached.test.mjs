@@ -1,7 +1,16 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, existsSync, readdirSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync
+} from 'node:fs'
 import { join } from 'node:path'
 import { after, before, beforeEach, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -21,7 +30,9 @@ async function connect(t, options) {
 
 async function startHolder(t, options) {
   const script = join(import.meta.dirname, 'support/holder.mjs')
-  const holder = spawn(process.execPath, [script, JSON.stringify(options)], { stdio: ['pipe', 'pipe', 'inherit'] })
+  const holder = spawn(process.execPath, [script, JSON.stringify(options)], {
+    stdio: ['pipe', 'pipe', 'inherit']
+  })
   t.after(() => holder.kill('SIGKILL'))
   const [line] = await Promise.race([once(holder.stdout, 'data'), once(holder, 'exit')])
   assert.equal(String(line), 'connected\n')
@@ -30,7 +41,10 @@ async function startHolder(t, options) {
 
 /** Returns the process IDs of the attached servers that are children of a process. */
 function serversOf({ pid }) {
-  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').split(' ').filter(Boolean).map(Number)
+  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
+    .split(' ')
+    .filter(Boolean)
+    .map(Number)
   return children.filter((child) => commandLine(child) === `${binary} serve --attached`)
 }
 
@@ -45,7 +59,9 @@ function commandLine(pid) {
 
 function sockets() {
   const directory = process.env.MILLPOND_SOCKET_DIR
-  return readdirSync(directory).filter((name) => name.endsWith('.sock')).map((name) => join(directory, name))
+  return readdirSync(directory)
+    .filter((name) => name.endsWith('.sock'))
+    .map((name) => join(directory, name))
 }
 
 function setVariable(t, name, value) {
@@ -97,7 +113,10 @@ describe('an attached server', () => {
 
     test(`on ${name} is restarted with a warning when it crashes`, async (t) => {
       const warnings = []
-      const millpond = await connect(t, { ...(await newStore()), onWarning: (_, data) => warnings.push(data) })
+      const millpond = await connect(t, {
+        ...(await newStore()),
+        onWarning: (_, data) => warnings.push(data)
+      })
       const { queue, leased } = await leaseOne(millpond)
       const [pid] = serversOf(process)
       process.kill(pid, 'SIGKILL')
@@ -155,6 +174,21 @@ describe('an attached server', () => {
     assert.deepEqual([serversOf(process), sockets()], [[], []])
   })
 
+  test('waits for the previous server to exit instead of failing to open its store', async (t) => {
+    const socket = join(temporaryDirectory(), 'x.sock')
+    const settings = `${JSON.stringify({ socket, data_dir: temporaryDirectory() })}\n`
+    let previous
+    for (let round = 0; round < 8; round++) {
+      previous?.stdin.end()
+      await eventually('the previous server stops listening', () => !existsSync(socket))
+      const server = spawn(binary, ['serve', '--attached'])
+      t.after(() => server.kill('SIGKILL'))
+      server.stdin.write(settings)
+      assert.deepEqual(JSON.parse(await once(server.stdout, 'data')), { status: 'listening' })
+      previous = server
+    }
+  })
+
   test('is restarted when its socket file is deleted', async (t) => {
     const millpond = await connect(t, { dataDir: temporaryDirectory() })
     rmSync(sockets()[0])
@@ -184,19 +218,33 @@ describe('an attached server', () => {
   test('takes node-postgres settings, verifies TLS, and keeps the password out of its environment', async (t) => {
     const account = unprivileged()
     const file = (name) => join(account.cwd, name)
-    const request = 'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key -out cert'
-    const extensions = ['subjectAltName=DNS:localhost', 'basicConstraints=CA:FALSE'].flatMap((text) => ['-addext', text])
+    const request =
+      'req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=localhost -keyout key -out cert'
+    const extensions = ['subjectAltName=DNS:localhost', 'basicConstraints=CA:FALSE'].flatMap((text) => [
+      '-addext',
+      text
+    ])
     execFileSync('openssl', [...request.split(' '), ...extensions], { ...account, stdio: 'ignore' })
     writeFileSync(file('hba'), 'host all postgres all trust\nhostssl all all all scram-sha-256\n')
-    const secure = await startPostgres({ ssl: 'on', ssl_cert_file: file('cert'), ssl_key_file: file('key'), hba_file: file('hba') })
+    const secure = await startPostgres({
+      ssl: 'on',
+      ssl_cert_file: file('cert'),
+      ssl_key_file: file('key'),
+      hba_file: file('hba')
+    })
     const password = "it's a \\ pass=word"
-    await query(secure.url, `create role app login password $$${password}$$; grant create on database postgres to app`)
+    await query(
+      secure.url,
+      `create role app login password $$${password}$$; grant create on database postgres to app`
+    )
     const database = { host: 'localhost', port: secure.port, user: 'app', password, database: 'postgres' }
     try {
       for (const ssl of [{ ca: readFileSync(file('cert')) }, { rejectUnauthorized: false }]) {
         const millpond = await connect(t, { database: { ...database, ssl } })
         assert.ok(!readFileSync(`/proc/${serversOf(process)[0]}/environ`, 'utf8').includes(password))
-        await assert.rejects(Millpond.connect({ database: { ...database, ssl, password: 'wrong' } }), { code: '28P01' })
+        await assert.rejects(Millpond.connect({ database: { ...database, ssl, password: 'wrong' } }), {
+          code: '28P01'
+        })
         await millpond.close()
       }
       await assert.rejects(Millpond.connect({ database: { ...database, ssl: true } }), /certificate/)
@@ -223,8 +271,14 @@ describe('an attached server', () => {
   test('is refused with too few connections or a password function', async () => {
     await query(postgres.url, 'create role limited login connection limit 5')
     const database = postgres.url.replace('postgres@', 'limited@')
-    await assertRefused({ database }, /needs 12 database connections and 5 are free: raise the connection limit of the role/)
-    await assertRefused({ database: { host: '127.0.0.1', port: postgres.port, password: () => 'x' } }, /password is a function/)
+    await assertRefused(
+      { database },
+      /needs 12 database connections and 5 are free: raise the connection limit of the role/
+    )
+    await assertRefused(
+      { database: { host: '127.0.0.1', port: postgres.port, password: () => 'x' } },
+      /password is a function/
+    )
     await assert.rejects(Millpond.connect({ database, dataDir: temporaryDirectory() }), { field: 'dataDir' })
   })
 
@@ -243,7 +297,11 @@ describe('an attached server', () => {
   })
 
   test('is refused, by the SDK and by the binary, in a socket directory that is not private', async () => {
-    const [open, link, dataDir] = [temporaryDirectory(), join(temporaryDirectory(), 'link'), temporaryDirectory()]
+    const [open, link, dataDir] = [
+      temporaryDirectory(),
+      join(temporaryDirectory(), 'link'),
+      temporaryDirectory()
+    ]
     chmodSync(open, 0o755)
     symlinkSync(temporaryDirectory(), link)
     // Only root can create a directory that another user owns.

@@ -24,7 +24,8 @@ test('job IDs are ascending UUIDv7s, even if the clock stands still or steps bac
   t.mock.method(Date, 'now', () => (calls++ < 5000 ? now : now - 1000))
   const ids = Array.from({ length: 10_000 }, newJobId)
   assert.deepEqual([...new Set(ids)].sort(), ids)
-  for (const id of ids) assert.match(id, /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/)
+  for (const id of ids)
+    assert.match(id, /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/)
   assert.equal(parseInt(ids[0].replace('-', '').slice(0, 12), 16), now)
 })
 
@@ -47,11 +48,18 @@ test('invalid settings are refused by name, without showing a password', async (
 test('an unreachable url fails the connect and does not fall back to an attached server', async (t) => {
   const { url, server } = await startMock(t, () => ({}))
   await once(server.close(), 'close')
-  await assert.rejects(connect({ url, dataDir: '/dev/null/data' }), { code: 'unreachable', message: /millpond serve/ })
+  await assert.rejects(connect({ url, dataDir: '/dev/null/data' }), {
+    code: 'unreachable',
+    message: /millpond serve/
+  })
 })
 
 test('any call is retried after a failure that stored nothing', async (t) => {
-  const failures = [[503, 'shutting_down'], [429, 'server_overloaded'], [503, 'storage_unavailable']]
+  const failures = [
+    [503, 'shutting_down'],
+    [429, 'server_overloaded'],
+    [503, 'storage_unavailable']
+  ]
   const { connection, requests } = await connectToMock(t, (_, response) =>
     failures.length > 0 ? problem(response, ...failures.shift()) : { done: true }
   )
@@ -65,7 +73,9 @@ for (const [code, fail] of Object.entries({
   unexpected_response: (response) => void response.writeHead(502).end('<html>')
 })) {
   test(`after ${code}, only an idempotent call is repeated`, async (t) => {
-    const { connection, requests } = await connectToMock(t, (_, response) => (requests.length < 3 ? fail(response) : {}))
+    const { connection, requests } = await connectToMock(t, (_, response) =>
+      requests.length < 3 ? fail(response) : {}
+    )
     await assert.rejects(connection.request('POST', '/x', { body: {} }), { code, effect: 'unknown' })
     assert.equal(requests.length, 1)
     await connection.request('POST', '/x', { body: {}, idempotent: true })
@@ -75,8 +85,15 @@ for (const [code, fail] of Object.entries({
 
 test('a quota error reaches the caller at once, with its fields', async (t) => {
   const fields = { field: 'jobs', value: '11', limit: '10' }
-  const { connection, requests } = await connectToMock(t, (_, response) => problem(response, 429, 'message_limit', fields))
-  await assert.rejects(connection.request('GET', '/x'), { code: 'message_limit', status: 429, retryable: true, ...fields })
+  const { connection, requests } = await connectToMock(t, (_, response) =>
+    problem(response, 429, 'message_limit', fields)
+  )
+  await assert.rejects(connection.request('GET', '/x'), {
+    code: 'message_limit',
+    status: 429,
+    retryable: true,
+    ...fields
+  })
   assert.equal(requests.length, 1)
 })
 
@@ -87,7 +104,8 @@ test('a cancelled call rejects with the reason, unless the server had already re
     // In the same tick, so the client cannot have read the response yet.
     process.nextTick(() => controller.abort(new Error('stop')))
   })
-  const call = (body) => connection.request('POST', '/x', { body, signal: (controller = new AbortController()).signal })
+  const call = (body) =>
+    connection.request('POST', '/x', { body, signal: (controller = new AbortController()).signal })
   await assert.rejects(call({ respond: false }), { message: 'stop' })
   assert.deepEqual(await call({ respond: true }), { jobs: [1] })
 })
@@ -112,16 +130,25 @@ test('sends of one tick share a request, and so do those made while it is in fli
   sends.push(batcher.send('q', { data: 4 }))
   respond()
   await batcher.drain()
-  assert.deepEqual(batches(requests), [[1, 2], [3, 4]])
+  assert.deepEqual(batches(requests), [
+    [1, 2],
+    [3, 4]
+  ])
   const ids = requests.flatMap(({ body }) => body.jobs.map((job) => job.id))
-  assert.deepEqual((await Promise.all(sends)).map((result) => result.id), ids)
+  assert.deepEqual(
+    (await Promise.all(sends)).map((result) => result.id),
+    ids
+  )
 })
 
 test('a request holds at most 1,000 jobs and 16 MiB', async (t) => {
   const { batcher, requests } = await connectToMock(t, created)
   await Promise.all(Array.from({ length: 1001 }, () => batcher.send('q', {})))
   await batcher.sendAll('q', Array(5).fill({ data: 'é'.repeat(1_900_000) }))
-  assert.deepEqual(requests.map(({ body }) => body.jobs.length), [1000, 1, 4, 1])
+  assert.deepEqual(
+    requests.map(({ body }) => body.jobs.length),
+    [1000, 1, 4, 1]
+  )
 })
 
 test('a send uses the data as it was at the call', async (t) => {
@@ -134,10 +161,21 @@ test('a send uses the data as it was at the call', async (t) => {
 })
 
 test('a send whose response was lost is repeated with the same ID and reported as created', async (t) => {
-  const { batcher, requests } = await connectToMock(t, ({ body: { jobs: [{ id }] } }, response) => {
-    if (requests.length > 1) return { results: [{ id, created: false, reason: 'duplicate_id', existing_id: id }] }
-    response.destroy()
-  })
+  const { batcher, requests } = await connectToMock(
+    t,
+    (
+      {
+        body: {
+          jobs: [{ id }]
+        }
+      },
+      response
+    ) => {
+      if (requests.length > 1)
+        return { results: [{ id, created: false, reason: 'duplicate_id', existing_id: id }] }
+      response.destroy()
+    }
+  )
   assert.deepEqual(await batcher.send('q', {}), { id: requests[0].body.jobs[0].id, created: true })
   assert.deepEqual(requests[1].body, requests[0].body)
 })

@@ -1,4 +1,4 @@
-/** One `millpond serve --attached` process. It reads a line of settings, writes a line of status, and exits at EOF. */
+/** One `millpond serve --attached` process. It reports its status in one line and exits when stdin closes. */
 
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import type { Socket } from 'node:net'
@@ -26,7 +26,11 @@ export class Child {
   constructor(settings: Record<string, string>) {
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !NOT_INHERITED.test(name)))
     // In its own process group, Ctrl-Z or a group kill does not stop the server that other processes use.
-    const child = spawn(binaryPath(), ['serve', '--attached'], { env, detached: true, stdio: ['pipe', 'pipe', 'inherit'] })
+    const child = spawn(binaryPath(), ['serve', '--attached'], {
+      env,
+      detached: true,
+      stdio: ['pipe', 'pipe', 'inherit']
+    })
     this.#process = child
     this.exited = new Promise((resolve) => {
       child.on('error', (error) => resolve(error.message))

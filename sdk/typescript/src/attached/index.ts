@@ -36,7 +36,8 @@ export async function attach(options: ConnectOptions): Promise<Attachment> {
     const users = new Set<Pick<ConnectOptions, 'onWarning'>>()
     const supervisor = new Supervisor(store, directory, otherNames, (message, data) => {
       // Deferred, so that a listener that throws does not end the supervision.
-      for (const { onWarning } of users) queueMicrotask(() => onWarning ? onWarning(message, data) : process.emitWarning(message))
+      for (const { onWarning } of users)
+        queueMicrotask(() => (onWarning ? onWarning(message, data) : process.emitWarning(message)))
     })
     shared.set(key, (entry = { supervisor, users }))
   }
@@ -62,8 +63,11 @@ async function openStore(options: ConnectOptions, directory: string): Promise<St
   const { database, dataDir, databaseSchema = 'millpond' } = options
   if (database === undefined) return directoryStore(dataDir as string)
   if (dataDir !== undefined) {
-    throw new MillpondError('invalid_field', 'dataDir and database are both set: pass only one', { field: 'dataDir' })
+    throw new MillpondError('invalid_field', 'dataDir and database are both set: pass only one', {
+      field: 'dataDir'
+    })
   }
-  if (typeof databaseSchema !== 'string') throw invalidField('databaseSchema', databaseSchema, 'a schema name')
+  if (typeof databaseSchema !== 'string')
+    throw invalidField('databaseSchema', databaseSchema, 'a schema name')
   return postgresStore(database, databaseSchema, directory)
 }

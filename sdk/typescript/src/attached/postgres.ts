@@ -53,7 +53,8 @@ interface Resolved {
 
 export function postgresStore(database: string | DatabaseConfig, schema: string, directory: string): Store {
   const config = clientConfig(database)
-  const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved }).connectionParameters
+  const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved })
+    .connectionParameters
   const sslmode = sslMode(resolved, config)
   const { host, port, user, database: dbname, password, options } = resolved
   // Two addresses can lead to one database, so a server also announces its socket in its application_name.
@@ -63,20 +64,36 @@ export function postgresStore(database: string | DatabaseConfig, schema: string,
 
     async otherNames() {
       const rows = await query<{ application_name: string }>(config, SERVERS, prefix)
-      return rows.map((row) => row.application_name.slice(prefix.length)).filter((name) => SOCKET_NAME.test(name))
+      return rows
+        .map((row) => row.application_name.slice(prefix.length))
+        .filter((name) => SOCKET_NAME.test(name))
     },
 
     async checkCapacity() {
       const [tightest] = await query<{ setting: string; free: number }>(config, FREE_CONNECTIONS, prefix)
       if (tightest && tightest.free < CONNECTIONS_NEEDED) {
         const { setting, free } = tightest
-        throw attachFailed(`it needs ${CONNECTIONS_NEEDED} database connections and ${free} are free: raise ${setting}`)
+        throw attachFailed(
+          `it needs ${CONNECTIONS_NEEDED} database connections and ${free} are free: raise ${setting}`
+        )
       }
     },
 
     async settings(name) {
-      const sslrootcert = sslmode.startsWith('verify') ? await writeAuthorities(resolved, directory, name) : undefined
-      const all = { host, port, user, dbname, password, options, sslmode, sslrootcert, application_name: prefix + name }
+      const sslrootcert = sslmode.startsWith('verify')
+        ? await writeAuthorities(resolved, directory, name)
+        : undefined
+      const all = {
+        host,
+        port,
+        user,
+        dbname,
+        password,
+        options,
+        sslmode,
+        sslrootcert,
+        application_name: prefix + name
+      }
       const pairs = Object.entries(all).flatMap(([key, value]) =>
         value ? `${key}='${String(value).replace(/['\\]/g, '\\$&')}'` : []
       )
@@ -95,7 +112,17 @@ function clientConfig(database: string | DatabaseConfig): pg.ClientConfig {
     throw attachFailed('password is a function, which the server process cannot call: pass a string')
   }
   const connectionTimeoutMillis = given.connectionTimeoutMillis ?? CONNECT_TIMEOUT_MS
-  return { connectionString, host, port, user, password, database: given.database, ssl, options, connectionTimeoutMillis }
+  return {
+    connectionString,
+    host,
+    port,
+    user,
+    password,
+    database: given.database,
+    ssl,
+    options,
+    connectionTimeoutMillis
+  }
 }
 
 function sslMode({ ssl, host }: Resolved, config: pg.ClientConfig): string {
@@ -109,7 +136,8 @@ function sslMode({ ssl, host }: Resolved, config: pg.ClientConfig): string {
   const unsupported = Object.getOwnPropertyNames(ssl).find(
     (name) => !honoured.includes(name) && ssl[name as keyof ConnectionOptions] !== undefined
   )
-  if (unsupported) throw attachFailed(`ssl.${unsupported} is not supported, only ssl.ca and ssl.rejectUnauthorized`)
+  if (unsupported)
+    throw attachFailed(`ssl.${unsupported} is not supported, only ssl.ca and ssl.rejectUnauthorized`)
   return ssl.rejectUnauthorized === false ? 'require' : anyName ? 'verify-ca' : 'verify-full'
 }
 
@@ -118,7 +146,9 @@ async function writeAuthorities({ ssl }: Resolved, directory: string, name: stri
   const own = typeof ssl === 'object' ? ssl.ca : undefined
   const extra = process.env.NODE_EXTRA_CA_CERTS
   // Node also ignores a file that it cannot read.
-  const authorities = own ? [own].flat() : [...rootCertificates, extra ? await readFile(extra).catch(() => '') : '']
+  const authorities = own
+    ? [own].flat()
+    : [...rootCertificates, extra ? await readFile(extra).catch(() => '') : '']
   const path = join(directory, `${name}.pem`)
   // Renamed into place because another process's server may be reading the file.
   const draft = `${path}.${randomUUID()}`
@@ -128,7 +158,11 @@ async function writeAuthorities({ ssl }: Resolved, directory: string, name: stri
 }
 
 /** Runs one query on its own connection. Errors are those of node-postgres, such as a wrong password. */
-async function query<Row extends object>(config: pg.ClientConfig, text: string, value: string): Promise<Row[]> {
+async function query<Row extends object>(
+  config: pg.ClientConfig,
+  text: string,
+  value: string
+): Promise<Row[]> {
   const client = new pg.Client(config)
   // A lost connection also fails the query; without a listener it would end the process.
   client.on('error', () => {})

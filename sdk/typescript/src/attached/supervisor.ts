@@ -66,7 +66,9 @@ export class Supervisor {
       for (let failure; (failure = await this.#launch()) !== undefined; await sleep(HELD_POLL_MS)) {
         if (!HELD.test(failure)) throw attachFailed(failure)
         if (performance.now() >= deadline) {
-          throw attachFailed(`processes on several hosts cannot share one, and after ${HELD_WAIT_MS / 1000} s: ${failure}`)
+          throw attachFailed(
+            `processes on several hosts cannot share one, and after ${HELD_WAIT_MS / 1000} s: ${failure}`
+          )
         }
       }
     }
@@ -83,7 +85,9 @@ export class Supervisor {
       // The server also closes connections that were idle for two minutes.
       const failure = (await this.#join([this.#name])) ? undefined : await this.#launch().catch(messageOf)
       if (failure !== undefined && this.failure === undefined && !this.#stopped) {
-        this.#warn(`cannot restart the attached Millpond server, still trying: ${failure}`, { socket: this.socketPath })
+        this.#warn(`cannot restart the attached Millpond server, still trying: ${failure}`, {
+          socket: this.socketPath
+        })
       }
       this.failure = failure
     }
@@ -112,7 +116,10 @@ export class Supervisor {
   #reportCrash(child: Child): void {
     void child.exited.then((status) => {
       if (this.#stopped || (child.stopping && status === 'exit code 0')) return
-      this.#warn(`the attached Millpond server ended unexpectedly (${status}) and is restarting`, { pid: child.pid, status })
+      this.#warn(`the attached Millpond server ended unexpectedly (${status}) and is restarting`, {
+        pid: child.pid,
+        status
+      })
     })
   }
 

@@ -24,7 +24,9 @@ export function unprivileged() {
   const cwd = temporaryDirectory()
   if (process.getuid() !== 0) return { cwd }
   const users = readFileSync('/etc/passwd', 'utf8')
-  const [, uid, gid] = (/^postgres:.*?:(\d+):(\d+)/m.exec(users) ?? /^nobody:.*?:(\d+):(\d+)/m.exec(users)).map(Number)
+  const [, uid, gid] = (
+    /^postgres:.*?:(\d+):(\d+)/m.exec(users) ?? /^nobody:.*?:(\d+):(\d+)/m.exec(users)
+  ).map(Number)
   chownSync(cwd, uid, gid)
   return { cwd, uid, gid }
 }
@@ -59,9 +61,18 @@ export async function startPostgres(settings = {}) {
   await promisify(execFile)(program('initdb'), initdb, account)
 
   const port = await freePort()
-  const all = { port, listen_addresses: '127.0.0.1', unix_socket_directories: '', fsync: 'off', max_connections: 300 }
+  const all = {
+    port,
+    listen_addresses: '127.0.0.1',
+    unix_socket_directories: '',
+    fsync: 'off',
+    max_connections: 300
+  }
   const flags = Object.entries({ ...all, ...settings }).flatMap(([name, value]) => ['-c', `${name}=${value}`])
-  const child = spawn(program('postgres'), ['-D', data, ...flags], { ...account, stdio: ['ignore', 'ignore', 'pipe'] })
+  const child = spawn(program('postgres'), ['-D', data, ...flags], {
+    ...account,
+    stdio: ['ignore', 'ignore', 'pipe']
+  })
   const exited = once(child, 'exit')
   process.prependOnceListener('exit', () => child.kill('SIGQUIT'))
   let log = ''

@@ -11,7 +11,8 @@ import { createInterface } from 'node:readline'
 const repository = resolve(import.meta.dirname, '../../../..')
 
 export const binary =
-  process.env.MILLPOND_BINARY ?? resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target', 'debug/millpond')
+  process.env.MILLPOND_BINARY ??
+  resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target', 'debug/millpond')
 
 // Settings of the caller's shell must not lead a test to a real server.
 for (const name of Object.keys(process.env)) {
@@ -42,7 +43,7 @@ export function uniqueEnvironment() {
 
 /**
  * Starts `millpond serve` on a free loopback port, on PostgreSQL if `databaseUrl` is given and else on SQLite.
- * Returns `{ url, dataDir, stop(signal), restart() }`; `restart` keeps the port and the data.
+ * Returns `{ url, dataDir, pid(), stop(signal), restart() }`; `restart` keeps the port and the data.
  */
 export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
   const dataDir = databaseUrl ? undefined : temporaryDirectory()
@@ -64,5 +65,11 @@ export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
     await exited
   }
   const url = await start('127.0.0.1:0')
-  return { url, dataDir, stop, restart: () => stop().then(() => start(new URL(url).host)) }
+  return {
+    url,
+    dataDir,
+    pid: () => child.pid,
+    stop,
+    restart: () => stop().then(() => start(new URL(url).host))
+  }
 }

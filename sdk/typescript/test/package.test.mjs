@@ -1,0 +1,163 @@
+// Installs the archives into a copy of the example, outside the checkout.
+
+import assert from 'node:assert/strict'
+import { execFile, spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { before, describe, test } from 'node:test'
+import { promisify } from 'node:util'
+
+import { startMock } from './support/mock.mjs'
+import { referenceNode } from './support/node22.mjs'
+import { startPostgres } from './support/postgres.mjs'
+import { binary, temporaryDirectory } from './support/server.mjs'
+
+const sdk = resolve(import.meta.dirname, '..')
+const repository = resolve(sdk, '../..')
+const { version, dependencies } = JSON.parse(readFileSync(join(sdk, 'package.json'), 'utf8'))
+const platformPackage = `millpond-${process.platform}-${process.arch}`
+const archives = temporaryDirectory()
+const sdkArchive = join(archives, `millpond-${version}.tgz`)
+const platformArchive = join(archives, `${platformPackage}-${version}.tgz`)
+
+// Without the settings that `npm test` passes down, and without the binary of the checkout.
+const env = {
+  ...Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !/^(npm_|MILLPOND_BINARY$)/i.test(name))
+  ),
+  npm_config_cache: temporaryDirectory(),
+  npm_config_update_notifier: 'false',
+  npm_config_noproxy: '127.0.0.1'
+}
+const run = (cwd, command, ...args) => promisify(execFile)(command, args, { cwd, env })
+
+/** Returns a copy of the example with the given archives. Third-party dependencies are links, to stay offline. */
+async function install(flags, ...files) {
+  const project = temporaryDirectory()
+  cpSync(join(repository, 'examples/jobs-takeover'), project, { recursive: true })
+  const links = Object.keys(dependencies).map((name) => join(sdk, 'node_modules', name))
+  await run(
+    project,
+    'npm',
+    'install',
+    '--no-audit',
+    '--no-fund',
+    '--ignore-scripts',
+    ...flags,
+    ...files,
+    ...links
+  )
+  return project
+}
+
+describe('the packed SDK', () => {
+  let project
+  before(async () => {
+    // Debug information would only make packing slower.
+    const stripped = join(temporaryDirectory(), 'millpond')
+    await run(sdk, 'strip', '-o', stripped, binary)
+    await run(sdk, process.execPath, 'scripts/pack.mjs', stripped, join(repository, 'LICENSE'), archives)
+    project = await install(['--offline'], sdkArchive, platformArchive)
+  })
+
+  test('has no install scripts', () => {
+    assert.equal(readdirSync(archives).length, 2)
+    for (const name of ['millpond', platformPackage]) {
+      assert.equal(
+        JSON.parse(readFileSync(join(project, 'node_modules', name, 'package.json'))).scripts,
+        undefined
+      )
+    }
+  })
+
+  test('does not install a package from the registry that has the name of the binary package', async (t) => {
+    const registry = await startMock(t, () => {
+      const dist = { tarball: `${registry.url}/stranger.tgz` }
+      const name = platformPackage
+      return { name, 'dist-tags': { latest: version }, versions: { [version]: { name, version, dist } } }
+    })
+    const alone = await install(['--registry', registry.url], sdkArchive)
+    assert.deepEqual(
+      registry.requests.filter(({ url }) => url.endsWith('.tgz')),
+      []
+    )
+    assert.ok(!existsSync(join(alone, 'node_modules', platformPackage)))
+    await assert.rejects(run(alone, 'node_modules/.bin/millpond', '--version'), {
+      code: 1,
+      stderr: /install the archive/
+    })
+  })
+
+  test('runs the CLI and the pg-boss import through npx', async () => {
+    const npx = (...args) => run(project, 'npx', '--offline', '--no', '--', 'millpond', ...args)
+    assert.equal((await npx('--version')).stdout, `millpond ${version}\n`)
+    await assert.rejects(npx('no-such-command'), { code: 2 })
+    assert.match((await npx('import-pg-boss', '--help')).stdout, /import-pg-boss/)
+  })
+
+  test('passes SIGTERM on to the CLI', async () => {
+    const args = ['serve', '--listen', '127.0.0.1:0', '--data-dir', temporaryDirectory()]
+    const server = spawn('node_modules/.bin/millpond', args, { cwd: project, env })
+    await once(server.stdout, 'data')
+    server.kill('SIGTERM')
+    assert.deepEqual(await once(server, 'exit'), [0, null])
+  })
+
+  test('can be loaded with require()', async () => {
+    const script =
+      "console.log(typeof require('millpond').Millpond, typeof require('millpond/pg-boss').PgBoss)"
+    assert.equal((await run(project, referenceNode(), '-e', script)).stdout, 'function function\n')
+  })
+
+  test('has types that accept the examples of the reference', async () => {
+    const page = readFileSync(join(repository, 'docs/reference/typescript.md'), 'utf8')
+    const examples = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code)
+    const rest = `
+      declare function render(month: string, signal: AbortSignal): Promise<number>
+      // @ts-expect-error The data has the wrong type.
+      await reports.send({ month: 11 })`
+    writeFileSync(join(project, 'reference.ts'), examples.join('') + rest)
+    const options =
+      '--noEmit --strict --skipLibCheck --target es2023 --module nodenext --types node --typeRoots'
+    const tsc = join(sdk, 'node_modules/.bin/tsc')
+    const { stdout } = await run(
+      project,
+      tsc,
+      ...options.split(' '),
+      join(sdk, 'node_modules/@types'),
+      'reference.ts'
+    )
+    assert.equal(stdout, '')
+  })
+
+  test('runs the example of its README', async () => {
+    const [, code] = /```js\n(.*?)```/s.exec(
+      readFileSync(join(project, 'node_modules/millpond/README.md'), 'utf8')
+    )
+    writeFileSync(join(project, 'readme.mjs'), `${code}\nconsole.error('started')`)
+    const child = spawn(process.execPath, ['readme.mjs'], { cwd: project, env })
+    const [[line]] = await Promise.all([once(child.stdout, 'data'), once(child.stderr, 'data')])
+    child.kill('SIGTERM')
+    assert.deepEqual([String(line), await once(child, 'exit')], ['sending to ada@example.com\n', [0, null]])
+  })
+
+  async function assertDemoSurvives(store) {
+    const { stdout, stderr } = await run(project, process.execPath, 'demo.mjs', store)
+    assert.match(
+      stdout,
+      /^killed the process that runs the server after \d+ invoices\nworked all 300 invoices/
+    )
+    assert.equal(stderr, '')
+  }
+
+  test('works every job on PostgreSQL while the process that runs the server is killed', async (t) => {
+    const postgres = await startPostgres()
+    t.after(() => postgres.stop())
+    await assertDemoSurvives(postgres.url)
+  })
+
+  test('works every job on SQLite while the process that runs the server is killed', async () => {
+    await assertDemoSurvives(temporaryDirectory())
+  })
+})
