@@ -12,7 +12,8 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
     let page = |field, of| answer(vec![(field, array(of)), ("next_page_token", next_page_token())]);
     let ids = || ("ids", array(uuid()));
     let reference = answer(vec![("queue", string()), ("id", uuid())]);
-    let destinations = array(answer(vec![("queue", string()), ("count", number())]));
+    let destinations =
+        array(answer(vec![("queue", string()), ("count", number()), ("conflict_count", number())]));
     let redriven = each(&["redriven_count", "unroutable_count", "conflict_count"], number);
     let responses = vec![
         ("BlockedKeyList", page("keys", string())),

@@ -152,8 +152,8 @@ impl RefusalReason {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Redriven {
-    /// The destination refused it, so it failed in place.
-    Conflict,
+    /// This destination refused it, so it failed in place.
+    Conflict(Box<str>),
     /// It was replaced with a new job in this queue.
     Moved(Box<str>),
     /// It has no destination, and stays.

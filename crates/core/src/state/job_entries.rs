@@ -141,7 +141,8 @@ impl JobEntries {
             self.admit(&key, Some(value));
         }
         self.admit(&range.from, None);
-        if range.until == range.from.successor() {
+        // A lookup of one key needs no slot for the end of its range.
+        if range.limit == 1 && range.until == range.from.successor() {
             return;
         }
         let end = last.unwrap_or_else(|| range.until.clone());

@@ -55,6 +55,6 @@ impl Transaction<'_> {
             "policy": destination.policy.word(),
             "singletonKey": job.row.key,
         });
-        self.fail(job, Some(&output.to_string()), false).map(|_| Redriven::Conflict)
+        self.fail(job, Some(&output.to_string()), false).map(|_| Redriven::Conflict(name))
     }
 }

@@ -100,6 +100,10 @@ impl Core {
     }
 
     fn sample(&mut self, queues: &[QueueNumber], stamp: &Stamp) -> Step<()> {
+        // The remaining space is for settlements, which free more. The next sample covers the gap.
+        if self.space_low {
+            return Ok(());
+        }
         self.await_ready_heads(queues)?;
         let written = self.transact(stamp, |own| own.each(queues, |own, queue| own.write_sample(*queue)))?;
         for (queue, _) in queues.iter().zip(written).filter(|(_, written)| *written) {

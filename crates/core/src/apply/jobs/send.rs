@@ -39,11 +39,12 @@ impl Job {
         delivery.dead_letter = None;
     }
 
-    /// Sets the start time, and counts the retention from then.
+    /// Sets the start time, and counts the retention from then, or from now if it would already have ended.
     pub(super) fn start_from(&mut self, start_at: Timestamp, now: Timestamp) {
         let row = self.edit();
-        (row.start_at, row.keep_until) =
-            (start_at, start_at.max(now).plus(row.settings.retention.duration()));
+        let retention = row.settings.retention.duration();
+        let kept_from = if start_at.plus(retention) > now { start_at } else { now };
+        (row.start_at, row.keep_until) = (start_at, kept_from.plus(retention));
         self.enqueue(now);
     }
 }

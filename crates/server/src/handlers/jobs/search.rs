@@ -144,7 +144,8 @@ pub(crate) async fn redrive(
     let began = app.engine.now();
     let mut pages =
         Pages::open(app, target, &queue, filter, vec![JobState::Created, JobState::Retry], None).await?;
-    let (mut destinations, mut moved, mut conflicts, mut unroutable) = (BTreeMap::<_, usize>::new(), 0, 0, 0);
+    let (mut destinations, mut moved, mut conflicts, mut unroutable) =
+        (BTreeMap::<_, (usize, usize)>::new(), 0, 0, 0);
     while moved + conflicts < limit
         && let Some(jobs) = pages.next((limit - moved - conflicts).min(JOBS_MAX)).await?
     {
@@ -159,15 +160,18 @@ pub(crate) async fn redrive(
             match result {
                 Redriven::Moved(name) => {
                     moved += 1;
-                    *destinations.entry(name).or_default() += 1;
+                    destinations.entry(name).or_default().0 += 1;
                 }
-                Redriven::Conflict => conflicts += 1,
+                Redriven::Conflict(name) => {
+                    conflicts += 1;
+                    destinations.entry(name).or_default().1 += 1;
+                }
                 _ => unroutable += 1,
             }
         }
     }
     let destinations: Vec<_> =
-        destinations.iter().map(|(queue, count)| json!({ "queue": queue, "count": count })).collect();
+        destinations.iter().map(|(queue, (moved, conflicts))| json!({ "queue": queue, "count": moved, "conflict_count": conflicts })).collect();
     let counts = Object::default().put("redriven_count", moved).put("conflict_count", conflicts);
     Ok(json(counts.put("unroutable_count", unroutable).put("destinations", destinations).end()))
 }

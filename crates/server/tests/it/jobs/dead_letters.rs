@@ -30,7 +30,7 @@ async fn a_dead_letter_records_its_origin_through_redrives() {
     for (validate_only, left) in [(true, 1), (false, 0)] {
         let result =
             jobs.call_on("Dead.letters", "redrive", json!({ "validate_only": validate_only })).await.ok();
-        assert_eq!(result["destinations"], json!([{ "queue": "q", "count": 1 }]));
+        assert_eq!(result["destinations"], json!([{ "queue": "q", "count": 1, "conflict_count": 0 }]));
         assert_eq!(jobs.all("Dead.letters").await.as_array().map(Vec::len), Some(left));
     }
     let again = jobs.all("q").await[1].clone();
