@@ -106,7 +106,7 @@ export function fromJob<T>(name: string, job: wire.Job): JobWithMetadata<T> {
     output: job.output ?? null,
     sourceName: source ? queueName(source.queue) : null,
     sourceId: source?.id ?? null,
-    sourceRootId: source?.root_id ?? null,
+    sourceRootId: job.root_id ?? null,
     sourceCreatedOn: toDate(source?.create_time),
     sourceRetryCount: source?.retry_count ?? null,
     sourceOutput: source?.output ?? null

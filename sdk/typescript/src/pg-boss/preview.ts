@@ -4,7 +4,7 @@
  */
 
 import assert from 'node:assert'
-import { CronExpressionParser } from 'cron-parser'
+import { CronExpressionParser, type CronExpression } from 'cron-parser'
 import { previewScheduleMaxCount } from './constants.js'
 import { isRecurrenceRule, parseRecurrenceRule } from './recurrence-rule.js'
 import type { PreviewScheduleOptions } from './types/index.js'
@@ -42,16 +42,22 @@ export function checkTimeZone(zone: unknown): string {
   const message = `Unknown or unsupported time zone: ${JSON.stringify(zone)}`
   if (!isText(zone)) throw new Error(message)
   try {
-    CronExpressionParser.parse('@daily', { tz: zone, currentDate: new Date() })
+    parseCron('@daily', zone, new Date())
   } catch (cause) {
     throw new Error(message, { cause })
   }
   return zone
 }
 
+function parseCron(expression: string, zone: string, currentDate: Date): CronExpression {
+  // Before Node 22, an offset is a valid zone only in the form UTC+05:30.
+  const tz = zone.replace(/^([+-]\d\d):?(\d\d)?$/, (_, hours: string, minutes = '00') => `UTC${hours}:${minutes}`)
+  return CronExpressionParser.parse(expression, { tz, currentDate })
+}
+
 function* occurrences(expression: string, tz: string, from: Date): Generator<Date> {
   if (!isRecurrenceRule(expression)) {
-    const cron = CronExpressionParser.parse(expression, { tz, currentDate: from })
+    const cron = parseCron(expression, tz, from)
     for (;;) yield cron.next().toDate()
   }
   const rule = parseRecurrenceRule(expression, tz)

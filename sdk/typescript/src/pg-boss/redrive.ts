@@ -36,7 +36,11 @@ export async function previewRedrive(session: Session, name: string, options: Re
     .map(({ queue, count }) => ({ name: queueName(queue), count }))
     .sort((a, b) => b.count - a.count || a.name.localeCompare(b.name))
   const unroutable = preview.unroutable_count
-  return { total: destinations.reduce((sum, { count }) => sum + count, unroutable), destinations, unroutable }
+  return {
+    total: destinations.reduce((sum, { count }) => sum + count, unroutable + preview.conflict_count),
+    destinations,
+    unroutable
+  }
 }
 
 function toFilter(options: RedriveFilter): wire.RedriveRequest {

@@ -4,16 +4,15 @@ import assert from 'node:assert'
 import { hasCode } from '../errors.js'
 import { newJobId } from '../ids.js'
 import type * as wire from '../wire.js'
-import { JOBS_PER_REQUEST } from '../wire.js'
+import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from '../wire.js'
 import { KEY_REQUIRED } from './errors.js'
 import { toChangedSettings, toJobInput } from './job-mapping.js'
 import { queueId, queueName } from './names.js'
-import { chunks } from './paging.js'
 import type { Session } from './session.js'
 import { refuseDb, runSql } from './sql.js'
 import type * as types from './types/index.js'
 import { checkFlow } from './validation/flow.js'
-import { checkInsertedJob, checkSendOptions } from './validation/jobs.js'
+import { checkSendOptions, readInsertedJob } from './validation/jobs.js'
 
 const FLOW_CONFLICT =
   'one or more jobs could not be created. This usually means a job id was duplicated, collided with an existing job, ' +
@@ -37,8 +36,7 @@ export async function insert(
 ): Promise<string[] | null> {
   assert(Array.isArray(jobs), 'jobs argument should be an array')
   const seen = new Set<string>()
-  const inputs = jobs.map((job) => {
-    checkInsertedJob(job)
+  const inputs = jobs.map(readInsertedJob).map((job) => {
     const input = toJobInput(job.data, job)
     if (input.id === undefined) return input
     if (seen.has(input.id)) throw new Error(`duplicate job id in insert batch: ${input.id}`)
@@ -66,8 +64,25 @@ async function sendInTransaction(
   const queue = await session.cachedQueue(name)
   checkKeys(queue, inputs)
   const jobs = inputs.map((job) => ({ ...job, id: job.id ?? newJobId() }))
-  for (const chunk of chunks(jobs)) await runSql(session, db, 'send', queue, [chunk])
+  for (const chunk of statementChunks(jobs)) await runSql(session, db, 'send', queue, [chunk])
   return jobs.map(({ id }) => ({ id, created: true }))
+}
+
+/** Splits jobs to fit `send_jobs`. Half its limit leaves room for the spaces that PostgreSQL adds to JSON. */
+function* statementChunks(jobs: wire.JobInput[]): Generator<wire.JobInput[]> {
+  let chunk: wire.JobInput[] = []
+  let bytes = 0
+  for (const job of jobs) {
+    const size = Buffer.byteLength(JSON.stringify(job))
+    if (chunk.length === JOBS_PER_REQUEST || (chunk.length > 0 && bytes + size > BYTES_PER_REQUEST / 2)) {
+      yield chunk
+      chunk = []
+      bytes = 0
+    }
+    chunk.push(job)
+    bytes += size
+  }
+  if (chunk.length > 0) yield chunk
 }
 
 function checkKeys(queue: wire.JobQueue, jobs: wire.JobInput[]): void {

@@ -40,7 +40,8 @@ export class Session {
       )
     }
     const connection = await connect({
-      ...{ url, apiKey, dataDir, databaseSchema, database },
+      ...{ url, apiKey, dataDir, database },
+      databaseSchema: database && databaseSchema,
       environment: host.config.environment ?? environmentOf(schema),
       onWarning: (message, data) => host.events.emit('warning', { message, data })
     })

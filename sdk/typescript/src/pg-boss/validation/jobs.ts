@@ -1,7 +1,7 @@
 /** Checks of queue settings and job options. */
 
 import assert from 'node:assert'
-import type { Request, UpdateRequest } from '../types/index.js'
+import type { JobInsert, Request, UpdateRequest } from '../types/index.js'
 import { between, booleanRule, check, INT32_MAX, integer, isBoolean, isObject, isText, oneOf, orNull } from './rules.js'
 import type { Rule } from './rules.js'
 
@@ -75,7 +75,8 @@ export function checkName(name: unknown, subject = 'Name'): asserts name is stri
 /** Returns the canonical form of a UUID, accepting every spelling that PostgreSQL accepts. */
 export function checkId(id: unknown, subject = 'id'): string {
   const bare = typeof id === 'string' ? id.replace(/^\{(.*)\}$/, '$1') : ''
-  if (!UUID.test(bare)) assert.fail(`${subject} must be a uuid, not ${JSON.stringify(id)}`)
+  if (!UUID.test(bare))
+    assert.fail(`${subject} must be a uuid: invalid input syntax for type uuid: ${JSON.stringify(id)}`)
   return bare
     .toLowerCase()
     .replaceAll('-', '')
@@ -93,10 +94,16 @@ export function checkQueueOptions(name: string, options: object): void {
   assert(!('deadLetter' in options) || options.deadLetter !== name, 'deadLetter cannot be itself')
 }
 
-/** Checks one job of `insert()`. Unlike `send()`, it allows `null` for any option and a cap on the queue's backoff. */
-export function checkInsertedJob(job: unknown): void {
-  assert(isObject(job), 'each job should be an object')
-  checkJobOptions(Object.fromEntries(Object.entries(job).filter(([, value]) => value !== null)))
+/**
+ * Checks and normalizes one job of `insert()`. Unlike `send()`, it allows `null` for any option, a cap on the queue's
+ * backoff, and a group in the form that `fetch()` returns.
+ */
+export function readInsertedJob(given: unknown): JobInsert {
+  assert(isObject(given), 'each job should be an object')
+  const job = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== null))
+  if (job.groupId !== undefined) job.group ??= { id: job.groupId, tier: job.groupTier }
+  checkJobOptions(job)
+  return job
 }
 
 function checkJobOptions(options: object): void {

@@ -1,0 +1,130 @@
+// `millpond import-pg-boss`, on schemas that npm's pg-boss wrote.
+
+import assert from 'node:assert/strict'
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import { after, before, test } from 'node:test'
+import { PgBoss } from 'millpond/pg-boss'
+
+import { query, startPostgres } from '../support/postgres.mjs'
+import { fetchIds, like, onReference, useServer } from './support.mjs'
+
+const start = useServer()
+let postgres
+before(async () => (postgres = await startPostgres()))
+after(() => postgres.stop())
+
+function runImport(...args) {
+  const program = join(import.meta.dirname, '../../dist/bin.js')
+  return new Promise((resolve) => {
+    execFile(process.execPath, [program, 'import-pg-boss', ...args], (error, stdout, stderr) =>
+      resolve({ code: error?.code ?? 0, stdout, stderr })
+    )
+  })
+}
+
+/** Returns values as they look after the trip from the reference process, without the given fields. */
+function comparable(values, omitted) {
+  return JSON.parse(JSON.stringify(values, (key, value) => (omitted.test(key) ? undefined : value)))
+}
+
+test('an installation is imported once, with only a connection string, and stays unchanged', async (t) => {
+  const source = await onReference('installation', 'writeClean', postgres.url, 'pgboss')
+  const tables = ['job', 'queue', 'schedule', 'subscription', 'job_dependency', 'version']
+  const dump = () =>
+    Promise.all(tables.map((table) => query(postgres.url, `select t::text from pgboss.${table} t order by 1`)))
+  const original = await dump()
+  const boss = new PgBoss(postgres.url)
+  t.after(() => boss.stop())
+  const warnings = []
+  await boss.on('warning', (warning) => warnings.push(warning.message)).start()
+  assert.match(warnings.pop(), /npx millpond import-pg-boss/)
+
+  const first = await runImport('--database-url', postgres.url)
+  assert.deepEqual([first.code, first.stderr], [0, ''])
+  assert.match(
+    first.stdout,
+    /queues: 5 imported.*\nsubscriptions: 1 imported.*\nschedules: 1 imported.*\njobs: 1209 imported/
+  )
+  assert.deepEqual(await dump(), original)
+
+  await t.test('queues, schedules and subscriptions keep their settings', async () => {
+    const volatile = /(Count|On)$|^table$/
+    assert.deepEqual(comparable(await boss.getQueues(), volatile), comparable(source.queues, volatile))
+    assert.deepEqual(comparable(await boss.getSchedules(), volatile), comparable(source.schedules, volatile))
+  })
+
+  await t.test('jobs keep their IDs, order, options, start times and remaining retries', async () => {
+    const restarted = /^(createdOn|startedOn|keepUntil|state|retryCount|retryLimit)$/
+    const jobs = await boss.findJobs('mail')
+    assert.deepEqual(comparable(jobs, restarted), comparable(source.mail, restarted))
+    assert.equal(jobs[1].keepUntil.toISOString(), source.mail[1].keepUntil)
+    assert.deepEqual(...like(jobs[0], { id: source.retried, retryCount: 0, retryLimit: 3 }))
+    assert.deepEqual(await fetchIds(boss, 'bulk', { batchSize: 2000 }), source.bulk)
+    for (const id of source.fifo) {
+      assert.deepEqual(await fetchIds(boss, 'fifo'), [id])
+      await boss.complete('fifo', id)
+    }
+  })
+
+  await t.test('flows keep their unmet dependencies', async () => {
+    const { waiting, free, child } = source.flow
+    assert.deepEqual((await fetchIds(boss, 'steps')).sort(), [waiting, free].sort())
+    await boss.complete('steps', waiting)
+    assert.deepEqual(await fetchIds(boss, 'steps'), [child])
+  })
+
+  await t.test('a repeat restores nothing that has since been deleted, and the warning has ended', async () => {
+    await boss.deleteAllJobs()
+    await boss.unschedule('mail', 'daily')
+    const second = await runImport('--database-url', postgres.url)
+    assert.match(second.stdout, /jobs: 0 imported, 1209 already present, 0 skipped/)
+    assert.deepEqual([await boss.findJobs('bulk'), await boss.getSchedules()], [[], []])
+    await boss.publish('signed up')
+    assert.equal((await boss.findJobs('mail')).length, 1)
+    await boss.stop()
+    await boss.start()
+    assert.deepEqual(warnings, [])
+  })
+})
+
+test('skipped jobs are reported with the reason, and imported once that is resolved', async (t) => {
+  const schema = '"Old Jobs"'
+  const ids = await onReference('installation', 'writeObstacles', postgres.url, schema)
+  const args = ['--database-url', postgres.url, '--schema', schema, '--url', start.url]
+  const boss = await start(t, { q: { retryLimit: 9 } }, { schema })
+  const { code, stdout } = await runImport(...args)
+  assert.equal(code, 4)
+  const reasons = {
+    active: 'it is active',
+    child: `waits for job q ${ids.active}, which is active`,
+    orphan: 'waits for a deleted dependency',
+    failed: 'blocks its FIFO key',
+    behind: `held by job ${ids.failed}, which is failed`,
+    second: `policy does not allow it beside job ${ids.retrying}`
+  }
+  for (const [job, reason] of Object.entries(reasons))
+    assert.match(stdout, new RegExp(`^skipped job \\w+ ${ids[job]}: .*${reason}`, 'm'))
+  assert.match(stdout, /jobs: 2 imported, 0 already present, 6 skipped/)
+  assert.equal((await boss.getQueue('q')).retryLimit, 9)
+  assert.deepEqual([await fetchIds(boss, 'fifo'), await fetchIds(boss, 'stately')], [[ids.free], [ids.retrying]])
+
+  await onReference('installation', 'clearObstacles', postgres.url, schema, ids)
+  assert.equal((await runImport(...args)).code, 0)
+  assert.deepEqual([await fetchIds(boss, 'q'), await fetchIds(boss, 'fifo')], [[ids.child], [ids.behind]])
+  assert.equal((await boss.getJobById('stately', ids.second)).state, 'created')
+})
+
+test('invalid arguments and missing schemas are reported', async () => {
+  const cases = [
+    [[], 2, /--database-url is required/],
+    [['--database-url', postgres.url, '--force'], 2, /--force/],
+    [['--database-url', postgres.url, '--schema', 'a;b'], 2, /Schema name "a;b"/],
+    [['--database-url', postgres.url, '--schema', 'missing'], 1, /schema "missing" holds no pg-boss installation/]
+  ]
+  for (const [args, code, message] of cases) {
+    const result = await runImport(...args)
+    assert.equal(result.code, code)
+    assert.match(result.stderr, message)
+  }
+})
