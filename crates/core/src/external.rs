@@ -60,6 +60,18 @@ pub enum ExternalCommand {
     },
 }
 
+impl ExternalCommand {
+    /// Returns the lease that its sender claimed by writing it.
+    #[must_use]
+    pub fn claim(&self) -> Option<LeaseKey> {
+        match self {
+            Self::Job(_, claim) => *claim,
+            Self::Settle(settle) => Some(LeaseKey::named(&settle.lease)),
+            _ => None,
+        }
+    }
+}
+
 /// A message whose sender knows its id already.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExternalSend {

@@ -44,11 +44,11 @@ impl Core {
             return Err(Stop::Needs(missing));
         }
         let claims: Vec<_> = page.iter().filter_map(|external| self.claim_for(external, stamp.now)).collect();
-        let unknown: Vec<_> = claims.into_iter().filter(|key| !self.claims.knows(*key)).collect();
+        let unknown: Vec<_> = claims.iter().copied().filter(|key| !self.claims.knows(*key)).collect();
         if !unknown.is_empty() {
             return Err(Stop::Needs(unknown.into_iter().map(RowKey::Claim).collect()));
         }
-        let of_jobs = self.take_external_jobs(page, stamp)?;
+        let of_jobs = self.take_external_jobs(page, &claims, stamp)?;
         for External { id, command } in page {
             if !planted!(IntakeNotMarked) {
                 self.batch.external_taken.push(*id);

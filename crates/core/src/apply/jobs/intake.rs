@@ -10,7 +10,7 @@ use super::Unfinished;
 use super::transaction::{Halt, Step, Transaction};
 use crate::apply::Stop;
 use crate::apply::take_external::REFUSED_RETENTION_MIN;
-use crate::change::LeaseKey;
+use crate::change::{LeaseKey, RowKey};
 use crate::command::LeaseRef;
 use crate::external::{External, ExternalAction, ExternalCommand, ExternalId};
 use crate::id::QueueNumber;
@@ -20,10 +20,11 @@ use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 
 impl Core {
-    /// Returns the commands that it has applied. The caller applies the others.
+    /// Returns the commands that it has applied. The caller applies the others, for which it needs `claims`.
     pub(in crate::apply) fn take_external_jobs(
         &mut self,
         page: &[External],
+        claims: &[LeaseKey],
         stamp: &Stamp,
     ) -> Result<BTreeSet<ExternalId>, Stop> {
         if self.jobs.queues.is_empty()
@@ -43,7 +44,11 @@ impl Core {
                 self.jobs.tasks.finish(Task::Intake);
                 Ok(taken.into_iter().flatten().collect())
             }
-            Err(Unfinished::Needs(rows)) => {
+            Err(Unfinished::Needs(mut rows)) => {
+                // Claims that are not free last for one batch, so the page needs all of them from one read.
+                if rows.iter().any(|key| matches!(key, RowKey::Claim(_))) {
+                    rows.extend(claims.iter().copied().map(RowKey::Claim));
+                }
                 self.pin_caches(Task::Intake);
                 Err(Stop::Needs(rows))
             }
@@ -126,7 +131,8 @@ impl Transaction<'_> {
         };
         let Some(first) = drafted.iter().find_map(|(.., refusal)| *refusal) else { return Ok(()) };
         let cancel = |own: &mut Self, (draft, payload, refusal): super::flow::Drafted| {
-            if refusal.is_some_and(|refusal| refusal.reason == RefusalReason::DuplicateId) {
+            // The ID of a refused job may also have been taken since, by a later job of the same flow.
+            if refusal.is_some() && own.find_id(draft.queue.queue, draft.row.id)?.is_some() {
                 return Ok(());
             }
             let stored = if refusal.is_none() { own.load(&draft.queue, draft.reference())? } else { None };
@@ -154,16 +160,5 @@ impl Transaction<'_> {
         row.dead_letter = Some(Box::new(DeadLetter { at: self.now, reason, queue: name.into() }));
         self.writes.messages.insert(row.sequence, payload);
         self.writes.deliveries.insert(row.sequence, Some(row));
-    }
-}
-
-impl ExternalCommand {
-    /// Returns the lease that its sender claimed by writing it.
-    pub(in crate::apply) fn claim(&self) -> Option<LeaseKey> {
-        match self {
-            Self::Job(_, claim) => *claim,
-            Self::Settle(settle) => Some(LeaseKey::named(&settle.lease)),
-            _ => None,
-        }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::check::{check_bytes, check_count};
 use super::transaction::{Halt, Job, Step, Tally, Transaction};
+use crate::change::LeaseKey;
 use crate::job::limits::{OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
 use crate::job::{
     JobAction, JobOutcome, JobQueueRow, JobRejection, JobState, JobTarget, JobValue, SettleJobs, Source, Span,
@@ -46,11 +47,12 @@ impl Transaction<'_> {
 
     /// Returns the job that a target names, if it passes the target's fences.
     fn target(&mut self, queue: &Arc<JobQueueRow>, target: &JobTarget) -> Step<Option<Job>> {
-        let void_below = self.core.environment.leases_void_below;
+        let (void_below, claimed) = (self.core.environment.leases_void_below, self.claimed);
         let is_that_attempt = |job: &Job| {
             let generation = job.delivery.lease_generation;
             job.state() == JobState::Active
-                && generation >= void_below
+                // A restore voids a lease, but not a SQL settlement that was committed before the backup.
+                && (generation >= void_below || claimed == Some(LeaseKey::of(&job.delivery)))
                 && target.generation.is_none_or(|fence| fence == generation || planted!(AckWithoutGeneration))
                 && target.retry_count.is_none_or(|fence| fence == job.retry_count())
         };

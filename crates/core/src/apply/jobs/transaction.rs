@@ -116,7 +116,8 @@ impl<'a> Transaction<'a> {
 
     /// Returns the writes, or the rows to read first. Claims are final, so they are requested last.
     pub(super) fn finish(self) -> Step<Writes> {
-        let needs = if self.needs.is_empty() { self.claims } else { self.needs };
+        let lacks_claim = self.claims.iter().any(|key| self.core.lacks(key));
+        let needs = if self.needs.is_empty() && lacks_claim { self.claims } else { self.needs };
         if needs.is_empty() { Ok(self.writes) } else { Err(Halt::Unfinished(Unfinished::Needs(needs))) }
     }
 
@@ -292,7 +293,8 @@ impl<'a> Transaction<'a> {
             return true;
         };
         let known = self.core.claims.get(key);
-        if known.is_none() {
+        // A claim that is not free is forgotten with the batch, so it is requested again along with any unknown one.
+        if known != Some(Claim::Free) {
             self.claims.push(RowKey::Claim(key));
         }
         // Assume that an unknown claim is free, to find the other rows that are needed before asking for it.
