@@ -4,14 +4,19 @@ use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use super::transaction::{Job, Step, Tally, Transaction};
+use crate::id::LeaseGeneration;
 use crate::job::limits::PAGE_BYTES;
 use crate::job::{Fetch, JobKey, JobQueueRow, JobRef, JobState, JobView, JobWhy};
 use crate::planted;
-use crate::row::{DeliveryState, Hold};
+use crate::row::{DeliveryRow, DeliveryState, Hold};
 use crate::state::QueueState;
 
 /// The fewest jobs that a fetch loads when it misses one, so that the next fetches need no read.
 const PREFETCH: usize = 256;
+/// Half of the generations of one incarnation.
+const GENERATION_OFFSETS: u64 = 1 << 19;
+/// [`GENERATION_OFFSETS`] divided by the golden ratio, which puts jobs that were sent close together far apart.
+const GENERATION_STRIDE: u64 = 324_027;
 
 /// A walk through the `ready` or `deferred` index between two priorities.
 struct Walk {
@@ -138,12 +143,20 @@ impl Transaction<'_> {
             leased.edit().grace = fetch.grace;
         }
         let delivery = &mut leased.delivery;
-        delivery.lease_generation = self.core.next_generation(delivery);
+        delivery.lease_generation = self.generation_for(delivery);
         (delivery.state, delivery.hold, delivery.leased_at) =
             (DeliveryState::Leased, Hold::Granted, self.now);
         delivery.delivery_count = delivery.delivery_count.saturating_add(1);
         leased.delivery.due_at = leased.lease_end(self.now, fetch.grace);
         leased
+    }
+
+    /// Returns the generation of a job's next lease. A fence is an ID and a generation, and the ID of a deleted job can
+    /// be used again, so each job starts at its own offset in the lower half of the incarnation's generations.
+    fn generation_for(&self, delivery: &DeliveryRow) -> LeaseGeneration {
+        let offset = delivery.entered.0.wrapping_mul(GENERATION_STRIDE) % GENERATION_OFFSETS;
+        let first = LeaseGeneration(self.core.environment.incarnation.generation_floor().0 + offset);
+        self.core.next_generation(delivery).max(first)
     }
 
     /// Returns whether a job is next for its FIFO key when deferred jobs count too.
