@@ -24,7 +24,8 @@ pub(crate) struct Statistics {
     pub(crate) sampling: BTreeSet<QueueNumber>,
     /// The wait and run times since each queue's last sample.
     pub(crate) latencies: NumberMap<QueueNumber, (Bins, Bins)>,
-    /// The totals when the environment was opened, from which a queue's first sample counts.
+    /// The totals when the environment was opened, from which the first sample of a plain queue or group counts.
+    /// These can be older than statistics. A job queue cannot, so its first sample counts from its creation.
     pub(crate) opened_with: NumberMap<QueueNumber, Throughput>,
 }
 
@@ -51,6 +52,7 @@ impl Core {
     pub fn keep_statistics(&mut self) {
         self.jobs.statistics.enabled = self.keeps_records;
         let sampled = self.queues.values().filter(|queue| self.is_sampled(queue.number()));
+        let sampled = sampled.filter(|queue| !self.jobs.is_job_queue(queue.number()));
         let totals = sampled.map(|queue| (queue.number(), self.throughput(queue)));
         self.jobs.statistics.opened_with = totals.collect();
     }

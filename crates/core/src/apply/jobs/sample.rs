@@ -190,7 +190,7 @@ impl Transaction<'_> {
     ) -> Step<JobOutcome> {
         let queue = self.core.existing(name)?;
         check_count("limit", limit)?;
-        let until = JobKey::sample(queue, from).successor().min(self.first_outdated(queue).successor());
+        let until = self.first_outdated(queue).min(JobKey::sample(queue, from)).end();
         let found = self.scan(Included(&JobKey::sample(queue, to)), &until, limit)?;
         Ok(JobOutcome::Samples(found.into_iter().filter_map(|(_, value)| sample_of(value)).collect()))
     }
