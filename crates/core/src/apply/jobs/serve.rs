@@ -62,7 +62,7 @@ impl Core {
                     continue;
                 }
             }
-            if deadline <= stamp.now && !self.has_due_jobs(number, stamp.now) {
+            if deadline <= stamp.now && !self.has_due_jobs(number, deadline) {
                 self.answer_fetch(number, id, JobOutcome::Fetched(Vec::new()));
             }
             unserved = Some(command);

@@ -59,7 +59,8 @@ impl Transaction<'_> {
             found.drain(..found.len().saturating_sub(1));
         }
         check_range("match", found.len(), 0, UPDATED_MAX)?;
-        Ok(self.each(found, |own, job| own.load(queue, job))?.into_iter().flatten().collect())
+        let jobs = self.each(found, |own, job| own.load(queue, job))?;
+        Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job)).collect())
     }
 
     fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> Step<()> {
