@@ -14,6 +14,7 @@ pub mod faults;
 mod harness;
 mod invariants;
 pub mod io;
+mod jobs;
 mod names;
 mod opening;
 pub mod random;
@@ -26,6 +27,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 pub use beside::Met;
 pub use coverage::Coverage;
 pub use fan_out::FanOutCoverage;
+pub use jobs::JobCoverage;
 pub use trace::Trace;
 
 use auditor::Breach;
@@ -99,6 +101,24 @@ pub fn run_fan_out(seed: u64) -> Result<FanOutCoverage, Box<Failure>> {
     let result = catch_unwind(|| fan_out::World::run(seed));
     let result = result.unwrap_or_else(|panic| Err(Breach(format!("panicked: {}", panic_text(&*panic)))));
     result.map_err(|breach| Box::new(Failure { seed, replay, what: breach.0, trace: Trace::default() }))
+}
+
+/// Runs the simulation of jobs for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_jobs(seed: u64, trace: Trace) -> Result<(JobCoverage, Trace), Box<Failure>> {
+    let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim jobs_keep");
+    let fail = |what: String, trace: Trace| Err(Box::new(Failure { seed, replay, what, trace }));
+    let mut world = match jobs::World::new(seed, trace) {
+        Ok(world) => world,
+        Err(breach) => return fail(breach.0, Trace::default()),
+    };
+    match catch_unwind(AssertUnwindSafe(|| world.run())) {
+        Ok(Ok(())) => Ok((world.coverage, world.trace)),
+        Ok(Err(breach)) => fail(breach.0, world.trace),
+        Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), world.trace),
+    }
 }
 
 /// Lives through the world of a seed over the real SQLite store, whose disk loses power and keeps what was flushed.

@@ -161,6 +161,12 @@ impl MemoryDisk {
         self.lock().environments.get(environment).map(|known| known.data.dump()).unwrap_or_default()
     }
 
+    /// Returns an environment's last commit, without the cost of a dump.
+    #[must_use]
+    pub fn last_commit(&self, environment: &str) -> CommitSequence {
+        self.lock().environments.get(environment).map(|known| known.data.commit).unwrap_or_default()
+    }
+
     /// Sets the `space_low` flag that [`Store::stats`] reports.
     pub fn set_space_low(&self, space_low: bool) {
         self.lock().space_low = space_low;

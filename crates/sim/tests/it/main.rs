@@ -2,6 +2,7 @@
 
 mod beside;
 mod fan_out;
+mod jobs;
 #[cfg(feature = "planted-faults")]
 mod planted;
 #[cfg(feature = "power-cut")]

@@ -1,7 +1,7 @@
 //! The simulator finds what it is there to find: each planted fault within so many seeds.
 
 use millpond_core::planted::PlantedFault;
-use millpond_sim::{Trace, run, run_beside, run_fan_out};
+use millpond_sim::{Trace, run, run_beside, run_fan_out, run_jobs};
 
 /// Seeds in which a fault has to show.
 const SEEDS: u64 = 500;
@@ -12,6 +12,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
     let found = (0..SEEDS).find_map(|seed| {
         if PlantedFault::EVENTS.contains(&fault) {
             run_fan_out(seed).err()
+        } else if PlantedFault::JOBS.contains(&fault) {
+            run_jobs(seed, Trace::default()).err()
         } else if beside {
             run_beside(seed, Trace::default()).err()
         } else {
@@ -24,8 +26,17 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
 
 #[test]
 fn every_planted_fault_is_found() {
+    assert_found(&PlantedFault::ALL);
+}
+
+#[test]
+fn every_planted_fault_of_jobs_is_found() {
+    assert_found(&PlantedFault::JOBS);
+}
+
+fn assert_found(faults: &[PlantedFault]) {
     let mut missed = Vec::new();
-    for fault in PlantedFault::ALL {
+    for &fault in faults {
         match first_seed_that_fails(fault) {
             Some((seed, what)) => {
                 let what: String = what.chars().take(110).collect();

@@ -3,6 +3,7 @@
 use millpond_core::command::{LeaseRef, MessageRef};
 use millpond_core::external::{External, ExternalAction, ExternalCommand, ExternalSend, ExternalSettle};
 use millpond_core::id::MessageId;
+use millpond_core::job::ExternalJob;
 use millpond_core::time::Timestamp;
 use millpond_core::{LeaseKey, mix};
 use std::time::Duration;
@@ -97,13 +98,33 @@ impl MemoryBeside {
     }
 
     fn settle(&mut self, settle: ExternalSettle) -> Result<(), BesideError> {
-        let LeaseRef { delivery, generation, .. } = settle.lease;
-        let (transaction, now) = (self.transaction, self.now);
-        self.with(|known| {
-            known.data.check_settlement(&settle.lease, now)?;
-            known.data.intake.hold(LeaseKey { delivery, generation }, transaction)
-        })?;
+        self.claim(settle.lease)?;
         self.add(ExternalCommand::Settle(settle))
+    }
+
+    /// Writes a job command that needs no claim.
+    ///
+    /// # Errors
+    /// [`BesideError::Over`].
+    pub fn job(&mut self, command: ExternalJob) -> Result<(), BesideError> {
+        self.add(ExternalCommand::Job(Box::new(command), None))
+    }
+
+    /// Claims a job's lease, and writes the command that settles it.
+    ///
+    /// # Errors
+    /// As [`MemoryBeside::complete`].
+    pub fn settle_job(&mut self, lease: LeaseRef, command: ExternalJob) -> Result<(), BesideError> {
+        let key = self.claim(lease)?;
+        self.add(ExternalCommand::Job(Box::new(command), Some(key)))
+    }
+
+    fn claim(&self, lease: LeaseRef) -> Result<LeaseKey, BesideError> {
+        let key = LeaseKey { delivery: lease.delivery, generation: lease.generation };
+        self.with(|known| {
+            known.data.check_settlement(&lease, self.now)?;
+            known.data.intake.hold(key, self.transaction).map(|()| key)
+        })
     }
 
     /// Makes a lease last longer.

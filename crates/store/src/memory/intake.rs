@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::external::{External, ExternalCommand, ExternalId};
+use millpond_core::external::{External, ExternalId};
 use millpond_core::id::Sequence;
 use millpond_core::{ChangeSet, Claim, LeaseKey};
 
@@ -75,11 +75,7 @@ impl Intake {
 
     pub(super) fn commit(&mut self, transaction: TransactionId, commands: Vec<External>) {
         for external in commands {
-            if let ExternalCommand::Settle(settle) = &external.command {
-                let lease = settle.lease;
-                let key = LeaseKey { delivery: lease.delivery, generation: lease.generation };
-                self.claims.insert(key, Claim::Settled);
-            }
+            self.claims.extend(external.command.claim().map(|key| (key, Claim::Settled)));
             self.drawn_places += 1;
             self.places.insert(external.id, self.drawn_places);
             self.waiting.insert(self.drawn_places, (transaction, external));

@@ -1,0 +1,156 @@
+//! Recomputes every job entry from the job rows and deliveries, without the core's code, and compares them with the
+//! store. Computing the unique entries also checks each policy.
+
+use std::collections::BTreeMap;
+
+use millpond_core::id::QueueNumber;
+use millpond_core::job::{JobId, JobRef, JobState, JobValue, Policy};
+use millpond_core::record::Record;
+
+use super::stored::{Job, Stored};
+use crate::auditor::{Verdict, demand};
+
+#[derive(Default)]
+struct Expected(BTreeMap<String, JobValue>);
+
+fn key(job: &Job, rest: impl std::fmt::Display) -> String {
+    format!("{:08x}/{rest}", job.delivery.queue.0)
+}
+
+/// Returns the key of an entry that ends with the job's order.
+fn ordered(job: &Job, rest: impl std::fmt::Display) -> String {
+    key(job, format_args!("{rest}{:012x}", job.order().0))
+}
+
+fn ranked(job: &Job, kind: &str) -> String {
+    ordered(job, format_args!("{kind}/{:08x}", i64::from(i32::MAX) - i64::from(job.delivery.priority)))
+}
+
+fn lane(job: &Job) -> Option<String> {
+    let group = job.row.group.as_ref();
+    let key = match job.policy {
+        Policy::KeyStrictFifo => return Some(format!("lane/{}\u{1}", job.key())),
+        Policy::Singleton | Policy::Stately => job.key(),
+        _ => group.map(|_| "")?,
+    };
+    let (id, tier) = group.map_or(("", ""), |group| (&group.id, group.tier.as_deref().unwrap_or_default()));
+    Some(format!("lane/{key}\u{1}{id}\u{1}{tier}\u{1}{}\u{1}", job.delivery.priority))
+}
+
+/// Returns the classes that allow only one job per key.
+fn classes(job: &Job) -> Vec<String> {
+    let (state, policy) = (job.state(), job.policy);
+    let by_state = match policy {
+        Policy::Short => state == JobState::Created,
+        Policy::Singleton => state == JobState::Active,
+        Policy::Stately => state <= JobState::Active,
+        Policy::KeyStrictFifo => state == JobState::Failed,
+        _ => false,
+    };
+    let holds = policy == Policy::Exclusive && state <= JobState::Active
+        || policy == Policy::KeyStrictFifo && job.holds_key();
+    let window = job.row.throttled_at.filter(|_| state != JobState::Cancelled);
+    let classes = [
+        by_state.then(|| state.word().to_owned()),
+        holds.then(|| "holder".to_owned()),
+        window.map(|at| at.as_millis().to_string()),
+    ];
+    classes.into_iter().flatten().collect()
+}
+
+impl Expected {
+    fn index(&mut self, key: String, job: &Job) -> Verdict {
+        let own =
+            JobRef { order: job.order(), delivery: job.delivery.sequence, priority: job.delivery.priority };
+        demand!(!self.0.contains_key(&key), "two jobs share the unique key {key:?}, among them {job:?}");
+        self.0.insert(key, JobValue::Ref(own));
+        Ok(())
+    }
+
+    fn count(&mut self, key: String) {
+        if let JobValue::Count(count) = self.0.entry(key).or_insert(JobValue::Count(0)) {
+            *count += 1;
+        }
+    }
+
+    fn add(&mut self, job: &Job, stored: &Stored) -> Verdict {
+        let state = job.state();
+        self.0.insert(ordered(job, "job/"), JobValue::Row(job.row.clone()));
+        self.index(key(job, format_args!("id/{}", job.row.id)), job)?;
+        for class in classes(job) {
+            self.index(key(job, format_args!("unique/{class}/{}", job.key())), job)?;
+        }
+        if job.row.key.is_some() || job.policy == Policy::KeyStrictFifo {
+            let kind = if state.is_queued() { "queued" } else { "started" };
+            self.index(ordered(job, format_args!("{kind}/{}\u{1}", job.key())), job)?;
+        }
+        if state.is_queued() && job.row.pending_parents > 0 {
+            demand!(!job.is_ready(), "a job is ready before its parents have completed: {job:?}");
+            self.count(key(job, "blocked/"));
+        } else if job.is_ready() {
+            self.add_ready(job, stored)?;
+        } else if state.is_queued() {
+            self.index(ranked(job, "deferred"), job)?;
+        } else if let Some(group) = job.row.group.as_ref().filter(|_| state == JobState::Active) {
+            self.count(key(job, format_args!("active/{}", group.id)));
+        }
+        let source_bytes = job.row.source.as_ref().map_or(0, |source| source.output_bytes);
+        for (kind, bytes) in [("output/", job.row.output_bytes), ("source/", source_bytes)] {
+            let Some(key) = (bytes > 0).then(|| ordered(job, kind)) else { continue };
+            let text = stored.entries.get(&*key);
+            let fits = matches!(text, Some(JobValue::Text(text)) if text.len() as u64 == bytes);
+            demand!(fits, "{key} should have {bytes} bytes, but is {text:?}");
+            self.0.extend(text.map(|text| (key, text.clone())));
+        }
+        Ok(())
+    }
+
+    /// Adds a due job. Jobs are added in order, so the first of a lane is its head, unless a FIFO key is held.
+    fn add_ready(&mut self, job: &Job, stored: &Stored) -> Verdict {
+        let mut is_head = true;
+        if let Some(lane) = lane(job) {
+            let prefix = key(job, &lane);
+            is_head = self.0.range(prefix.clone()..).next().is_none_or(|(key, _)| !key.starts_with(&prefix));
+            self.index(ordered(job, lane), job)?;
+        }
+        if job.policy == Policy::KeyStrictFifo {
+            is_head = job.holds_key() || is_head && !stored.sharing_key(job).any(Job::holds_key);
+        }
+        if is_head { self.index(ranked(job, "ready"), job) } else { Ok(()) }
+    }
+}
+
+pub(super) fn check(stored: &Stored) -> Verdict {
+    let mut expected = Expected::default();
+    stored.jobs.values().try_for_each(|job| expected.add(job, stored))?;
+    for (key, value) in &stored.entries {
+        let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
+        if stored.name_of(queue).is_none() {
+            let is_owed = stored.dump.records.contains(&Record::DeletedQueue(queue));
+            demand!(is_owed, "{key:?} belongs to a deleted queue and will never be removed");
+        } else if let JobValue::Edge(other, id) = value {
+            check_edge(stored, key, queue, (*other, *id))?;
+        } else if !matches!(value, JobValue::Sample(_)) {
+            let wanted = expected.0.remove(&**key);
+            demand!(wanted.as_ref() == Some(value), "{key:?} is {value:?}, but should be {wanted:?}");
+        }
+    }
+    demand!(expected.0.is_empty(), "entries are missing: {:?}", expected.0);
+    let orphan = stored.schedules.values().find(|row| !stored.queues.contains_key(&*row.queue));
+    demand!(orphan.is_none(), "a schedule has no queue: {orphan:?}");
+    Ok(())
+}
+
+/// Checks that an edge belongs to a job, and has its reverse unless the other queue was deleted.
+fn check_edge(stored: &Stored, key: &str, queue: QueueNumber, other: (QueueNumber, JobId)) -> Verdict {
+    let mut fields = key.split('/').skip(1);
+    let (kind, id) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
+    demand!(stored.entries.contains_key(&*format!("{:08x}/id/{id}", queue.0)), "the edge {key} has no job");
+    let reverse = if kind == "parent" { "child" } else { "parent" };
+    let reverse = format!("{:08x}/{reverse}/{}/{:08x}/{id}", other.0.0, other.1, queue.0);
+    demand!(
+        stored.name_of(other.0).is_none() || stored.entries.contains_key(&*reverse),
+        "{key} has no reverse"
+    );
+    Ok(())
+}

@@ -1,0 +1,196 @@
+//! Checks what one commit changed. A commit can hold several transitions of one job, so each rule is stated for the
+//! states before and after it.
+
+use millpond_core::JobCommand;
+use millpond_core::external::ExternalCommand;
+use millpond_core::job::limits::SCHEDULE_LATE_MAX;
+use millpond_core::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
+use millpond_core::row::DeliveryState;
+
+use super::JobCoverage;
+use super::commands::period_of;
+use super::requests::Causes;
+use super::stored::{Job, Stored};
+use crate::auditor::{Breach, Verdict, demand};
+
+pub(super) const COMPLETIONS: [JobAction; 2] = [JobAction::Complete, JobAction::CompleteQueued];
+
+pub(super) struct Commit<'a> {
+    pub(super) before: &'a Stored,
+    pub(super) after: &'a Stored,
+    pub(super) causes: &'a Causes<'a>,
+}
+
+impl Commit<'_> {
+    pub(super) fn check(&self, coverage: &mut JobCoverage) -> Verdict {
+        let mut note = |event, happened| *coverage.entry(event).or_default() += u64::from(happened);
+        for old in self.before.jobs.values() {
+            let new = self.after.jobs.get(&old.order());
+            if new.is_none() && self.after.name_of(old.delivery.queue).is_some() {
+                let has_expired = old.delivery.expires_at <= self.after.now();
+                demand!(has_expired || self.causes.deletes(old), "a job was lost: {old:?}");
+                note("expired jobs", has_expired);
+                note("redriven jobs", self.causes.redrives(old));
+            }
+            if let Some(new) = new.filter(|new| *new != old) {
+                self.check_change(old, new)?;
+                note("released children", old.row.pending_parents > 0 && new.is_ready());
+            }
+        }
+        for new in self.after.jobs.values() {
+            let old = self.before.jobs.get(&new.order());
+            if new.delivery.lease_generation
+                > old.map_or(Default::default(), |old| old.delivery.lease_generation)
+                && new.lease().is_some()
+            {
+                self.check_lease(new)?;
+                note(new.policy.word(), true);
+            }
+            if new.state() == JobState::Failed && old.is_none_or(|old| old.state() != JobState::Failed) {
+                self.check_dead_letter(new)?;
+            }
+            note("dead letters", old.is_none() && new.row.source.is_some());
+        }
+        for schedule in self.after.schedules.values() {
+            note("schedule occurrences", self.check_schedule(schedule)?);
+        }
+        self.check_sql_completions()?;
+        self.check_totals()
+    }
+
+    fn check_change(&self, old: &Job, new: &Job) -> Verdict {
+        let identity = |job: &Job| (job.row.id, job.row.key.clone(), job.delivery.sent_at);
+        demand!(identity(old) == identity(new), "{old:?} became another job: {new:?}");
+        let is_updated = self.causes.has_update();
+        demand!(old.content == new.content || is_updated, "the payload of {old:?} changed to {new:?}");
+        let has_cause = match (old.state(), new.state()) {
+            (from, to) if from == to => true,
+            (JobState::Completed, _) => false,
+            (_, JobState::Completed) => self.causes.settles(new, &COMPLETIONS),
+            (_, JobState::Cancelled) => self.causes.settles(new, &[JobAction::Cancel]),
+            (JobState::Cancelled, _) => self.causes.settlements(old).any(|(own, _)| own == JobAction::Resume),
+            (JobState::Failed, _) => self.causes.settlements(old).any(|(own, _)| own == JobAction::Retry),
+            _ => true,
+        };
+        demand!(has_cause, "no request allows {old:?} to become {new:?}");
+        Ok(())
+    }
+
+    /// Checks that a new lease was requested and overtook no job that waited throughout the commit.
+    fn check_lease(&self, job: &Job) -> Verdict {
+        let fetches = || self.causes.fetches(&job.queue);
+        demand!(fetches().next().is_some(), "a job was leased without a fetch: {job:?}");
+        let waited = |other: &&Job| {
+            other.is_ready()
+                && other.delivery.expires_at > self.after.now()
+                && self.before.jobs.get(&other.order()) == Some(other)
+        };
+        let rank = |job: &Job| (-i64::from(job.delivery.priority), job.order());
+        let overtaken = match job.policy {
+            Policy::KeyStrictFifo if job.row.retrying => None,
+            Policy::KeyStrictFifo => {
+                self.after.sharing_key(job).filter(waited).find(|own| own.order() < job.order())
+            }
+            Policy::Singleton | Policy::Stately => None,
+            _ if fetches().any(|fetch| fetch.max_priority < i32::MAX) => None,
+            _ => self.after.jobs.values().filter(waited).find(|other| {
+                other.queue == job.queue && other.row.group.is_none() && rank(other) < rank(job)
+            }),
+        };
+        demand!(overtaken.is_none(), "{job:?} overtook {overtaken:?}");
+        Ok(())
+    }
+
+    fn check_dead_letter(&self, job: &Job) -> Verdict {
+        let Some(target) = job.row.settings.dead_letter.as_deref() else { return Ok(()) };
+        let is_copy = |copy: &Job| {
+            copy.row.source.as_ref().is_some_and(|source| source.id == job.row.id)
+                && *copy.queue == *target
+                && !self.before.jobs.contains_key(&copy.order())
+        };
+        let is_updated = self.causes.has_update();
+        let is_copied =
+            self.after.jobs.values().any(|own| is_copy(own) && (is_updated || own.content == job.content));
+        let is_excused = self.causes.wipes() || !self.before.queues.contains_key(target);
+        demand!(is_copied || is_excused, "a failed job has no dead letter: {job:?}");
+        Ok(())
+    }
+
+    /// Checks that a schedule sent exactly one job if it advanced, and otherwise none. Returns whether it sent one.
+    fn check_schedule(&self, new: &ScheduleRow) -> Result<bool, Breach> {
+        let is_sent = |job: &&Job| {
+            Some(job.data()) == new.spec.job.data.as_deref().map(str::as_bytes)
+                && job.row.root.is_none()
+                && !self.before.jobs.contains_key(&job.order())
+        };
+        let sent = self.after.jobs.values().filter(is_sent).count();
+        let old = self.before.schedules.get(&new.id()).filter(|old| old.created_at == new.created_at);
+        let is_deleted = self.causes.commands().any(|own| matches!(own, JobCommand::DeleteSchedule(..)));
+        let Some(old) = old.filter(|_| !is_deleted && !self.causes.wipes() && !self.causes.has_redrive())
+        else {
+            return Ok(false);
+        };
+        if old.last_at == new.last_at {
+            demand!(sent == 0, "a schedule sent a job without advancing: {new:?}");
+            demand!(new.next_at <= old.next_at, "{old:?} skipped an occurrence: {new:?}");
+            return Ok(false);
+        }
+        let (now, period) = (self.after.now(), period_of(&new.spec.key));
+        let latest = now.floor(period);
+        let is_next = old.last_at < new.last_at
+            && (new.last_at, new.next_at) == (Some(latest), Some(latest.plus(period)));
+        demand!(is_next && sent <= 1, "{old:?} became {new:?} at {now:?}, and sent {sent} jobs");
+        let is_late = now.since(latest) > SCHEDULE_LATE_MAX.duration() && !new.spec.catch_up;
+        let policy = self.after.queues.get(&*new.queue).map(|queue| queue.policy);
+        let may_refuse = matches!(policy, Some(Policy::Short | Policy::Stately | Policy::Exclusive));
+        let is_updated = self.causes.has_update();
+        let is_exact = !may_refuse && !is_updated;
+        demand!(!is_exact || sent == usize::from(!is_late), "{new:?} sent {sent} jobs at {now:?}");
+        Ok(sent > 0)
+    }
+
+    /// Checks that a completion that an application committed under its claim took effect.
+    fn check_sql_completions(&self) -> Verdict {
+        for command in &self.causes.taken {
+            let delivery = match command {
+                ExternalCommand::Job(command, Some(lease)) => match &**command {
+                    ExternalJob::Settle(_, settle) if settle.action == JobAction::Complete => lease.delivery,
+                    _ => continue,
+                },
+                ExternalCommand::Settle(settle) => settle.lease.delivery,
+                _ => continue,
+            };
+            let job = self.after.jobs.values().find(|job| job.delivery.sequence == delivery);
+            demand!(job.is_none_or(|job| job.state() == JobState::Completed), "{command:?} left {job:?}");
+        }
+        Ok(())
+    }
+
+    /// Checks the totals that samples are computed from, in commits that cannot have deleted a job they counted.
+    fn check_totals(&self) -> Verdict {
+        let may_delete = |command: &JobCommand| match command {
+            JobCommand::Settle(_, settle) => settle.action == JobAction::Delete,
+            command => matches!(command, JobCommand::Redrive(..)),
+        };
+        if self.causes.wipes() || self.causes.commands().any(may_delete) || !self.causes.taken.is_empty() {
+            return Ok(());
+        }
+        for (name, queue) in &self.after.queues {
+            let (old, new) = (self.before.counters(queue.queue), self.after.counters(queue.queue));
+            let known = |order| self.before.dump.deliveries.iter().find(|row| row.entered == order);
+            let rows = || self.after.dump.deliveries.iter().filter(|row| row.queue == queue.queue);
+            let sent = rows().filter(|row| known(row.entered).is_none()).count() as u64;
+            let is_completed = |state| state == DeliveryState::Completed;
+            let completed = rows().filter(|row| is_completed(row.state));
+            let completed =
+                completed.filter(|row| known(row.entered).is_none_or(|old| !is_completed(old.state)));
+            let found = (sent, completed.count() as u64);
+            let counted = (new.total_sent - old.total_sent, new.total_acked - old.total_acked);
+            demand!(
+                found == counted,
+                "{name} counted {counted:?} jobs sent and completed, but has {found:?}"
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,237 @@
+//! The history of the environment, against which responses are checked. A restore replaces it with the backup's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millpond_core::command::LeaseRef;
+use millpond_core::external::ExternalCommand;
+use millpond_core::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
+use millpond_core::job::{ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, SentJob};
+use millpond_core::row::MessageContent;
+use millpond_core::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
+
+use super::JobCoverage;
+use super::commands::{SENT, is_reused};
+use super::history::{COMPLETIONS, Commit};
+use super::requests::{Call, Request};
+use super::stored::Job;
+use crate::auditor::{Verdict, demand};
+
+#[derive(Clone, Default)]
+pub(super) struct Ledger {
+    /// Every job that was ever stored, by queue and ID.
+    jobs: BTreeSet<(Arc<str>, JobId)>,
+    /// Every message that was ever stored.
+    contents: BTreeMap<Sequence, Arc<MessageContent>>,
+    /// The payloads of sent jobs. Each is used for one send.
+    payloads: BTreeSet<(QueueNumber, Vec<u8>)>,
+    /// The last commit that may have deleted a job that it also created.
+    wiped_in: CommitSequence,
+    parents: BTreeMap<JobId, Vec<JobId>>,
+    /// The jobs that completed, or were deleted by a commit that may have completed them first.
+    completed: BTreeSet<JobId>,
+    /// The leases that were returned by a fetch.
+    fetched: BTreeSet<LeaseKey>,
+    /// The leases that reached a worker.
+    delivered: BTreeSet<LeaseKey>,
+    /// The job that each fence was issued for.
+    fences: BTreeMap<(QueueNumber, JobId, LeaseGeneration), Sequence>,
+}
+
+fn key_of(lease: &LeaseRef) -> LeaseKey {
+    LeaseKey { delivery: lease.delivery, generation: lease.generation }
+}
+
+impl Ledger {
+    pub(super) fn delivered(&mut self, leases: &[LeaseRef]) {
+        self.delivered.extend(leases.iter().map(key_of));
+    }
+
+    pub(super) fn committed(&mut self, commit: &Commit<'_>, coverage: &mut JobCoverage) -> Verdict {
+        let Commit { before, after, causes } = commit;
+        if causes.wipes() {
+            self.wiped_in = after.dump.commit;
+        }
+        for row in &after.dump.messages {
+            self.contents.entry(row.sequence).or_insert_with(|| Arc::clone(&row.content));
+        }
+        for command in causes.commands() {
+            if let JobCommand::Flow(jobs) = command {
+                self.note_flow(jobs);
+            }
+        }
+        causes.taken.iter().try_for_each(|command| self.taken(command, commit))?;
+        for old in before.jobs.values() {
+            let new = after.jobs.get(&old.order());
+            if new.is_none() && causes.settles(old, &COMPLETIONS) {
+                self.completed.insert(old.row.id);
+            }
+            if let Some(new) = new.filter(|new| new.lease() != old.lease()) {
+                self.check_lease_end(old, new, commit, coverage)?;
+            }
+        }
+        let changed = || after.jobs.values().filter(|job| before.jobs.get(&job.order()) != Some(job));
+        let is_sent = |job: &Job| !before.jobs.contains_key(&job.order()) && !causes.has_redrive();
+        changed().try_for_each(|job| self.note_job(job, is_sent(job)))?;
+        after.jobs.values().try_for_each(|job| self.check_parents(job, commit))
+    }
+
+    fn note_flow(&mut self, jobs: &[FlowJob]) {
+        let ids: Option<Vec<JobId>> =
+            jobs.iter().map(|flow| flow.job.id.filter(|id| !is_reused(*id))).collect();
+        for (flow, id) in jobs.iter().zip(ids.iter().flatten()) {
+            let parents = flow.parents.iter().filter_map(|position| ids.as_ref()?.get(*position).copied());
+            self.parents.insert(*id, parents.collect());
+        }
+    }
+
+    fn note_job(&mut self, job: &Job, is_sent: bool) -> Verdict {
+        self.jobs.insert((Arc::clone(&job.queue), job.row.id));
+        if is_sent && job.row.root.is_none() && job.data().starts_with(SENT.as_bytes()) {
+            let is_first = self.payloads.insert((job.delivery.queue, job.data().to_vec()));
+            demand!(is_first, "one send created two jobs: {job:?}");
+        }
+        if job.state() == JobState::Completed {
+            self.completed.insert(job.row.id);
+        }
+        if let Some(lease) = job.lease() {
+            let first =
+                *self.fences.entry((job.delivery.queue, job.row.id, lease.generation)).or_insert(job.order());
+            demand!(first == job.order(), "a fence of a deleted job also matches {job:?}");
+        }
+        Ok(())
+    }
+
+    fn check_parents(&self, job: &Job, commit: &Commit<'_>) -> Verdict {
+        let Some(parents) = self.parents.get(&job.row.id) else { return Ok(()) };
+        if job.is_ready() || job.lease().is_some() {
+            // A SQL flow that was refused is stored without dependencies, and its jobs can be resumed.
+            let waits = job.row.in_flow && !parents.iter().all(|parent| self.completed.contains(parent));
+            demand!(!waits, "a job can start before its parents {parents:?}: {job:?}");
+        } else if job.row.pending_parents > 0 && job.delivery.expires_at > commit.after.now() {
+            let is_completed = |id: &JobId| {
+                commit.after.jobs.values().any(|own| own.row.id == *id && own.state() == JobState::Completed)
+            };
+            demand!(
+                !parents.iter().all(is_completed),
+                "a job waits for parents that have completed: {job:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Checks that a worker lost its lease only by request, by expiry or in a restore.
+    fn check_lease_end(
+        &self,
+        old: &Job,
+        new: &Job,
+        commit: &Commit<'_>,
+        coverage: &mut JobCoverage,
+    ) -> Verdict {
+        let Some(lease) = old.lease().filter(|lease| self.delivered.contains(lease)) else { return Ok(()) };
+        // A heartbeat moves the end of a lease that a transaction had prolonged back to its expiry.
+        let expiry = old.delivery.leased_at.plus(old.row.settings.expire_in.duration());
+        let expiry = if old.row.settings.heartbeat.is_some() { expiry } else { old.delivery.due_at };
+        let has_expired = old.delivery.due_at.min(expiry) <= commit.after.now();
+        *coverage.entry("expired leases").or_default() += u64::from(has_expired);
+        let is_void = lease.generation < commit.before.dump.environment.leases_void_below;
+        let endings = [JobAction::Cancel, JobAction::Fail, JobAction::FailTerminal, JobAction::Release];
+        let is_requested = commit.causes.settles(old, &endings) || commit.causes.settles(old, &COMPLETIONS);
+        demand!(has_expired || is_void || is_requested, "the lease of {old:?} ended early: {new:?}");
+        Ok(())
+    }
+
+    /// Checks that a SQL command that was consumed stored its payloads, if only as refused messages.
+    fn taken(&mut self, command: &ExternalCommand, commit: &Commit<'_>) -> Verdict {
+        let data =
+            |job: &NewJob| job.data.clone().filter(|_| !job.id.is_some_and(is_reused)).map(Box::<[u8]>::from);
+        let payloads: Vec<Box<[u8]>> = match command {
+            ExternalCommand::Send(send) => vec![send.content.content.data.held().into()],
+            ExternalCommand::Job(command, _) => match &**command {
+                ExternalJob::Send(_, jobs) => jobs.iter().filter_map(data).collect(),
+                ExternalJob::Flow(jobs) => {
+                    self.note_flow(jobs);
+                    jobs.iter().filter_map(|flow| data(&flow.job)).collect()
+                }
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        };
+        let is_updated = commit.causes.has_update();
+        let is_stored =
+            |data: &[u8]| commit.after.dump.messages.iter().any(|row| row.content.data.held() == data);
+        let is_kept = commit.causes.wipes() || is_updated || payloads.iter().all(|data| is_stored(data));
+        demand!(is_kept, "a job that was committed from SQL was lost: {command:?}");
+        Ok(())
+    }
+
+    pub(super) fn plain_response(&self, call: &Call, outcome: &Outcome) -> Verdict {
+        if let (Request::Queue(Command::Send(_)), Outcome::Sent(sent)) = (&call.request, outcome) {
+            let is_stored = sent.ids.iter().all(|id| self.contents.contains_key(&id.sequence));
+            demand!(
+                is_stored || self.wiped_in > call.since,
+                "an acknowledged message is not stored: {sent:?}"
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn response(
+        &mut self,
+        call: &Call,
+        outcome: &JobOutcome,
+        coverage: &mut JobCoverage,
+    ) -> Verdict {
+        let mut note = |event, count: usize| *coverage.entry(event).or_default() += count as u64;
+        for job in outcome.jobs() {
+            let is_intact = job.content.as_ref().zip(self.contents.get(&job.delivery.sequence));
+            demand!(is_intact.is_none_or(|(returned, stored)| returned == stored), "wrong payload: {job:?}");
+        }
+        match outcome {
+            JobOutcome::Sent(sent) => {
+                note("refused jobs", sent.iter().filter(|job| job.refusal.is_some()).count());
+                sent.iter().try_for_each(|job| self.check_sent(call, job))?;
+            }
+            JobOutcome::Affected(ids, _) => {
+                note("stale fences", call.stale.len());
+                let settled = ids.iter().find(|id| call.stale.contains(id));
+                demand!(settled.is_none(), "a stale fence settled {settled:?}: {call:?}");
+            }
+            JobOutcome::Fetched(jobs) => {
+                let Some((_, fetch)) = call.fetch() else { return Ok(()) };
+                demand!(jobs.len() <= fetch.max_jobs, "{fetch:?} returned {} jobs", jobs.len());
+                jobs.iter().try_for_each(|job| self.check_fetched(fetch, job))?;
+            }
+            JobOutcome::Found(jobs, _) => {
+                demand!(
+                    jobs.is_sorted_by_key(|job| job.delivery.entered),
+                    "a page is out of order: {jobs:?}"
+                );
+            }
+            JobOutcome::Samples(samples) => note("samples read", samples.len()),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn check_sent(&self, call: &Call, job: &SentJob) -> Verdict {
+        let is_stored = self.jobs.contains(&(job.queue.clone().into(), job.id));
+        let is_right =
+            if job.refusal.is_some() { !is_stored } else { is_stored || self.wiped_in > call.since };
+        demand!(is_right || is_reused(job.id), "the response says {job:?}, but stored is {is_stored}");
+        Ok(())
+    }
+
+    fn check_fetched(&mut self, fetch: &Fetch, job: &JobView) -> Verdict {
+        demand!(self.fetched.insert(key_of(&job.lease())), "one lease was returned twice: {job:?}");
+        let is_wanted = job.state() == JobState::Active
+            && job.content.is_some()
+            && (fetch.min_priority..=fetch.max_priority).contains(&job.delivery.priority)
+            && (fetch.ignore_start || job.row.start_at <= job.delivery.leased_at)
+            && job.row.group.as_ref().is_none_or(|group| !fetch.ignore_groups.contains(&group.id))
+            && job.row.pending_parents == 0
+            && job.output.is_some() == (fetch.outputs && job.row.output_bytes > 0);
+        demand!(is_wanted, "{fetch:?} returned {job:?}");
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! Checks that work gets done: with the clock stopped the server must become idle with nothing due, and once faults
+//! stop every job must run and every row must eventually be deleted.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use millpond_core::id::QueueNumber;
+use millpond_core::job::{Fetch, JobAction, Span};
+use millpond_core::record::Record;
+use millpond_core::row::DeliveryState;
+use millpond_core::time::Timestamp;
+use millpond_core::{Command, JobCommand};
+
+use super::World;
+use super::requests::Request;
+use super::stored::Job;
+use super::workload::{PLAIN, QUEUES, delete_queue, settlement, target};
+use crate::auditor::{Breach, Verdict, demand};
+use crate::invariants;
+use crate::opening::ENVIRONMENT;
+
+/// The number of steps within which the server must become idle.
+const STEPS_MAX: u64 = 20_000;
+/// The number of rounds of fetching within which every job must have run.
+const ROUNDS_MAX: u64 = 500;
+/// Expiry is looked for once a second, so a job can outlast its retention by that long.
+const EXPIRY_LAG: Duration = Duration::from_secs(2);
+
+impl World {
+    /// Runs the server with the clock stopped until it is idle. Transactions stay open.
+    pub(super) fn rest(&mut self) -> Verdict {
+        self.trace.note(|| "the clock stops".to_owned());
+        for _ in 0..STEPS_MAX {
+            self.step()?;
+            let now = self.now();
+            if self.open.io.is_idle()
+                && !self.open.environment.has_work(now)
+                && !self.wake.load(Ordering::SeqCst)
+            {
+                self.note("idle checks");
+                self.calls.retain(|_, call| !call.abandoned);
+                return self.check_idle(now);
+            }
+        }
+        Err(Breach(format!("the server never becomes idle; unanswered: {:?}", self.calls)))
+    }
+
+    fn check_idle(&self, now: Timestamp) -> Verdict {
+        let stored = &self.stored;
+        for (ticket, call) in &self.calls {
+            let Some((queue, fetch)) = call.fetch().filter(|(_, fetch)| fetch.wait > Span::ZERO) else {
+                return Err(Breach(format!("#{ticket} is never answered: {call:?}")));
+            };
+            let is_wanted = |job: &&Job| {
+                job.row.group.is_none() && (fetch.min_priority, fetch.max_priority) == (i32::MIN, i32::MAX)
+            };
+            let job = stored.runnable(queue, now).filter(is_wanted).filter(|_| !fetch.ignore_start);
+            demand!(job.is_none(), "#{ticket} keeps waiting although it can lease {job:?}");
+        }
+        demand!(stored.dump.external.is_empty(), "SQL commands are left: {:?}", stored.dump.external);
+        let overdue = stored.dump.deliveries.iter().find(|row| {
+            let is_timed = matches!(row.state, DeliveryState::Delayed | DeliveryState::Leased);
+            is_timed && row.due_at <= now && stored.name_of(row.queue) != Some(PLAIN)
+        });
+        demand!(overdue.is_none(), "at {now:?}, timed work is left for {overdue:?}");
+        let late = stored.schedules.values().find(|row| row.next_at.is_none_or(|next| next <= now));
+        demand!(late.is_none(), "at {now:?}, a schedule has not fired: {late:?}");
+        let deleted = stored.dump.records.iter().find(|record| matches!(record, Record::DeletedQueue(_)));
+        demand!(deleted.is_none(), "the entries of a deleted queue are left: {deleted:?}");
+        Ok(())
+    }
+
+    fn call(&mut self, requests: impl IntoIterator<Item = Request>) -> Verdict {
+        requests.into_iter().for_each(|request| self.submit(request));
+        self.rest()
+    }
+
+    /// Stops the faults, runs every job, lets retention end, and deletes the queues.
+    pub(super) fn drain(&mut self) -> Verdict {
+        self.next_fault.set(None);
+        std::mem::take(&mut self.transactions).into_iter().try_for_each(|open| self.end(open))?;
+        self.rest()?;
+        self.clock.pass(Duration::from_secs(30));
+        self.rest()?;
+        demand!(self.calls.is_empty(), "fetches wait beyond their deadline: {:?}", self.calls);
+        let now = self.now();
+        self.clock.pass(EXPIRY_LAG);
+        self.rest()?;
+        let expired =
+            self.stored.jobs.values().find(|job| job.lease().is_none() && job.delivery.expires_at <= now);
+        demand!(expired.is_none(), "at {now:?}, an expired job is not deleted: {expired:?}");
+        let schedules = self.stored.schedules.values();
+        let mut requests: Vec<_> = schedules
+            .map(|row| Request::Job(JobCommand::DeleteSchedule(row.queue.clone(), row.spec.key.clone())))
+            .collect();
+        requests.extend(QUEUES.map(|queue| Request::Queue(Command::ResumeQueue { queue: queue.into() })));
+        self.call(requests)?;
+        self.workload.group_limit = None;
+        self.run_every_job()?;
+
+        if self.streams.faults.chance(500) {
+            for _ in 0..3 {
+                self.clock.pass(Duration::from_secs(30 * 24 * 3600));
+                self.rest()?;
+            }
+            let kept = self.stored.jobs.values().find(|job| job.row.settings.delete_after != Span::ZERO);
+            demand!(kept.is_none(), "a job outlives its retention: {kept:?}");
+        }
+        self.call(QUEUES.into_iter().chain([PLAIN]).map(|queue| delete_queue(queue, true)))?;
+        let dump = self.disk.dump(ENVIRONMENT);
+        let row = dump.deliveries.iter().find(|row| row.queue != QueueNumber::NONE);
+        let left = (row, dump.records.first(), dump.claims.first());
+        demand!(left == (None, None, None), "deleting the queues left {left:?}");
+        invariants::check(&self.open.environment, &dump, &self.settings)
+    }
+
+    fn run_every_job(&mut self) -> Verdict {
+        for _ in 0..ROUNDS_MAX {
+            let now = self.now();
+            let queues: Vec<_> =
+                QUEUES.into_iter().filter(|queue| self.stored.runnable(queue, now).is_some()).collect();
+            if queues.is_empty() {
+                return Ok(());
+            }
+            for queue in queues {
+                let mut fetch = Fetch::default();
+                fetch.max_jobs = 1_000;
+                let leased_before = self.stored.queues.get(queue).map(|row| self.stored.counters(row.queue));
+                self.call([Request::Job(JobCommand::Fetch(queue.into(), fetch))])?;
+                let leased = self.stored.queues.get(queue).map(|row| self.stored.counters(row.queue));
+                let job = self.stored.runnable(queue, now).filter(|_| leased == leased_before);
+                demand!(job.is_none(), "a fetch did not lease {job:?}");
+                let active =
+                    self.stored.jobs.values().filter(|job| *job.queue == *queue && job.lease().is_some());
+                let settle = settlement(JobAction::Complete, active.map(|job| target(job.row.id)).collect());
+                self.call([Request::Job(JobCommand::Settle(queue.into(), settle))])?;
+            }
+            self.clock.pass(Duration::from_secs(3));
+            self.rest()?;
+        }
+        Err(Breach("jobs are still runnable after all rounds of fetching".to_owned()))
+    }
+}

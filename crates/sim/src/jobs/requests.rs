@@ -1,0 +1,152 @@
+//! Requests in flight, and the changes that they allow a commit to make.
+
+use std::collections::BTreeSet;
+
+use millpond_core::external::ExternalCommand;
+use millpond_core::id::CommitSequence;
+use millpond_core::job::{ExternalJob, Fetch, JobAction, JobId, JobTarget};
+use millpond_core::{Command, JobCommand};
+
+use super::stored::{Job, Stored};
+
+#[derive(Clone, Debug)]
+pub(super) enum Request {
+    Queue(Command),
+    Job(JobCommand),
+}
+
+/// A request without a response.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) request: Request,
+    /// The last commit before it was submitted.
+    pub(super) since: CommitSequence,
+    /// The targets whose lease had already ended by then.
+    pub(super) stale: BTreeSet<JobId>,
+    pub(super) abandoned: bool,
+}
+
+impl Call {
+    pub(super) fn new(request: Request, stored: &Stored) -> Self {
+        let mut stale = BTreeSet::new();
+        if let Request::Job(JobCommand::Settle(queue, settle)) = &request {
+            let is_stale = |target: &&JobTarget| {
+                let lease = stored.find(queue, target.id).and_then(Job::lease);
+                target.generation.is_some_and(|fence| {
+                    lease.is_none_or(|lease| lease.generation != fence)
+                        || fence < stored.dump.environment.leases_void_below
+                })
+            };
+            stale.extend(settle.jobs.iter().filter(is_stale).map(|target| target.id));
+        }
+        Self { request, since: stored.dump.commit, stale, abandoned: false }
+    }
+
+    pub(super) fn fetch(&self) -> Option<(&str, &Fetch)> {
+        if let Request::Job(JobCommand::Fetch(queue, fetch)) = &self.request {
+            Some((queue, fetch))
+        } else {
+            None
+        }
+    }
+}
+
+/// The requests that may have been applied in one commit.
+pub(super) struct Causes<'a> {
+    requests: Vec<&'a Request>,
+    /// The SQL commands that the commit consumed.
+    pub(super) taken: Vec<&'a ExternalCommand>,
+}
+
+impl<'a> Causes<'a> {
+    pub(super) fn new(calls: impl Iterator<Item = &'a Call>, before: &'a Stored, after: &Stored) -> Self {
+        let taken = before
+            .dump
+            .external
+            .iter()
+            .filter(|own| after.dump.external.iter().all(|left| left.id != own.id));
+        Self {
+            requests: calls.map(|call| &call.request).collect(),
+            taken: taken.map(|own| &own.command).collect(),
+        }
+    }
+
+    pub(super) fn commands(&self) -> impl Iterator<Item = &'a JobCommand> {
+        self.requests
+            .iter()
+            .filter_map(|request| if let Request::Job(own) = request { Some(own) } else { None })
+    }
+
+    /// Iterates over the actions that name a job, with their fences.
+    pub(super) fn settlements(&self, job: &Job) -> impl Iterator<Item = (JobAction, &'a JobTarget)> {
+        let by_api = self.commands().filter_map(|command| match command {
+            JobCommand::Settle(queue, settle) => Some((queue, settle)),
+            _ => None,
+        });
+        let by_sql = self.taken.iter().filter_map(|command| match command {
+            ExternalCommand::Job(command, _) => match &**command {
+                ExternalJob::Settle(queue, settle) => Some((queue, settle)),
+                _ => None,
+            },
+            _ => None,
+        });
+        by_api
+            .chain(by_sql)
+            .filter(|(queue, _)| ***queue == *job.queue)
+            .flat_map(|(_, settle)| settle.jobs.iter().map(|target| (settle.action, target)))
+            .filter(|(_, target)| target.id == job.row.id)
+    }
+
+    /// Returns whether one of these actions was requested for a job's latest attempt.
+    pub(super) fn settles(&self, job: &Job, actions: &[JobAction]) -> bool {
+        let by_message = self.taken.iter().filter_map(|command| match command {
+            ExternalCommand::Cancel(own) if own.message == job.delivery.message_id() => {
+                Some(JobAction::Cancel)
+            }
+            ExternalCommand::Settle(own) if own.lease.delivery == job.delivery.sequence => {
+                Some(JobAction::Complete)
+            }
+            _ => None,
+        });
+        let passes = |target: &JobTarget| {
+            target.generation.is_none_or(|fence| fence == job.delivery.lease_generation)
+                && target.retry_count.is_none_or(|fence| fence + 1 == job.delivery.delivery_count)
+        };
+        let by_id = self.settlements(job).filter(|(_, target)| passes(target)).map(|(action, _)| action);
+        by_id.chain(by_message).any(|action| actions.contains(&action))
+    }
+
+    /// Returns whether a purge or the deletion of its queue may have removed any job.
+    pub(super) fn wipes(&self) -> bool {
+        self.requests.iter().any(|request| {
+            matches!(request, Request::Queue(Command::DeleteQueue(_)) | Request::Job(JobCommand::Purge(..)))
+        })
+    }
+
+    pub(super) fn has_update(&self) -> bool {
+        self.commands().any(|own| matches!(own, JobCommand::Update(..)))
+    }
+
+    /// Returns whether a new job may have an older job's payload without being marked as a copy.
+    pub(super) fn has_redrive(&self) -> bool {
+        self.commands().any(|own| matches!(own, JobCommand::Redrive(..)))
+    }
+
+    pub(super) fn redrives(&self, job: &Job) -> bool {
+        self.commands().any(|own| matches!(own, JobCommand::Redrive(_, own) if own.ids.contains(&job.row.id)))
+    }
+
+    /// Returns whether a command may have deleted this job.
+    pub(super) fn deletes(&self, job: &Job) -> bool {
+        self.redrives(job)
+            || self.settlements(job).any(|(action, _)| action == JobAction::Delete)
+            || self.commands().any(|own| matches!(own, JobCommand::Purge(queue, _) if **queue == *job.queue))
+    }
+
+    pub(super) fn fetches(&self, queue: &str) -> impl Iterator<Item = &'a Fetch> {
+        self.commands().filter_map(move |command| match command {
+            JobCommand::Fetch(own, fetch) if **own == *queue => Some(fetch),
+            _ => None,
+        })
+    }
+}

@@ -1,0 +1,116 @@
+//! Application transactions that send and settle jobs. They stay open past the ends of the leases that they claim.
+
+use millpond_core::LeaseKey;
+use millpond_core::external::ExternalSend;
+use millpond_core::id::{MessageId, Sequence};
+use millpond_core::job::{ExternalJob, JobAction, JobState};
+use millpond_store::{BesideError, MemoryBeside};
+
+use super::World;
+use super::commands::EVENTS;
+use super::stored::Stored;
+use super::workload::{settlement, target};
+use crate::auditor::{Verdict, demand};
+use crate::opening::ENVIRONMENT;
+
+/// The most transactions that are open at once.
+const OPEN_MAX: usize = 4;
+
+pub(super) struct Transaction {
+    beside: MemoryBeside,
+    claimed: Vec<LeaseKey>,
+}
+
+impl Transaction {
+    /// Checks that the server has not ended a claimed lease in a way that could deliver its job again.
+    pub(super) fn check(&self, stored: &Stored) -> Verdict {
+        for lease in &self.claimed {
+            let job = stored.jobs.values().find(|job| job.delivery.sequence == lease.delivery);
+            let is_safe =
+                job.is_none_or(|job| job.lease() == Some(*lease) || job.state() == JobState::Completed);
+            demand!(is_safe, "an open transaction holds {lease:?}, but the job is {job:?}");
+        }
+        Ok(())
+    }
+}
+
+impl World {
+    /// Writes a command in a new or open transaction, and often commits it or rolls it back.
+    pub(super) fn use_sql(&mut self) -> Verdict {
+        let index = self.streams.ids.size(0, OPEN_MAX - 1);
+        let mut open = if index < self.transactions.len() {
+            self.transactions.swap_remove(index)
+        } else {
+            Transaction { beside: self.disk.beside(ENVIRONMENT), claimed: Vec::new() }
+        };
+        open.beside.set_now(self.now());
+        let written = self.write(&mut open);
+        self.trace.note(|| format!("SQL: {written:?}, holding {:?}", open.claimed));
+        if self.streams.ids.chance(if open.claimed.is_empty() { 300 } else { 700 }) {
+            self.transactions.push(open);
+            return Ok(());
+        }
+        self.end(open)
+    }
+
+    pub(super) fn end(&mut self, open: Transaction) -> Verdict {
+        if self.streams.faults.chance(200) {
+            self.trace.note(|| "SQL: rollback".to_owned());
+            return Ok(());
+        }
+        if !open.claimed.is_empty() {
+            self.note("SQL settlements");
+        }
+        let committed = open.beside.commit();
+        demand!(committed.is_ok(), "a transaction did not commit: {committed:?}");
+        self.stored.dump.external = self.disk.dump(ENVIRONMENT).external;
+        self.trace.note(|| format!("SQL: commit; the intake is {:?}", self.stored.dump.external));
+        Ok(())
+    }
+
+    fn write(&mut self, open: &mut Transaction) -> Result<(), BesideError> {
+        let (now, workload) = (self.now(), &mut self.workload);
+        let queue = workload.queue();
+        match workload.random.below(16) {
+            0 | 1 => open.beside.job(ExternalJob::Send(queue, workload.jobs(now))),
+            2 | 3 => open.beside.job(ExternalJob::Flow(workload.flow(now))),
+            4 => {
+                let event = workload.one_of(&EVENTS).into();
+                open.beside.job(ExternalJob::Publish(event, Box::new(workload.published(now))))
+            }
+            5 => {
+                let ids = workload.pick_ids(&self.stored, &queue, |job| job.state() <= JobState::Active);
+                let settle = settlement(JobAction::Cancel, ids.into_iter().map(target).collect());
+                open.beside.job(ExternalJob::Settle(queue, settle))
+            }
+            6 => {
+                let (message, content) =
+                    (MessageId { sent_at: now, sequence: Sequence(0), nonce: 0 }, workload.message());
+                let send =
+                    ExternalSend { queue, partition: None, message, content, visible_at: None, key: None };
+                open.beside.send(send).map(drop)
+            }
+            7 => open.beside.allow_settle(&queue),
+            _ => self.settle_held(open),
+        }
+    }
+
+    fn settle_held(&mut self, open: &mut Transaction) -> Result<(), BesideError> {
+        use JobAction::{Complete, Delete, Fail};
+        let Some(held) = self.workload.pick_held() else { return Ok(()) };
+        let mut fenced = target(held.id);
+        fenced.generation = Some(held.lease.generation);
+        match self.workload.random.below(8) {
+            0 => return open.beside.extend(&held.queue, held.lease, std::time::Duration::from_secs(5)),
+            1 => return open.beside.cancel(&held.queue, held.lease.message),
+            2 => open.beside.complete(held.lease, None)?,
+            _ => {
+                let settle =
+                    settlement(self.workload.one_of(&[Complete, Complete, Fail, Delete]), vec![fenced]);
+                open.beside.settle_job(held.lease, ExternalJob::Settle(held.queue, settle))?;
+            }
+        }
+        open.claimed.push(LeaseKey { delivery: held.lease.delivery, generation: held.lease.generation });
+        Ok(())
+    }
+}

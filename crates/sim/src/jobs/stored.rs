@@ -1,0 +1,154 @@
+//! The durable state, with each job's row, delivery and payload joined.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use millpond_core::LeaseKey;
+use millpond_core::id::{QueueNumber, Sequence};
+use millpond_core::job::{JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow};
+use millpond_core::record::Record;
+use millpond_core::row::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
+use millpond_core::time::Timestamp;
+use millpond_store::{MemoryDisk, MemoryDump};
+
+use crate::auditor::{Breach, Verdict, demand};
+use crate::opening::ENVIRONMENT;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Job {
+    pub(super) queue: Arc<str>,
+    pub(super) policy: Policy,
+    pub(super) row: Arc<JobRow>,
+    pub(super) delivery: DeliveryRow,
+    pub(super) content: Arc<MessageContent>,
+}
+
+impl Job {
+    pub(super) fn state(&self) -> JobState {
+        self.row.state(&self.delivery)
+    }
+
+    pub(super) fn key(&self) -> &str {
+        self.row.key.as_deref().unwrap_or_default()
+    }
+
+    pub(super) fn data(&self) -> &[u8] {
+        self.content.data.held()
+    }
+
+    pub(super) fn order(&self) -> Sequence {
+        self.delivery.entered
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.delivery.state == DeliveryState::Ready
+    }
+
+    /// Returns its lease, if it is active.
+    pub(super) fn lease(&self) -> Option<LeaseKey> {
+        let key = LeaseKey { delivery: self.delivery.sequence, generation: self.delivery.lease_generation };
+        (self.state() == JobState::Active).then_some(key)
+    }
+
+    /// Returns whether it keeps other jobs with its key from starting.
+    pub(super) fn holds_key(&self) -> bool {
+        match self.policy {
+            Policy::Singleton | Policy::Stately => self.state() == JobState::Active,
+            Policy::KeyStrictFifo => {
+                matches!(self.state(), JobState::Retry | JobState::Active | JobState::Failed)
+            }
+            _ => false,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Stored {
+    pub(super) dump: MemoryDump,
+    /// The job queues by name.
+    pub(super) queues: BTreeMap<Arc<str>, Arc<JobQueueRow>>,
+    /// The jobs by their order, which is unique in the environment.
+    pub(super) jobs: BTreeMap<Sequence, Job>,
+    pub(super) entries: BTreeMap<Arc<str>, JobValue>,
+    pub(super) schedules: BTreeMap<Box<str>, Arc<ScheduleRow>>,
+}
+
+impl Stored {
+    pub(super) fn read(disk: &MemoryDisk) -> Result<Self, Breach> {
+        let mut stored = Self { dump: disk.dump(ENVIRONMENT), ..Self::default() };
+        for record in &stored.dump.records {
+            match record {
+                Record::Job(entry) => _ = stored.entries.insert(entry.key.0.clone(), entry.value.clone()),
+                Record::JobQueue(row) => {
+                    let name = stored.name_of(row.queue);
+                    let name =
+                        name.ok_or_else(|| Breach(format!("a deleted queue has settings: {row:?}")))?;
+                    stored.queues.insert(name.into(), Arc::clone(row));
+                }
+                Record::Schedule(row) => _ = stored.schedules.insert(row.id(), Arc::clone(row)),
+                _ => {}
+            }
+        }
+        stored.join()?;
+        Ok(stored)
+    }
+
+    fn join(&mut self) -> Verdict {
+        let contents: BTreeMap<_, _> =
+            self.dump.messages.iter().map(|row| (row.sequence, &row.content)).collect();
+        for delivery in &self.dump.deliveries {
+            let Some((name, queue)) = self.queues.iter().find(|(_, own)| own.queue == delivery.queue) else {
+                continue;
+            };
+            let key = format!("{:08x}/job/{:012x}", delivery.queue.0, delivery.entered.0);
+            let Some(JobValue::Row(row)) = self.entries.get(&*key) else {
+                let is_arriving = delivery.state == DeliveryState::Delayed && delivery.due_at <= self.now();
+                demand!(is_arriving, "a delivery has no job: {delivery:?}");
+                continue;
+            };
+            let content = contents.get(&delivery.sequence).filter(|_| row.delivery == delivery.sequence);
+            let content = Arc::clone(content.ok_or_else(|| Breach(format!("{row:?} has lost its message")))?);
+            let (queue, policy, row) = (Arc::clone(name), queue.policy, Arc::clone(row));
+            let job = Job { queue, policy, row, delivery: delivery.clone(), content };
+            demand!(self.jobs.insert(delivery.entered, job).is_none(), "two deliveries belong to {key}");
+        }
+        Ok(())
+    }
+
+    /// Returns the time of the last commit.
+    pub(super) fn now(&self) -> Timestamp {
+        self.dump.environment.stamp
+    }
+
+    /// Returns the name of a queue that has not been deleted.
+    pub(super) fn name_of(&self, number: QueueNumber) -> Option<&str> {
+        self.dump.queues.iter().find(|row| row.number == number && !row.deleted).map(|row| &*row.name)
+    }
+
+    pub(super) fn counters(&self, number: QueueNumber) -> CountersRow {
+        self.dump.counters.iter().find(|row| row.queue == number).copied().unwrap_or_default()
+    }
+
+    pub(super) fn find(&self, queue: &str, id: JobId) -> Option<&Job> {
+        self.jobs.values().find(|job| job.row.id == id && *job.queue == *queue)
+    }
+
+    /// Iterates over the other jobs that have a job's queue and key.
+    pub(super) fn sharing_key<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a Job> {
+        self.jobs.values().filter(|other| {
+            other.delivery.queue == job.delivery.queue
+                && other.order() != job.order()
+                && other.key() == job.key()
+        })
+    }
+
+    /// Returns a job that a fetch without options has to lease, unless a job whose retention has ended is in its way.
+    pub(super) fn runnable(&self, queue: &str, now: Timestamp) -> Option<&Job> {
+        let own = || self.jobs.values().filter(|job| *job.queue == *queue);
+        let is_paused = self.dump.queues.iter().any(|row| *row.name == *queue && row.paused_at.is_some());
+        if is_paused || own().any(|job| job.delivery.expires_at <= now) {
+            return None;
+        }
+        own().find(|job| job.is_ready() && !self.sharing_key(job).any(Job::holds_key))
+    }
+}

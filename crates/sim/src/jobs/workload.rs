@@ -1,0 +1,271 @@
+//! Chooses the next request of a client or worker.
+
+use std::collections::BTreeMap;
+
+use millpond_core::command::{CreateQueue, DeleteQueue, Lease, LeaseRef, Reading, Send, WaiterId};
+use millpond_core::job::{
+    JobAction, JobId, JobQueueChange, JobTarget, JobValue, JobView, Policy, Redrive, Relation, SettleJobs,
+    Supervise,
+};
+use millpond_core::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_core::time::Timestamp;
+use millpond_core::{Command, JobCommand};
+
+use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES};
+use super::requests::Request;
+use super::stored::{Job, Stored};
+use crate::auditor::{Verdict, demand};
+use crate::random::Random;
+
+pub(super) const QUEUES: [&str; 3] = ["q", "q-1", "q2"];
+/// A plain queue whose dead letters move to the first job queue.
+pub(super) const PLAIN: &str = "plain";
+
+/// A lease that a worker believes it holds.
+#[derive(Clone, Debug)]
+pub(super) struct Held {
+    pub(super) queue: Box<str>,
+    pub(super) id: JobId,
+    pub(super) retry_count: u32,
+    pub(super) lease: LeaseRef,
+}
+
+pub(super) struct Workload {
+    pub(super) random: Random,
+    /// The number of unique values drawn so far.
+    pub(super) drawn: u128,
+    /// The limit that every fetch states, so that it must hold at all times.
+    pub(super) group_limit: Option<u32>,
+    pub(super) held: Vec<Held>,
+}
+
+pub(super) fn settlement(action: JobAction, jobs: Vec<JobTarget>) -> SettleJobs {
+    let mut settle = SettleJobs::default();
+    (settle.action, settle.jobs) = (action, jobs);
+    settle
+}
+
+pub(super) fn target(id: JobId) -> JobTarget {
+    let mut target = JobTarget::default();
+    target.id = id;
+    target
+}
+
+pub(super) fn delete_queue(name: &str, force: bool) -> Request {
+    let delete =
+        DeleteQueue { name: name.into(), etag: None, allow_missing: true, force, validate_only: false };
+    Request::Queue(Command::DeleteQueue(delete))
+}
+
+impl Workload {
+    pub(super) fn new(mut random: Random) -> Self {
+        let group_limit = random.chance(700).then(|| random.count(1, 2));
+        Self { random, drawn: FIRST_FRESH_ID, group_limit, held: Vec::new() }
+    }
+
+    pub(super) fn set_up(&mut self) -> Vec<Request> {
+        QUEUES.iter().map(|name| Request::Job(self.create(name))).collect()
+    }
+
+    fn create(&mut self, name: &str) -> JobCommand {
+        JobCommand::CreateQueue(name.into(), self.one_of(&Policy::ALL), self.queue_change())
+    }
+
+    fn queue_change(&mut self) -> JobQueueChange {
+        let mut change = JobQueueChange::default();
+        change.options = self.options(800);
+        change
+    }
+
+    pub(super) fn hold(&mut self, request: &Request, jobs: &[JobView]) {
+        let Request::Job(JobCommand::Fetch(queue, _)) = request else { return };
+        self.held.extend(jobs.iter().map(|job| Held {
+            queue: queue.clone(),
+            id: job.row.id,
+            retry_count: job.retry_count(),
+            lease: job.lease(),
+        }));
+    }
+
+    /// Picks a lease, usually a recent one. Sometimes the worker keeps it, and later uses a stale fence.
+    pub(super) fn pick_held(&mut self) -> Option<Held> {
+        let last = self.held.len().checked_sub(1)?;
+        let first = if self.random.chance(850) { last.saturating_sub(2) } else { 0 };
+        let index = self.random.size(first, last);
+        Some(if self.random.chance(200) { self.held[index].clone() } else { self.held.remove(index) })
+    }
+
+    /// Picks a few jobs of a queue.
+    pub(super) fn pick_ids(
+        &mut self,
+        stored: &Stored,
+        queue: &str,
+        wanted: impl Fn(&Job) -> bool,
+    ) -> Vec<JobId> {
+        let jobs = stored.jobs.values().filter(|job| *job.queue == *queue && wanted(job));
+        let ids: Vec<JobId> = jobs.map(|job| job.row.id).collect();
+        (0..self.random.size(1, 3)).map(|_| self.random.pick(&ids).copied().unwrap_or_default()).collect()
+    }
+
+    pub(super) fn request(&mut self, stored: &Stored, now: Timestamp) -> Request {
+        let queue = self.queue();
+        if !stored.queues.contains_key(&*queue) && self.random.chance(500) {
+            return Request::Job(self.create(&queue));
+        }
+        Request::Job(match self.random.below(100) {
+            0..17 => JobCommand::Send(queue, self.jobs(now)),
+            17..21 => JobCommand::Flow(self.flow(now)),
+            21..43 => JobCommand::Fetch(queue, self.fetch()),
+            43..65 => self.settle_held().unwrap_or_else(|| JobCommand::Fetch(queue, self.fetch())),
+            65..75 => self.settle_by_id(stored, queue),
+            75..80 => {
+                let id = self.pick_ids(stored, &queue, |job| job.state().is_queued()).pop();
+                JobCommand::Update(queue, Box::new(self.update(id, now)))
+            }
+            80..82 => self.redrive(stored, queue),
+            82..88 => self.read(stored, queue, now),
+            88..94 => self.administer(stored, queue, now),
+            _ => return self.plain(stored, queue),
+        })
+    }
+
+    fn settle_held(&mut self) -> Option<JobCommand> {
+        use JobAction::{Cancel, Complete, Delete, Fail, FailTerminal, Release, Touch};
+        let held = self.pick_held()?;
+        let mut target = target(held.id);
+        match self.random.below(8) {
+            0 => {}
+            1 => target.retry_count = Some(held.retry_count),
+            _ => target.generation = Some(held.lease.generation),
+        }
+        let actions =
+            [Complete, Complete, Complete, Complete, Fail, Fail, Fail, FailTerminal, Cancel, Delete];
+        let action =
+            self.maybe(200, |own| own.one_of(&[Release, Touch])).unwrap_or_else(|| self.one_of(&actions));
+        if action == Touch {
+            self.held.push(held.clone());
+        }
+        let mut settle = settlement(action, vec![target]);
+        settle.output = self.maybe(600, |own| own.text("\"output"));
+        Some(JobCommand::Settle(held.queue, settle))
+    }
+
+    fn settle_by_id(&mut self, stored: &Stored, queue: Box<str>) -> JobCommand {
+        use JobAction::{Cancel, CompleteQueued, Delete, Fail, FailTerminal, Resume, Retry};
+        use millpond_core::job::JobState::{Cancelled, Failed};
+        let action =
+            self.one_of(&[Cancel, CompleteQueued, Delete, Delete, Fail, FailTerminal, Resume, Retry]);
+        let is_reused = self.random.chance(400);
+        let ids = self.pick_ids(stored, &queue, |job| match action {
+            Resume => job.state() == Cancelled,
+            Retry => job.state() == Failed,
+            Delete if is_reused => super::commands::is_reused(job.row.id),
+            Delete => job.holds_key() || job.row.in_flow || !job.state().is_queued(),
+            _ => true,
+        });
+        let mut settle = settlement(action, ids.into_iter().map(target).collect());
+        settle.output = self.maybe(500, |own| own.text("\"output"));
+        JobCommand::Settle(queue, settle)
+    }
+
+    fn redrive(&mut self, stored: &Stored, queue: Box<str>) -> JobCommand {
+        let mut redrive = Redrive::default();
+        redrive.destination = self.maybe(400, Self::queue);
+        let is_any = redrive.destination.is_some();
+        redrive.ids = self.pick_ids(stored, &queue, |job| is_any || job.row.source.is_some());
+        redrive.validate_only = self.random.chance(150);
+        JobCommand::Redrive(queue, redrive)
+    }
+
+    fn read(&mut self, stored: &Stored, queue: Box<str>, now: Timestamp) -> JobCommand {
+        let ids = self.pick_ids(stored, &queue, |_| true);
+        match self.random.below(9) {
+            0 => JobCommand::BlockedKeys(queue, None, self.random.size(1, 3)),
+            1 => JobCommand::GetQueue(queue),
+            2 => JobCommand::ListQueues(None, 10),
+            3 => JobCommand::ListSchedules(None, None, 10),
+            4 => JobCommand::Related(queue, ids[0], self.one_of(&[Relation::Children, Relation::Parents])),
+            5 | 6 => {
+                let time =
+                    |value: &JobValue| if let JobValue::Sample(own) = value { Some(own.at) } else { None };
+                let times: Vec<_> =
+                    stored.entries.values().filter_map(time).chain([Timestamp::ZERO]).collect();
+                let from = self.one_of(&times);
+                JobCommand::Samples(queue, from, self.one_of(&[from, now, now]), self.one_of(&[1, 1_000]))
+            }
+            _ => JobCommand::Find(queue, self.find(ids)),
+        }
+    }
+
+    fn administer(&mut self, stored: &Stored, queue: Box<str>, now: Timestamp) -> JobCommand {
+        match self.random.below(12) {
+            0 => {
+                let ids = self.pick_ids(stored, &queue, |_| true);
+                JobCommand::Purge(queue, self.find(ids))
+            }
+            1 => JobCommand::PutSchedule(queue.clone(), Box::new(self.schedule(&queue))),
+            2 | 3 => JobCommand::DeleteSchedule(queue, self.one_of(&SCHEDULES).0.into()),
+            4 | 5 => JobCommand::Subscribe(queue, self.one_of(&EVENTS).into(), self.random.chance(800)),
+            6 | 7 => JobCommand::Publish(self.one_of(&EVENTS).into(), Box::new(self.published(now))),
+            8 | 9 => JobCommand::UpdateQueue(queue, self.queue_change()),
+            _ => {
+                let mut supervise = Supervise::default();
+                (supervise.sample, supervise.queue) = (self.random.chance(700), self.maybe(500, |_| queue));
+                JobCommand::Supervise(supervise)
+            }
+        }
+    }
+
+    /// Draws a job without an ID, which would be shared by the jobs of several queues.
+    pub(super) fn published(&mut self, now: Timestamp) -> millpond_core::job::NewJob {
+        let mut job = self.job(now);
+        job.id = None;
+        job
+    }
+
+    fn plain(&mut self, stored: &Stored, queue: Box<str>) -> Request {
+        Request::Queue(match self.random.below(24) {
+            0 => return delete_queue(&queue, self.random.chance(700)),
+            1 => Command::PauseQueue { queue },
+            2..8 => Command::ResumeQueue { queue },
+            8..16 => Command::Send(Send { queue, messages: vec![self.message()], idempotency: None }),
+            _ if stored.dump.queues.iter().all(|row| *row.name != *PLAIN) => {
+                let spec = QueueSpec {
+                    attempt_limit: Some(AttemptLimit { max: 1, counts: Counted::Deliveries }),
+                    at_limit: AtLimit::MoveTo { queue: QUEUES[0].into(), otherwise: Gone::Drop },
+                    ..QueueSpec::default()
+                };
+                let (name, annotations) = (PLAIN.into(), "{}".into());
+                let start = Default::default();
+                Command::CreateQueue(CreateQueue { name, start, spec, annotations, validate_only: false })
+            }
+            16..20 => {
+                Command::Send(Send { queue: PLAIN.into(), messages: vec![self.message()], idempotency: None })
+            }
+            // These leases are left to expire. One that names a job queue must be rejected.
+            _ => Command::Lease(Lease {
+                queue: if self.random.chance(800) { PLAIN.into() } else { queue },
+                max_messages: 2,
+                min_messages: 1,
+                visibility_timeout: Some(self.random.millis(1_000, 5_000)),
+                wait: std::time::Duration::ZERO,
+                max_wait: None,
+                waiter: WaiterId(0),
+                reading: Reading::default(),
+            }),
+        })
+    }
+
+    pub(super) fn check_group_limits(&self, stored: &Stored) -> Verdict {
+        let Some(limit) = self.group_limit else { return Ok(()) };
+        let mut active = BTreeMap::new();
+        for job in stored.jobs.values().filter(|job| job.lease().is_some()) {
+            let Some(group) = &job.row.group else { continue };
+            let count = active.entry((&job.queue, &group.id)).or_insert(0);
+            *count += 1;
+            let most = limit + u32::from(*group.id == *GROUPS[1]);
+            demand!(*count <= most, "group {} of {} has more than {most} active jobs", group.id, job.queue);
+        }
+        Ok(())
+    }
+}
