@@ -21,7 +21,7 @@ pub mod lifecycle;
 pub mod rows;
 mod rules;
 
-use millpond_store::StoreFactory;
+use millpond_store::{Snapshots, StoreFactory};
 
 pub use beside::Beside;
 use rows::ENVIRONMENT;
@@ -38,6 +38,11 @@ pub trait Place {
 
     /// Replaces the data with the copy. No store is open.
     fn restore(&mut self);
+
+    /// Opens the data for export. No store is open. The default, `None`, skips the rule about snapshots.
+    fn snapshots(&mut self) -> Option<Box<dyn Snapshots>> {
+        None
+    }
 
     /// Begins a transaction beside the owner of an environment that is known; `None`: nobody writes here beside the owner. Several may
     /// be open at once.

@@ -8,6 +8,7 @@ mod contents;
 mod copies;
 mod external;
 mod fencing;
+mod job_entries;
 mod likeness;
 mod logs;
 mod records;
@@ -126,6 +127,11 @@ rules! { OF_OWNERS false:
         a_message_is_copied_many_times_in_the_commit_that_removes_it,
         access_keys_survive_a_restart,
         a_deleted_environment_is_empty_when_it_is_created_again;
+    job_entries:
+        ranges_of_job_entries_follow_byte_order_and_limits,
+        job_entries_are_replaced_removed_and_read_with_other_rows,
+        job_records_are_restored_and_only_entries_are_left_out_at_open,
+        snapshots_hold_job_records_in_their_stored_format;
     triggers:
         triggers_come_back_in_the_order_of_their_ids,
         triggers_are_removed_then_written,

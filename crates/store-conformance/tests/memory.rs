@@ -1,6 +1,6 @@
 //! The memory store keeps the contract.
 
-use millpond_store::{MemoryDisk, StoreFactory};
+use millpond_store::{MemoryDisk, Snapshots, StoreFactory};
 use millpond_store_conformance::{Beside, Place, exercise};
 
 #[derive(Default)]
@@ -20,6 +20,10 @@ impl Place for Memory {
 
     fn restore(&mut self) {
         self.disk.restore(&self.copy);
+    }
+
+    fn snapshots(&mut self) -> Option<Box<dyn Snapshots>> {
+        Some(Box::new(self.disk.clone()))
     }
 
     fn beside(&mut self, environment: &str) -> Option<Box<dyn Beside>> {

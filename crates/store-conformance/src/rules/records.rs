@@ -17,7 +17,7 @@ fn subscription(id: &str, paused: bool) -> Record {
     Record::Subscription(Arc::new(SubscriptionRow::new(id.into(), Uid(u128::MAX), at(7), spec)))
 }
 
-fn records(owner: &mut Owner) -> Vec<Record> {
+pub(super) fn records(owner: &mut Owner) -> Vec<Record> {
     let mut records = owner.store.records().expect("records are read").expect("records are supported");
     records.sort_by_key(Record::key);
     records
