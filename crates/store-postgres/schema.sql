@@ -289,7 +289,7 @@ create table millpond.record (
     key                 text collate "C" not null,
     value               text not null, -- JSON
     PRIMARY KEY (environment, key)
-) with (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=1000);
+) with (autovacuum_vacuum_scale_factor=0.02, autovacuum_analyze_scale_factor=0.2);
 
 create table millpond.access_key (
     id                  text collate "C" not null,
@@ -403,6 +403,76 @@ begin
     perform wake();
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.cancel_job(queue text, id uuid, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS void
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    target integer;
+    behind bigint;
+begin
+    perform check_options(options, array['environment']);
+    target := environment_number(options ->> 'environment');
+    -- The intake is read in transaction order, so this would overtake a waiting send of a transaction that began later.
+    if job_delivery(target, (job_queue(target, queue, 'queue')).number, id) is null then
+        select i.id into behind from intake i
+            where i.environment = target and i.transaction > own and i.kind = 7
+                and position(convert_to(format('"id": "%s"', cancel_job.id), 'UTF8') in i.data) > 0
+            order by i.transaction desc, i.id desc limit 1;
+    end if;
+    perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(queue,
+        jsonb_build_object('action', 'cancel', 'jobs', jsonb_build_array(jsonb_build_object('id', id))))), behind => behind);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.check_job_count(jobs jsonb, fewest integer)
+ RETURNS void
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+begin
+    if jsonb_typeof(jobs) is distinct from 'array' then
+        raise exception using errcode = '22023', message = format('jobs is %s: it has to be a JSON array', left(coalesce(jobs, 'null')::text, 100));
+    elsif jsonb_array_length(jobs) not between fewest and 1000 then
+        raise exception using errcode = '22023', message = format('jobs has %s items: it has to have %s to 1000', jsonb_array_length(jobs), fewest);
+    elsif octet_length(jobs::text) > 16777216 then
+        raise exception using errcode = '22023', message = format('jobs has %s bytes: at most 16777216', octet_length(jobs::text));
+    end if;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.check_job_fields(job jsonb, others text[])
+ RETURNS void
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+begin
+    if jsonb_typeof(job) is distinct from 'object' then
+        raise exception using errcode = '22023', message = format('the job is %s: it has to be a JSON object', left(coalesce(job, 'null')::text, 100));
+    elsif job - 'data' - job_fields() - others <> '{}' then
+        perform check_options(job, array['data'] || job_fields() || others);
+    end if;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.check_job_fits(target integer, queue text, policy text, job jsonb)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+declare
+    dead_letter pg_catalog.text := job #>> '{options,dead_letter}';
+begin
+    if policy = 'key_strict_fifo' and not job ? 'key' then
+        raise exception using errcode = '22023', message = format('option singleton_key is required in the key_strict_fifo queue %L', queue);
+    elsif dead_letter = queue then
+        raise exception using errcode = '22023', message = format('option dead_letter is %L: it has to be another queue', dead_letter);
+    elsif dead_letter is not null then
+        perform job_queue(target, dead_letter, 'dead_letter queue');
+    end if;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.check_options(options jsonb, known text[])
  RETURNS void
  LANGUAGE plpgsql
@@ -454,6 +524,19 @@ begin
     perform settle(message_id, lease_generation, 1::smallint, output, null, options);
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.complete_job(queue text, id uuid, output jsonb DEFAULT NULL::jsonb, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+begin
+    perform check_options(options, array['environment', 'lease_generation', 'retry_count']);
+    return settle_job(queue, id, 'complete', output, options);
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.data_fault(data jsonb)
  RETURNS text
  LANGUAGE plpgsql
@@ -476,6 +559,19 @@ CREATE OR REPLACE FUNCTION millpond.data_text(kind smallint, data bytea)
  IMMUTABLE PARALLEL SAFE
 RETURN CASE WHEN ((kind = ANY (ARRAY[1, 2])) AND (POSITION((decode('00'::text, 'hex'::text)) IN (data)) = 0)) THEN convert_from(data, 'UTF8'::name) ELSE NULL::text END;
 
+CREATE OR REPLACE FUNCTION millpond.delete_job(queue text, id uuid, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+begin
+    perform check_options(options, array['environment', 'lease_generation', 'retry_count']);
+    return settle_job(queue, id, 'delete', null, options);
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.demand(counted bigint, wanted bigint, state text)
  RETURNS void
  LANGUAGE plpgsql
@@ -485,6 +581,18 @@ begin
         raise exception using errcode = state, message = format('%s rows where %s are expected', counted, wanted);
     end if;
 end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.duration(millis bigint)
+ RETURNS interval
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+RETURN make_interval(secs => (((millis)::numeric / 1000.0))::double precision);
+
+CREATE OR REPLACE FUNCTION millpond.embedded_json(value text)
+ RETURNS json
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+RETURN (replace(value, repeat(chr(1114111), 2), chr(1114111)))::json;
 
 CREATE OR REPLACE FUNCTION millpond.environment_name(given text)
  RETURNS text
@@ -615,6 +723,103 @@ begin
     perform settle(message_id, lease_generation, 2::smallint, output, option_millis(options, 'retry_after', 0, 604800), options);
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.fail_job(queue text, id uuid, output jsonb DEFAULT NULL::jsonb, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+begin
+    perform check_options(options, array['environment', 'lease_generation', 'retry_count', 'terminal']);
+    return settle_job(queue, id, case when option_boolean(options, 'terminal') then 'fail_terminal' else 'fail' end, output, options);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.flow_cycle(flow jsonb[])
+ RETURNS integer
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+declare
+    children pg_catalog.int4[] := array_fill(0, array[cardinality(flow)], array[0]);
+    child_of pg_catalog.int4[] := children;
+    removed pg_catalog.int4[];
+    place integer;
+    parent integer;
+    done integer := 0;
+begin
+    for parent in select jsonb_array_elements(f -> 'parents')::integer from unnest(flow) f loop
+        children[parent] := children[parent] + 1;
+    end loop;
+    removed := array_positions(children, 0);
+    while done < cardinality(removed) loop
+        done := done + 1;
+        for parent in select jsonb_array_elements(flow[removed[done] + 1] -> 'parents')::integer loop
+            children[parent] := children[parent] - 1;
+            if children[parent] = 0 then
+                removed := array_append(removed, parent);
+            end if;
+        end loop;
+    end loop;
+    if done = cardinality(flow) then
+        return null;
+    end if;
+    for place, parent in select f.number - 1, jsonb_array_elements(f.job -> 'parents')::integer
+        from unnest(flow) with ordinality f(job, number) where children[f.number - 1] > 0
+    loop
+        child_of[parent] := place;
+    end loop;
+    for step in 1 .. cardinality(flow) loop
+        place := child_of[place];
+    end loop;
+    return place;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.flow_parents(depends_on jsonb, positions jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+declare
+    ref pg_catalog.text;
+    parents pg_catalog.jsonb[] := '{}';
+begin
+    if jsonb_typeof(depends_on) not in ('array', 'null') then
+        raise exception using errcode = '22023', message = format('depends_on is %s: it has to be an array of refs', left(depends_on::text, 100));
+    end if;
+    for ref in select jsonb_array_elements_text(nullif(depends_on, 'null')) loop
+        if positions -> ref is null then
+            raise exception using errcode = '22023', message = format('depends_on has %L, which is not a ref of this flow', left(ref, 255));
+        end if;
+        parents := array_append(parents, positions -> ref);
+    end loop;
+    return to_jsonb(parents);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.flow_positions(jobs jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+declare
+    place bigint;
+    job pg_catalog.jsonb;
+    ref pg_catalog.text;
+    refs pg_catalog.text[] := '{}';
+begin
+    for job, place in select j.value, j.ordinality - 1 from jsonb_array_elements(jobs) with ordinality j loop
+        ref := job_text(job -> 'ref', format('jobs[%s]: ref', place), 255);
+        if ref is null then
+            raise exception using errcode = '22023', message = format('jobs[%s]: ref is required', place);
+        elsif ref = any (refs) then
+            raise exception using errcode = '22023', message = format('jobs[%s]: ref %L is used twice', place, ref);
+        end if;
+        refs := array_append(refs, ref);
+    end loop;
+    return (select jsonb_object_agg(r.name, r.number - 1) from unnest(refs) with ordinality r(name, number));
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.grant_access(role name, environment text DEFAULT NULL::text)
  RETURNS void
  LANGUAGE plpgsql
@@ -625,7 +830,6 @@ CREATE OR REPLACE FUNCTION millpond.grant_access(role name, environment text DEF
 AS $function$
 declare
     target integer;
-    granted pg_catalog.text;
 begin
     if not is_operator(caller()) then
         raise exception using errcode = '42501', message = 'only the owner of the schema may do this';
@@ -634,7 +838,7 @@ begin
         raise exception using errcode = '22023', message = 'role public is everybody: access is granted to roles';
     end if;
     target := environment_number(environment, even_importing => true);
-    -- PostgreSQL gives everybody what comes without its rights, as by a dump that leaves them out.
+    -- Objects restored from a dump without privileges are open to PUBLIC.
     execute format('revoke all on all functions in schema %I from public', 'millpond');
     execute format('revoke all on all tables in schema %I from public', 'millpond');
     if environment_type(target) is null then
@@ -645,11 +849,21 @@ begin
     end if;
     execute format('revoke all on type environment_%s from public', target);
     execute format('grant usage on type environment_%s to %I', target, role);
+    perform grant_objects(role);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.grant_objects(role name)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+declare
+    granted pg_catalog.text;
+begin
     execute format('grant usage on schema %I to %I', 'millpond', role);
     foreach granted in array public_functions() loop
         execute format('grant execute on function %I.%s to %I', 'millpond', granted, role);
     end loop;
-    execute format('grant select on queues, messages, deliveries, dead_letters, stats, refused to %I', role);
+    execute format('grant select on queues, messages, deliveries, dead_letters, stats, refused, job_queues, jobs, job_schedules, queue_statistics to %I', role);
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.is_granted(role name, environment integer)
@@ -669,6 +883,180 @@ begin
     return pg_has_role(role, (select nspowner from pg_namespace where nspname = 'millpond'), 'usage');
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.job_delivery(target integer, queue bigint, id uuid)
+ RETURNS bigint
+ LANGUAGE plpgsql
+AS $function$
+begin
+    if id is null then
+        raise exception using errcode = '22023', message = 'id is null: it has to be a UUID';
+    end if;
+    return (select r.value::jsonb #>> '{job,1,ref,1}' from record r where r.environment = target and r.key = job_key(queue, 'id', id::text));
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_fields()
+ RETURNS text[]
+ LANGUAGE sql
+ IMMUTABLE
+AS $function$
+    select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
+                 'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle']
+$function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_group(given jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+begin
+    if given ->> 'id' is null or given - 'id' - 'tier' <> '{}' then
+        raise exception using errcode = '22023', message = format(
+            'option group is %s: it has to be an object with id and, optionally, tier', left(given::text, 100));
+    end if;
+    return jsonb_build_object('id', job_text(given -> 'id', 'option group.id', 255), 'tier', job_text(given -> 'tier', 'option group.tier', 255));
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_key(queue bigint, kind text, rest text)
+ RETURNS text
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+RETURN ((((('job/'::text || lpad(to_hex(queue), 8, '0'::text)) || '/'::text) || kind) || '/'::text) || rest);
+
+CREATE OR REPLACE FUNCTION millpond.job_millis(job jsonb, field text, lowest double precision, highest double precision)
+ RETURNS bigint
+ LANGUAGE plpgsql
+ STABLE
+AS $function$
+begin
+    if job ->> field ~ '^[0-9]{1,12}([.][0-9]{1,3})?s$' then
+        job := jsonb_build_object(field, rtrim(job ->> field, 's')::numeric);
+    end if;
+    return option_millis(job, field, lowest, highest);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_options(job jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ STABLE
+AS $function$
+declare
+    options pg_catalog.jsonb := '{}';
+    field pg_catalog.text;
+    value pg_catalog.jsonb;
+begin
+    for field in select jsonb_object_keys(job) loop
+        value := case
+            when field = 'retry_limit' then to_jsonb(option_integer(job, field, 0, 2147483647))
+            when field = 'retry_backoff' then to_jsonb(option_boolean(job, field))
+            when field in ('retry_delay', 'retry_delay_max', 'delete_after') then to_jsonb(job_millis(job, field, 0, 3155760000))
+            when field = 'retention' then to_jsonb(job_millis(job, field, 1, 3155760000))
+            when field in ('expire_in', 'heartbeat') then to_jsonb(job_millis(job, field, 1, 1209600))
+            when field = 'dead_letter' then to_jsonb(job_text(job -> field, 'option dead_letter', 255)) end;
+        -- For these three, null clears the queue's setting.
+        if value is not null or field in ('dead_letter', 'heartbeat', 'retry_delay_max') then
+            options := options || jsonb_build_object(field, value);
+        end if;
+    end loop;
+    return options;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_payload(value jsonb, field text, most integer)
+ RETURNS text
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+declare
+    written pg_catalog.text := nullif(value, 'null');
+    fault pg_catalog.text;
+begin
+    if octet_length(written) > most then
+        raise exception using errcode = '22023', message = format('%s has %s bytes: at most %s', field, octet_length(written), most);
+    end if;
+    if may_be_odd(value, written) then
+        fault := data_fault(value);
+    end if;
+    if fault is not null then
+        raise exception using errcode = '22023', message = regexp_replace(fault, '^data', field);
+    end if;
+    return written;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_queue(target integer, wanted text, field text, OUT number bigint, OUT policy text, OUT settled_by_sql boolean)
+ RETURNS record
+ LANGUAGE plpgsql
+AS $function$
+begin
+    select q.number, q.settled_by_sql, (select record_json(r.value) #>> '{job_queue,policy}' from record r
+            where r.environment = target and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0'))
+        into number, settled_by_sql, policy
+        from queue q where q.environment = target and q.name = wanted and not q.deleted;
+    if not found then
+        raise exception using errcode = '42704', message = format('there is no %s %L', field, wanted);
+    elsif policy is null then
+        raise exception using errcode = '22023', message = format('%s %L is not a job queue', field, wanted);
+    end if;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_queue_uid(queue text, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS text
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer;
+begin
+    perform check_options(options, array['environment']);
+    -- Other roles must not learn which environments exist, so they get the usual 42501.
+    if is_operator(caller()) and not exists (select from environment e where e.name = environment_name(options ->> 'environment')) then
+        return null;
+    end if;
+    target := environment_number(options ->> 'environment', even_importing => true);
+    return (select queue_uid(q.uid) from queue q
+        join record r on r.environment = q.environment and r.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0')
+        where q.environment = target and q.name = job_queue_uid.queue and not q.deleted);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_start(job jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+AS $function$
+declare
+    delay bigint := job_millis(job, 'delay', 0, 3155760000);
+    start_at bigint := option_time(job, 'start_at');
+begin
+    if delay is not null and start_at is not null then
+        raise exception using errcode = '22023', message = 'options delay and start_at cannot be combined';
+    elsif start_at > now_millis() + 3155760000000 then
+        raise exception using errcode = '22023', message = format(
+            'option start_at is %s: it has to be at most 100 years from now', job -> 'start_at');
+    elsif delay > 0 then
+        start_at := now_millis() + delay;
+    end if;
+    return case when start_at is not null then jsonb_build_object('at', start_at) end;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_text(value jsonb, field text, most integer)
+ RETURNS text
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+declare
+    given pg_catalog.text := value #>> '{}';
+begin
+    if jsonb_typeof(value) not in ('string', 'number', 'null') then
+        raise exception using errcode = '22023', message = format('%s is %s: it has to be a string', field, left(value::text, 100));
+    elsif octet_length(given) not between 1 and most then
+        raise exception using errcode = '22023', message = format(
+            '%s has %s bytes: it has to have 1 to %s', field, octet_length(given), most);
+    elsif strpos(given, chr(1)) > 0 or strpos(given, chr(1114111)) > 0 then
+        raise exception using errcode = '22023', message = format('%s is %s: it must not contain U+0001 or U+10FFFF', field, value);
+    end if;
+    return given;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.may_be_odd(data jsonb, written text)
  RETURNS boolean
  LANGUAGE sql
@@ -684,12 +1072,66 @@ CREATE OR REPLACE FUNCTION millpond.message_id(sent_at bigint, sequence bigint, 
  IMMUTABLE PARALLEL SAFE
 RETURN ((('msg_'::text || millpond.base32(((sent_at << 4) | (sequence >> 44)), 10)) || millpond.base32((((sequence & '17592186044415'::bigint) << 6) | (nonce >> 30)), 10)) || millpond.base32((nonce & (1073741823)::bigint), 6));
 
+CREATE OR REPLACE FUNCTION millpond.new_job(job jsonb, default_id uuid)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+AS $function$
+declare
+    made pg_catalog.jsonb := '{}';
+    throttle bigint;
+begin
+    if job ->> 'id' !~ '^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$' then
+        raise exception using errcode = '22023', message = format('option id is %s: it has to be a UUID', left((job -> 'id')::text, 100));
+    end if;
+    if job - 'data' - 'id' <> '{}' then
+        throttle := job_millis(job, 'throttle', 1, 3155760000);
+        if throttle % 1000 <> 0 then
+            raise exception using errcode = '22023', message = format('option throttle is %s: it has to be whole seconds', job -> 'throttle');
+        elsif option_boolean(job, 'debounce') and throttle is null then
+            raise exception using errcode = '22023', message = 'option debounce requires option throttle';
+        end if;
+        made := jsonb_strip_nulls(jsonb_build_object(
+            'priority', option_integer(job, 'priority', -2147483648, 2147483647),
+            'start', case when job ?| array['delay', 'start_at'] then job_start(job) end,
+            'key', job_text(job -> 'singleton_key', 'option singleton_key', 1024),
+            'throttle', throttle,
+            'debounce', option_boolean(job, 'debounce'),
+            'group', case when job -> 'group' <> 'null' then job_group(job -> 'group') end))
+            || jsonb_build_object('options', job_options(job));
+    end if;
+    return made || jsonb_build_object('id', coalesce((job ->> 'id')::uuid, default_id), 'data', job_payload(job -> 'data', 'data', 4194304));
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.new_job_id()
+ RETURNS uuid
+ LANGUAGE plpgsql
+AS $function$
+declare
+    micros bigint := extract(epoch from clock_timestamp()) * 1000000;
+begin
+    return (lpad(to_hex(micros / 1000), 12, '0') || '7' || lpad(to_hex(micros % 1000 * 4096 / 1000), 3, '0')
+        || right(gen_random_uuid()::text, 17))::uuid;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.now_millis()
  RETURNS bigint
  LANGUAGE sql
 AS $function$
     select (extract(epoch from clock_timestamp()) * 1000)::bigint
 $function$;
+
+CREATE OR REPLACE FUNCTION millpond.option_boolean(options jsonb, option text)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ IMMUTABLE
+AS $function$
+begin
+    if jsonb_typeof(options -> option) not in ('boolean', 'null') then
+        raise exception using errcode = '22023', message = format(
+            'option %s is %s: it has to be true or false', option, left((options -> option)::text, 100));
+    end if;
+    return options ->> option;
+end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.option_integer(options jsonb, option text, lowest bigint, highest bigint)
  RETURNS bigint
@@ -794,8 +1236,55 @@ AS $function$
     select array['send(text, jsonb, jsonb)', 'send_bytes(text, bytea, jsonb)', 'send_batch(text, jsonb[], jsonb)', 'complete(text, bigint, jsonb, jsonb)',
                  'fail(text, bigint, jsonb, jsonb)', 'extend(text, bigint, interval, jsonb)', 'cancel(text, text, jsonb)',
                  'allow_sql_settle(text, jsonb)', 'allowed_environments(name)', 'message_id(bigint, bigint, bigint)',
-                 'base32(bigint, integer)', 'data_text(smallint, bytea)', 'at(bigint)', 'state_name(smallint)']
+                 'base32(bigint, integer)', 'data_text(smallint, bytea)', 'at(bigint)', 'state_name(smallint)',
+                 'send_job(text, jsonb, jsonb)', 'send_jobs(text, jsonb, jsonb)', 'send_flow(jsonb, jsonb)', 'publish_job(text, jsonb, jsonb)',
+                 'cancel_job(text, uuid, jsonb)', 'complete_job(text, uuid, jsonb, jsonb)', 'fail_job(text, uuid, jsonb, jsonb)',
+                 'touch_job(text, uuid, jsonb)', 'delete_job(text, uuid, jsonb)', 'job_queue_uid(text, jsonb)',
+                 'job_key(bigint, text, text)', 'record_json(text)', 'embedded_json(text)', 'duration(bigint)', 'queue_uid(bytea)']
 $function$;
+
+CREATE OR REPLACE FUNCTION millpond.publish_job(event text, job jsonb, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS void
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer;
+    made pg_catalog.jsonb;
+begin
+    perform check_options(options, array['environment']);
+    target := environment_number(options ->> 'environment');
+    perform job_text(to_jsonb(coalesce(event, '')), 'event', 255);
+    perform check_job_fields(job, '{}');
+    made := new_job(job, null);
+    perform check_job_fits(target, q.name, r.stored ->> 'policy', made)
+        from (select record_json(t.value) -> 'job_queue' as stored from record t
+            where t.environment = target and t.key >= 'job_queue/' and t.key < 'job_queue0' offset 0) r
+        join queue q on q.environment = target and q.number = (r.stored -> 'queue')::bigint
+        where r.stored -> 'events' ? event and not q.deleted;
+    perform put_job_command(target, jsonb_build_object('publish', jsonb_build_array(event, made)));
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.put_job_command(target integer, command jsonb, jobs integer DEFAULT 1, delivery bigint DEFAULT NULL::bigint, generation bigint DEFAULT NULL::bigint, behind bigint DEFAULT NULL::bigint)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+begin
+    -- An import waits only for transactions that have an ID, so check again now that this one has.
+    insert into intake (id, environment, transaction, kind, sequence, data_kind, data, delivery, generation)
+    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end, behind, jobs,
+           convert_to(command::text, 'UTF8'), put_job_command.delivery, put_job_command.generation
+        from environment e where e.number = target and not e.importing;
+    if not found then
+        raise exception using errcode = '55000', message = 'the environment is being imported or was deleted';
+    end if;
+    perform wake();
+end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.put_message(target integer, queue text, attributes text, data_kind smallint, data bytea, options jsonb)
  RETURNS text
@@ -848,6 +1337,12 @@ begin
     return id;
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.queue_uid(uid bytea)
+ RETURNS text
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+RETURN ((('que_'::text || millpond.base32(((('x'::text || encode(substr(uid, 1, 6), 'hex'::text)))::bit(48))::bigint, 10)) || millpond.base32(((('x'::text || encode(substr(uid, 7, 5), 'hex'::text)))::bit(40))::bigint, 8)) || millpond.base32(((('x'::text || encode(substr(uid, 12, 5), 'hex'::text)))::bit(40))::bigint, 8));
+
 CREATE OR REPLACE FUNCTION millpond.read_message_id(id text, OUT sent_at bigint, OUT sequence bigint, OUT nonce bigint)
  RETURNS record
  LANGUAGE plpgsql
@@ -877,6 +1372,12 @@ begin
     sequence := ((high & 15) << 44) | (middle >> 6);
     nonce := ((middle & 63) << 30) | part;
 end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.record_json(value text)
+ RETURNS jsonb
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+RETURN (replace(replace(value, '\\'::text, '\u005c'::text), '\u0000'::text, (chr(1114111) || '0'::text)))::jsonb;
 
 CREATE OR REPLACE FUNCTION millpond.revoke_access(role name, environment text DEFAULT NULL::text)
  RETURNS void
@@ -1015,6 +1516,114 @@ begin
     return id;
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.send_flow(jobs jsonb, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer;
+    positions pg_catalog.jsonb;
+    given pg_catalog.jsonb;
+    queue pg_catalog.text;
+    job pg_catalog.jsonb;
+    flow pg_catalog.jsonb[] := '{}';
+    dependencies bigint;
+    twice pg_catalog.text;
+    in_cycle integer;
+begin
+    perform check_options(options, array['environment']);
+    target := environment_number(options ->> 'environment');
+    perform check_job_count(jobs, 1);
+    positions := flow_positions(jobs);
+    select sum(jsonb_array_length(j -> 'depends_on')) into dependencies from jsonb_array_elements(jobs) j
+        where jsonb_typeof(j -> 'depends_on') = 'array';
+    if dependencies > 10000 then
+        raise exception using errcode = '22023', message = format('depends_on has %s refs in total: at most 10000', dependencies);
+    end if;
+    begin
+        for given in select jsonb_array_elements(jobs) loop
+            perform check_job_fields(given, array['depends_on', 'queue', 'ref']);
+            queue := job_text(given -> 'queue', 'queue', 255);
+            if queue is null then
+                raise exception using errcode = '22023', message = 'queue is required';
+            end if;
+            job := new_job(given - array['depends_on', 'queue', 'ref'], new_job_id());
+            perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
+            flow := array_append(flow, jsonb_build_object('queue', queue, 'job', job, 'parents', flow_parents(given -> 'depends_on', positions)));
+        end loop;
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(flow), sqlerrm);
+    end;
+    select f #>> '{job,id}' into twice from unnest(flow) f group by f ->> 'queue', f #>> '{job,id}' having count(*) > 1 limit 1;
+    if twice is not null then
+        raise exception using errcode = '22023', message = format('id %s is used twice in one queue', twice);
+    end if;
+    in_cycle := flow_cycle(flow);
+    if in_cycle is not null then
+        raise exception using errcode = '22023', message = format('depends_on has a cycle through ref %L', jobs -> in_cycle ->> 'ref');
+    end if;
+    perform put_job_command(target, jsonb_build_object('flow', flow), cardinality(flow));
+    return (select jsonb_object_agg(p.key, flow[p.value::integer + 1] #> '{job,id}') from jsonb_each(positions) p);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.send_job(queue text, data jsonb, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS uuid
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer;
+    job pg_catalog.jsonb;
+begin
+    perform check_options(options, array['environment'] || job_fields());
+    target := environment_number(options ->> 'environment');
+    job := new_job(options - 'environment' || jsonb_build_object('data', data), new_job_id());
+    perform check_job_fits(target, queue, (job_queue(target, queue, 'queue')).policy, job);
+    perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(job))));
+    return job ->> 'id';
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.send_jobs(queue text, jobs jsonb, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS SETOF uuid
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer;
+    policy pg_catalog.text;
+    job pg_catalog.jsonb;
+    made pg_catalog.jsonb[] := '{}';
+begin
+    perform check_options(options, array['environment']);
+    target := environment_number(options ->> 'environment');
+    policy := (job_queue(target, queue, 'queue')).policy;
+    perform check_job_count(jobs, 0);
+    begin
+        for job in select jsonb_array_elements(jobs) loop
+            perform check_job_fields(job, '{}');
+            job := new_job(job, new_job_id());
+            perform check_job_fits(target, queue, policy, job);
+            made := array_append(made, job);
+            return next job ->> 'id';
+        end loop;
+    exception when invalid_parameter_value or undefined_object then
+        raise exception using errcode = sqlstate, message = format('jobs[%s]: %s', cardinality(made), sqlerrm);
+    end;
+    if cardinality(made) > 0 then
+        perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, made)), cardinality(made));
+    end if;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.settle(message_id text, lease_generation bigint, kind smallint, output jsonb, delay bigint, options jsonb)
  RETURNS void
  LANGUAGE plpgsql
@@ -1080,11 +1689,88 @@ begin
     perform wake();
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.settle_job(queue text, id uuid, action text, output jsonb, options jsonb)
+ RETURNS boolean
+ LANGUAGE plpgsql
+AS $function$
+declare
+    target integer := environment_number(options ->> 'environment');
+    fence bigint := option_integer(options, 'lease_generation', 0, 9223372036854775807);
+    retry_count bigint := option_integer(options, 'retry_count', 0, 2147483647);
+    written pg_catalog.text := job_payload(output, 'output', 1048576);
+    found_queue pg_catalog.record := job_queue(target, queue, 'queue');
+    wanted bigint := job_delivery(target, found_queue.number, id);
+    has_one_snapshot boolean := current_setting('transaction_isolation') in ('repeatable read', 'serializable');
+    seen_at bigint := case when has_one_snapshot then (extract(epoch from transaction_timestamp()) * 1000)::bigint else now_millis() end;
+    held pg_catalog.record;
+    command pg_catalog.jsonb;
+begin
+    if fence is null and retry_count is null then
+        raise exception using errcode = '22023', message = 'option lease_generation or retry_count is required';
+    end if;
+    select d.state, d.lease_generation, d.delivery_count - 1 as retries, d.due_at, h.leases_void_below into held
+        from delivery d cross join lateral (select n.leases_void_below from head n where n.environment = d.environment
+            order by n.commit_seq desc limit 1) h
+        where d.environment = target and d.sequence = wanted;
+    if not found or held.state <> 2 or held.lease_generation < fence or held.retries < retry_count then
+        if has_one_snapshot then
+            raise exception using errcode = 'MP011', message = format('this transaction does not see that attempt of job %s', id),
+                hint = 'Its snapshot may be older than the lease: begin the transaction after fetching the job.';
+        end if;
+        return false;
+    elsif held.lease_generation > fence or held.retries > retry_count or held.lease_generation < held.leases_void_below
+        or held.due_at <= seen_at then
+        return false;
+    end if;
+    command := jsonb_build_object('settle', jsonb_build_array(queue, jsonb_build_object('action', action, 'output', written,
+        'jobs', jsonb_build_array(jsonb_build_object('id', id, 'generation', held.lease_generation)))));
+    -- A heartbeat does not end the lease, so it claims nothing.
+    if action = 'touch' then
+        perform from settlement s where s.environment = target and s.delivery = wanted and s.generation = held.lease_generation;
+        if found then
+            return false;
+        end if;
+        perform put_job_command(target, command);
+        return true;
+    elsif not found_queue.settled_by_sql then
+        raise exception using errcode = 'MP012', message = format('leases of %s may not be ended by SQL', queue),
+            hint = format('Fetch with settled_by_sql, or run select %I.allow_sql_settle(%L) during setup.', 'millpond', queue);
+    end if;
+    insert into settlement (environment, delivery, generation, owner) values (target, wanted, held.lease_generation, false)
+        on conflict do nothing;
+    if not found then
+        return false;
+    end if;
+    -- The lease may have ended, and its key may have been removed, since it was read.
+    perform from (select t.state, t.lease_generation from delivery t where t.environment = target and t.sequence = wanted offset 0) d
+        where d.state = 2 and d.lease_generation = held.lease_generation;
+    if not found then
+        -- The caller may still commit, and no command would remove this key.
+        delete from settlement s where s.environment = target and s.delivery = wanted and s.generation = held.lease_generation;
+        return false;
+    end if;
+    perform put_job_command(target, command, delivery => wanted, generation => held.lease_generation);
+    return true;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.state_name(state smallint)
  RETURNS text
  LANGUAGE sql
  IMMUTABLE PARALLEL SAFE
 RETURN (ARRAY['delayed'::text, 'ready'::text, 'leased'::text, 'completed'::text, 'dead'::text, 'cancelled'::text])[(state + 1)];
+
+CREATE OR REPLACE FUNCTION millpond.touch_job(queue text, id uuid, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+begin
+    perform check_options(options, array['environment', 'lease_generation', 'retry_count']);
+    return settle_job(queue, id, 'touch', null, options);
+end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.wake()
  RETURNS void
@@ -1213,19 +1899,224 @@ create view millpond.refused with (security_barrier=true) as
   WHERE d.queue = '4294967295'::bigint AND d.state = 5 AND (d.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))))
  OFFSET 0;
 
+create view millpond.allowed_queues with (security_barrier=true) as
+ SELECT q.environment, q.number, q.name, q.uid, q.generation, q.revision, q.created_at, q.updated_at,
+    q.annotations, q.spec, q.paused_at, q.purged_through, q.deleted, q.sweep_owed,
+    q.dead_purged_through, q.role, q.parent, q.log, q.start, q.settled_by_sql,
+    e.name AS environment_name
+   FROM millpond.queue q
+     JOIN millpond.environment e ON e.number = q.environment
+  WHERE q.role < 4 AND NOT q.deleted AND (q.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments))))
+ OFFSET 0;
+
+create view millpond.job_queues with (security_barrier=true) as
+ SELECT q.environment_name AS environment, q.name AS queue, millpond.queue_uid(q.uid) AS uid,
+    j.stored ->> 'policy'::text AS policy, millpond.at(q.created_at) AS created_at,
+    millpond.at(q.updated_at) AS updated_at, millpond.at(q.paused_at) AS paused_since,
+    q.settled_by_sql, (j.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
+    millpond.duration((j.stored #>> '{settings,retry_delay}'::text[])::bigint) AS retry_delay,
+    (j.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
+    millpond.duration((j.stored #>> '{settings,retry_delay_max}'::text[])::bigint) AS retry_delay_max,
+    millpond.duration((j.stored #>> '{settings,expire_in}'::text[])::bigint) AS expire_in,
+    millpond.duration((j.stored #>> '{settings,heartbeat}'::text[])::bigint) AS heartbeat,
+    millpond.duration((j.stored #>> '{settings,retention}'::text[])::bigint) AS retention,
+    millpond.duration((j.stored #>> '{settings,delete_after}'::text[])::bigint) AS delete_after,
+    j.stored #>> '{settings,dead_letter}'::text[] AS dead_letter,
+    (j.stored ->> 'warning_size'::text)::numeric AS warning_size,
+    j.stored -> 'annotations'::text AS annotations,
+    ARRAY( SELECT jsonb_array_elements_text(j.stored -> 'events'::text) AS jsonb_array_elements_text) AS events,
+    c.ready + c.delayed AS queued_count, c.delayed - b.blocked AS deferred_count,
+    b.blocked AS blocked_count, c.ready AS ready_count, c.leased AS active_count,
+    c.completed AS completed_count, c.cancelled AS cancelled_count, c.dead AS failed_count,
+    c.ready + c.delayed + c.leased + c.completed + c.cancelled + c.dead AS total_count
+   FROM millpond.allowed_queues q
+     CROSS JOIN LATERAL ( SELECT millpond.record_json(r.value) -> 'job_queue'::text AS stored
+           FROM millpond.record r
+          WHERE r.environment = q.environment AND r.key = ('job_queue/'::text || lpad(to_hex(q.number), 8, '0'::text))
+         OFFSET 0) j
+     CROSS JOIN LATERAL ( SELECT n.environment, n.queue, n.ready, n.delayed, n.leased, n.dead,
+            n.completed, n.cancelled, n.waiting_bytes, n.leased_bytes, n.dead_bytes,
+            n.finished_bytes, n.total_sent, n.total_delivered, n.total_undone, n.total_acked,
+            n.total_dead, n.total_expired, n.consumer_seen_at, n."position", n.written
+           FROM millpond.counters n
+          WHERE n.environment = q.environment AND n.queue = q.number
+          ORDER BY n.written DESC
+         LIMIT 1) c
+     CROSS JOIN LATERAL ( SELECT COALESCE(( SELECT (r.value::jsonb #>> '{job,1,count}'::text[])::bigint AS int8
+                   FROM millpond.record r
+                  WHERE r.environment = q.environment AND r.key = millpond.job_key(q.number, 'blocked'::text, ''::text)), 0::bigint) AS blocked
+         OFFSET 0) b
+ OFFSET 0;
+
+create view millpond.jobs with (security_barrier=true) as
+ SELECT q.environment_name AS environment, q.name AS queue, i.id, j.message_id, j.state, j.priority,
+    j.data, j.output, j.singleton_key, j.throttled_at, j.group_id, j.group_tier, j.retry_count,
+    j.retry_limit, j.retry_delay, j.retry_backoff, j.retry_delay_max, j.expire_in, j.heartbeat,
+    j.retention, j.delete_after, j.dead_letter, j.created_at, j.start_at, j.keep_until, j.started_at,
+    j.finished_at, j.lease_until, j.lease_generation, j.pending_dependencies, j.blocking,
+    j.source_queue, j.source_id, j.root_id
+   FROM millpond.allowed_queues q
+     CROSS JOIN LATERAL ( SELECT "right"(r.key, 36)::uuid AS id, r.value
+           FROM millpond.record r
+          WHERE r.environment = q.environment AND r.key > millpond.job_key(q.number, 'id'::text, ''::text) AND r.key < millpond.job_key(q.number, 'id'::text, 'g'::text)
+         OFFSET 0) i
+     CROSS JOIN LATERAL ( SELECT millpond.message_id(d.sent_at, d.sequence, d.nonce) AS message_id,
+                CASE
+                    WHEN d.state >= 2 THEN (ARRAY['active'::text, 'completed'::text, 'failed'::text, 'cancelled'::text])[d.state - 1]
+                    WHEN (r.stored -> 'retrying'::text) = 'true'::jsonb THEN 'retry'::text
+                    ELSE 'created'::text
+                END AS state,
+            (- d.priority_descending)::integer AS priority,
+            ( SELECT
+                        CASE m.data_kind
+                            WHEN 1 THEN t.data::json
+                            WHEN 2 THEN to_json(t.data)
+                            ELSE NULL::json
+                        END AS "case"
+                   FROM millpond.message m
+                     CROSS JOIN LATERAL ( SELECT millpond.data_text(m.data_kind,
+                                CASE
+                                    WHEN m.chunks = 0 THEN m.data
+                                    ELSE ( SELECT string_agg(c.data, '\x'::bytea ORDER BY c.number) AS string_agg
+                                       FROM millpond.chunk c
+                                      WHERE c.environment = m.environment AND c.sequence = m.sequence)
+                                END) AS data
+                         OFFSET 0) t
+                  WHERE m.environment = q.environment AND m.sequence = d.sequence) AS data,
+            ( SELECT millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[]) AS embedded_json
+                   FROM millpond.record o
+                  WHERE o.environment = q.environment AND o.key = millpond.job_key(q.number, 'output'::text, lpad(to_hex(d.entered), 12, '0'::text))) AS output,
+            r.stored ->> 'key'::text AS singleton_key,
+            millpond.at((r.stored ->> 'throttled_at'::text)::bigint) AS throttled_at,
+            r.stored #>> '{group,id}'::text[] AS group_id,
+            r.stored #>> '{group,tier}'::text[] AS group_tier,
+            GREATEST(d.delivery_count - 1, 0::bigint)::integer AS retry_count,
+            (r.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
+            millpond.duration((r.stored #>> '{settings,retry_delay}'::text[])::bigint) AS retry_delay,
+            (r.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
+            millpond.duration((r.stored #>> '{settings,retry_delay_max}'::text[])::bigint) AS retry_delay_max,
+            millpond.duration((r.stored #>> '{settings,expire_in}'::text[])::bigint) AS expire_in,
+            millpond.duration((r.stored #>> '{settings,heartbeat}'::text[])::bigint) AS heartbeat,
+            millpond.duration((r.stored #>> '{settings,retention}'::text[])::bigint) AS retention,
+            millpond.duration((r.stored #>> '{settings,delete_after}'::text[])::bigint) AS delete_after,
+            r.stored #>> '{settings,dead_letter}'::text[] AS dead_letter,
+            millpond.at(d.sent_at) AS created_at,
+            millpond.at((r.stored ->> 'start_at'::text)::bigint) AS start_at,
+            millpond.at((r.stored ->> 'keep_until'::text)::bigint) AS keep_until,
+                CASE
+                    WHEN d.delivery_count > 0 THEN millpond.at(d.leased_at)
+                    ELSE NULL::timestamp with time zone
+                END AS started_at,
+                CASE
+                    WHEN d.state >= 3 THEN millpond.at(d.due_at)
+                    ELSE NULL::timestamp with time zone
+                END AS finished_at,
+                CASE
+                    WHEN d.state = 2 THEN millpond.at(d.due_at)
+                    ELSE NULL::timestamp with time zone
+                END AS lease_until,
+                CASE
+                    WHEN d.state = 2 THEN d.lease_generation
+                    ELSE NULL::bigint
+                END AS lease_generation,
+            COALESCE((r.stored ->> 'pending_parents'::text)::integer, 0) AS pending_dependencies,
+            COALESCE((r.stored ->> 'blocking'::text)::boolean, false) AS blocking,
+            r.stored #>> '{source,queue}'::text[] AS source_queue,
+            (r.stored #>> '{source,id}'::text[])::uuid AS source_id,
+            (r.stored ->> 'root'::text)::uuid AS root_id
+           FROM ( SELECT t.environment, t.sequence, t.queue, t.state, t.priority_descending,
+                    t.retried, t.order_at, t.due_at, t.leased_at, t.lease_generation,
+                    t.delivery_count, t.failure_count, t.lost_lease_count, t.expires_at, t.nonce,
+                    t.sent_at, t.entered, t.dead_at, t.dead_reason, t.dead_queue, t.size_bytes,
+                    t.chunks, t.message, t.hold
+                   FROM millpond.delivery t
+                  WHERE t.environment = q.environment AND t.sequence = ((i.value::jsonb #>> '{job,1,ref,1}'::text[])::bigint)
+                 OFFSET 0) d
+             CROSS JOIN LATERAL ( SELECT millpond.record_json(t.value) #> '{job,1,row}'::text[] AS stored
+                   FROM millpond.record t
+                  WHERE t.environment = q.environment AND t.key = millpond.job_key(q.number, 'job'::text, lpad(to_hex(d.entered), 12, '0'::text))
+                 OFFSET 0) r
+         OFFSET 0) j;
+
+create view millpond.job_schedules with (security_barrier=true) as
+ SELECT e.name AS environment, s.stored ->> 'queue'::text AS queue,
+    s.stored #>> '{spec,key}'::text[] AS key, s.stored #>> '{spec,expression}'::text[] AS expression,
+    s.stored #>> '{spec,time_zone}'::text[] AS time_zone,
+        CASE
+            WHEN (s.stored #> '{spec,catch_up}'::text[]) = 'true'::jsonb THEN 'once'::text
+            ELSE 'skip'::text
+        END AS missed,
+    millpond.duration((s.stored #>> '{spec,min_interval}'::text[])::bigint) AS min_interval,
+    millpond.embedded_json(s.stored #>> '{spec,job,data}'::text[]) AS data,
+    s.stored #> '{spec,annotations}'::text[] AS annotations,
+    millpond.at((s.stored ->> 'created_at'::text)::bigint) AS created_at,
+    millpond.at((s.stored ->> 'updated_at'::text)::bigint) AS updated_at,
+    millpond.at((s.stored ->> 'next_at'::text)::bigint) AS next_at,
+    millpond.at((s.stored ->> 'last_at'::text)::bigint) AS last_at,
+    (s.stored ->> 'last_job'::text)::uuid AS last_job_id
+   FROM millpond.environment e
+     CROSS JOIN LATERAL ( SELECT millpond.record_json(r.value) -> 'schedule'::text AS stored
+           FROM millpond.record r
+          WHERE r.environment = e.number AND r.key >= 'schedule/'::text AND r.key < 'schedule0'::text
+         OFFSET 0) s
+  WHERE e.number = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))
+ OFFSET 0;
+
+create view millpond.queue_statistics with (security_barrier=true) as
+ SELECT q.environment_name AS environment, q.name AS queue, s.sampled_at, s.queued_count,
+    s.deferred_count, s.ready_count, s.active_count, s.failed_count, s.total_count,
+    s.ready_oldest_seconds, s.backlog_warning, s.created_delta, s.completed_delta, s.failed_delta,
+    s.delta_seconds, s.wait_bins, s.run_bins
+   FROM millpond.allowed_queues q
+     CROSS JOIN LATERAL ( SELECT millpond.at((r.stored ->> 'at'::text)::bigint) AS sampled_at,
+            (r.stored #>> '{gauges,queued}'::text[])::bigint AS queued_count,
+            (r.stored #>> '{gauges,deferred}'::text[])::bigint AS deferred_count,
+            (r.stored #>> '{gauges,ready}'::text[])::bigint AS ready_count,
+            (r.stored #>> '{gauges,active}'::text[])::bigint AS active_count,
+            (r.stored #>> '{gauges,failed}'::text[])::bigint AS failed_count,
+            (r.stored #>> '{gauges,total}'::text[])::bigint AS total_count,
+            ((r.stored ->> 'ready_oldest'::text)::double precision) / 1000::double precision AS ready_oldest_seconds,
+            (r.stored ->> 'backlog_warning'::text)::boolean AS backlog_warning,
+            (r.stored #>> '{deltas,created}'::text[])::bigint AS created_delta,
+            (r.stored #>> '{deltas,completed}'::text[])::bigint AS completed_delta,
+            (r.stored #>> '{deltas,failed}'::text[])::bigint AS failed_delta,
+            ((r.stored ->> 'interval'::text)::double precision) / 1000::double precision AS delta_seconds,
+            ARRAY( SELECT NULLIF(((r.stored -> 'wait'::text) ->> bin.bin)::integer, 0) AS "nullif"
+                   FROM generate_series(0, 47) bin(bin)) AS wait_bins,
+            ARRAY( SELECT NULLIF(((r.stored -> 'run'::text) ->> bin.bin)::integer, 0) AS "nullif"
+                   FROM generate_series(0, 47) bin(bin)) AS run_bins
+           FROM ( SELECT t.value::jsonb #> '{job,1,sample}'::text[] AS stored
+                   FROM millpond.record t
+                  WHERE t.environment = q.environment AND t.key > millpond.job_key(q.number, 'sample'::text, ''::text) AND t.key < millpond.job_key(q.number, 'sample'::text, 'g'::text)
+                 OFFSET 0) r
+          WHERE millpond.at((r.stored ->> 'at'::text)::bigint) >= (statement_timestamp() - COALESCE(( SELECT millpond.duration((t.value::jsonb ->> 'sample_retention'::text)::bigint) AS duration
+                   FROM millpond.record t
+                  WHERE t.environment = q.environment AND t.key = 'sample_retention'::text), '168:00:00'::interval))
+         OFFSET 0) s;
+
 comment on function millpond.allow_sql_settle(text,jsonb) is 'Lets complete and fail end leases of a queue or group (topics/T/groups/G), from when the server has taken this in, for good. From then on the server asks before it gives up a lease of this queue, which costs it a statement.';
 comment on function millpond.cancel(text,text,jsonb) is 'Ends a message of a queue before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has called complete or fail for it.';
+comment on function millpond.cancel_job(text,uuid,jsonb) is 'Cancels a queued or active job when this transaction commits. Does nothing if the job is missing or finished, or while an open transaction is settling it. options: environment.';
 comment on function millpond.complete(text,bigint,jsonb,jsonb) is 'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back; under repeatable read and serializable 40001 if it was lost after the snapshot was taken. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
 The queue has to be allowed ahead by allow_sql_settle. options: environment; delivery (of a group''s lease).';
+comment on function millpond.complete_job(text,uuid,jsonb,jsonb) is 'Completes an active job when this transaction commits. Returns false if the attempt is not active: roll back then. options: environment, and lease_generation or retry_count.';
+comment on function millpond.delete_job(text,uuid,jsonb) is 'Deletes an active job when this transaction commits. Its result and options are those of complete_job.';
 comment on function millpond.extend(text,bigint,interval,jsonb) is 'Makes a lease last longer, counted from when the server takes this in: after the commit of this transaction, within milliseconds. Does nothing then if the lease is not held any more. A transaction in which complete was called needs no extension.';
 comment on function millpond.fail(text,bigint,jsonb,jsonb) is 'Ends a lease because the work failed, together with what this transaction writes. The message is tried again after the queue''s backoff, or after option retry_after (seconds, or an interval), or is dead if that was its last attempt. Raises as complete does.';
+comment on function millpond.fail_job(text,uuid,jsonb,jsonb) is 'Fails an active job when this transaction commits. It is retried if it has retries left, unless option terminal is true. Otherwise as complete_job.';
 comment on function millpond.grant_access(name,text) is 'Lets a role use an environment (the default one, unless another is named) by SQL: grants it the functions and the views of this schema, and a type that stands for the environment. Only for the owner of the schema.';
+comment on function millpond.job_queue_uid(text,jsonb) is 'Returns the uid of a job queue, or null if there is none. Compare it with the HTTP API''s to verify that the server uses this database. options: environment.';
+comment on function millpond.publish_job(text,jsonb,jsonb) is 'Sends a job to every queue that subscribes to the event when this transaction commits. options: environment.';
 comment on function millpond.revoke_access(name,text) is 'A role may not use an environment by SQL any more. Only for the owner of the schema.';
 comment on function millpond.send(text,jsonb,jsonb) is 'Sends one message to a queue or topic, as part of this transaction. Answers its id. See send_batch.';
 comment on function millpond.send_batch(text,jsonb[],jsonb) is 'Sends messages to a queue or topic, as part of this transaction: rolled back, they never existed; once it is committed the server takes them in within milliseconds, all of one transaction together and in order, behind those of transactions that committed before this one began.
 queue: name of a queue, or topics/NAME. data: JSON, at most 256 KiB each. options: environment (full name; the default one otherwise), delay and time_to_live (seconds, or an interval), visible_at (a time), priority, idempotency_key (1 to 255 bytes, for a single message), partition (of a topic), and the CloudEvents attributes id, source, subject, type.
 Answers the message ids. What cannot be known here is decided when the message is taken in and is never silent: it keeps its id and is found as cancelled, with the reason. Quotas do not refuse what is committed.';
 comment on function millpond.send_bytes(text,bytea,jsonb) is 'Sends one message of any bytes, as send does. Option content_type says what they are: application/octet-stream unless another is given.';
+comment on function millpond.send_flow(jsonb,jsonb) is 'Sends jobs that depend on each other when this transaction commits, and returns their IDs by ref. Each job also has ref, queue and, optionally, depends_on. If one is refused, all are stored as cancelled. options: environment.';
+comment on function millpond.send_job(text,jsonb,jsonb) is 'Sends a job when this transaction commits, and returns its ID. options: environment, and the fields of a job. A job that the queue''s policy refuses is stored as cancelled.';
+comment on function millpond.send_jobs(text,jsonb,jsonb) is 'Sends a JSON array of up to 1,000 jobs when this transaction commits, and returns their IDs in order. options: environment.';
+comment on function millpond.touch_job(text,uuid,jsonb) is 'Records a heartbeat of an active job when this transaction commits. Its result and options are those of complete_job.';
 comment on table millpond.access_key is 'Access keys, including revoked ones. Only a hash of each secret is stored.';
 comment on table millpond.counters is 'Exact counts of each queue. Rewritten by every commit that changes them.';
 comment on table millpond.deleted_environment is 'Deleted environments whose rows are still being removed.';
@@ -1234,11 +2125,15 @@ comment on table millpond.head is 'One row an environment: its fence, which ever
 comment on table millpond.intake_reach is 'Of an environment: transactions of which something in the intake may not have been taken in. Brought up to date now and then.';
 comment on table millpond.low_water is 'Nothing that is of use sorts before these keys. Raised now and then, lowered in the commit that writes a row before one.';
 comment on table millpond.migration is 'Steps of the schema that were applied, in order. There is no way back.';
-comment on table millpond.record is 'Small rows that the server loads in full: subscriptions and fan-outs in progress.';
+comment on table millpond.record is 'Subscriptions, fan-outs, job queues and schedules, which the server loads in full, and job entries (keys under job/), which it reads by range.';
 comment on table millpond.server is 'The server that serves this schema. It renews its row each second; five seconds without that and another may take its place.';
 comment on view millpond.dead_letters is 'Messages that are out of attempts, and why.';
 comment on view millpond.deliveries is 'How far each queue or group is with each message. Of a topic''s messages only those that a group has taken and not yet settled are here for that group.';
+comment on view millpond.job_queues is 'Job queues with their defaults and exact counts.';
+comment on view millpond.job_schedules is 'Schedules, with their last and next occurrence.';
+comment on view millpond.jobs is 'Jobs in every state. Filter by queue: a lookup by id scans the ID entries of the queues that match.';
 comment on view millpond.messages is 'Messages with what was sent. data is JSON or text; data that is larger than 64 KiB is read over HTTP.';
+comment on view millpond.queue_statistics is 'Samples of the counts and latencies of job queues, queues and groups.';
 comment on view millpond.queues is 'Queues, topics, partitions and groups, with their policies.';
 comment on view millpond.refused is 'Messages by SQL that were refused when they were taken in, and why. They are in no queue.';
 comment on view millpond.stats is 'Counts of each queue, exact as of the last commit of the server. What a topic''s groups have before them is not here.';

@@ -41,8 +41,22 @@ pub(crate) use together::{REST, REST_MAX, SIZE, fits, of_transaction};
 /// Columns of the intake that [`commands`] reads, in its order.
 macro_rules! intake_columns {
     () => {
-        "id, transaction::text::bigint, kind, queue, partition, sequence, sent_at, nonce, attributes, data_kind, data, delay, \
-         visible_at, priority, time_to_live, key, delivery, generation, output, extend_by"
+        intake_columns!("data")
+    };
+    // Omits the data of job commands after the first MiB of them, counting 256 bytes more per job; see `fitting`.
+    (in_order $order:literal) => {
+        intake_columns!(concat!(
+            "case when kind <> 7 or sum(octet_length(data) + 256 * data_kind) filter (where kind = 7) over (",
+            $order,
+            " rows unbounded preceding) - octet_length(data) - 256 * data_kind < 1048576 then data end"
+        ))
+    };
+    ($data:expr) => {
+        concat!(
+            "id, transaction::text::bigint, kind, queue, partition, sequence, sent_at, nonce, attributes, data_kind, ",
+            $data,
+            ", delay, visible_at, priority, time_to_live, key, delivery, generation, output, extend_by"
+        )
     };
 }
 pub(crate) use intake_columns;
@@ -50,14 +64,14 @@ pub(crate) use intake_columns;
 /// What later transactions wrote, from the first within reach on.
 pub(crate) const PAGE: &str = concat!(
     "select ",
-    intake_columns!(),
+    intake_columns!(in_order "order by i.transaction, id"),
     " from intake i where environment = $1 and transaction >= $2::bigint::text::xid8 order by i.transaction, id limit $3"
 );
 /// What earlier ones wrote, if they have ended: one that is open may have written any number.
 pub(crate) const EARLIER: &str = concat!(
-    "select r.* from unnest($2::bigint[]) n(number) cross join lateral (select ",
-    intake_columns!(),
-    " from intake i where environment = $1 and ",
+    "select ",
+    intake_columns!(in_order ""),
+    " from unnest($2::bigint[]) n(number) cross join lateral (select i.* from intake i where environment = $1 and ",
     of_transaction!("n.number", "0"),
     " offset 0) r where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot()) limit $3"
 );
@@ -73,11 +87,14 @@ pub(crate) const STORE_REACH: &str = "with placed as (select (select r.ctid from
      order by r.since desc limit 1) as place), changed as (update intake_reach r set since = $2, earlier = $3 \
      from placed n where r.ctid = n.place) insert into intake_reach select $1, $2, $3 from placed where place is null";
 
-/// The kind of a cancellation that stands before the send of its message. It is never taken in where it stands.
+/// The kind of a job command.
+const JOB: i16 = 7;
+/// The kind of a cancellation that stands before the send of its message or job. It is never taken in where it stands.
 const EARLY_CANCEL: i16 = 6;
 /// Makes ordinary cancellations of such, as the last commands of the transactions that sent their messages. Those are within reach for as
 /// long as the sends wait.
-pub(crate) const PUT_BEHIND: &str = "update intake c set kind = 4, transaction = coalesce((select s.transaction from intake s \
+pub(crate) const PUT_BEHIND: &str = "update intake c set kind = case when c.data is null then 4 else 7 end, \
+     transaction = coalesce((select s.transaction from intake s \
      where s.id >= c.sequence and s.id <= c.sequence order by s.id), c.transaction) \
      where ctid = any(array(select t.place from unnest($1::bigint[]) n(id) cross join lateral \
      (select t.ctid as place, t.kind from intake t where t.id >= n.id and t.id <= n.id order by t.id offset 0) t where t.kind = 6))";
@@ -91,6 +108,17 @@ pub(crate) fn early_cancels(rows: &[Row]) -> Result<Vec<i64>, StoreError> {
         }
     }
     Ok(ids)
+}
+
+/// Returns how many rows of a page were read with their data. One job command can hold 1,000 jobs and 16 MiB, so a
+/// limit on rows alone would not bound the memory or the duration of a commit.
+pub(crate) fn fitting(rows: &[Row]) -> Result<usize, StoreError> {
+    for (position, row) in rows.iter().enumerate().skip(1) {
+        if get::<i16>(row, 2)? == JOB && get::<Option<&[u8]>>(row, 10)?.is_none() {
+            return Ok(position);
+        }
+    }
+    Ok(rows.len())
 }
 
 /// The commands of a page.
@@ -116,7 +144,7 @@ fn command(row: &Row) -> Result<External, StoreError> {
         },
         4 => ExternalCommand::Cancel(MessageRef { queue: written(row, 3)?, message: message(row)? }),
         5 => ExternalCommand::AllowSettle { queue: written(row, 3)? },
-        7 => ExternalCommand::Job(Box::new(known(10, external_job_from_json(get(row, 10)?))?), claim(row)?),
+        JOB => ExternalCommand::Job(Box::new(known(10, external_job_from_json(get(row, 10)?))?), claim(row)?),
         _ => known(2, None)?,
     };
     Ok(External { id: ExternalId(unsigned(row, 0)?), command })

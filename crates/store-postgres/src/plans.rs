@@ -6,7 +6,7 @@ use millpond_test_postgres::Cluster;
 
 use crate::session::preparation;
 use crate::write::{messages, queues};
-use crate::{external, reader, scan, sweep, watcher, write};
+use crate::{external, job_ranges, reader, scan, sweep, watcher, write};
 
 /// Statements whose order or bound is that of an index over a whole environment, and which read no more of it than they answer.
 const WALKS: &[&str] = &[scan::EXPIRY, scan::UPLOADS];
@@ -15,6 +15,7 @@ const WALKS: &[&str] = &[scan::EXPIRY, scan::UPLOADS];
 const BY_EXPIRY: &[&str] = &[scan::DEDUP_EXPIRY, scan::EXPIRY, scan::EXPIRY_AFTER];
 
 const STATEMENTS: &[&str] = &[
+    job_ranges::JOB_ENTRIES,
     reader::CHUNK,
     reader::CONTENTS,
     reader::DEDUP,
@@ -41,6 +42,7 @@ const STATEMENTS: &[&str] = &[
     messages::UPDATE_DELIVERIES,
     queues::CLEAR_SEGMENTS,
     queues::REMOVE_QUEUES,
+    queues::REMOVE_RECORDS,
     queues::REMOVE_RUNS,
     queues::REMOVE_SEGMENTS,
     queues::PUT_COUNTERS,
@@ -186,12 +188,14 @@ const FILL: &str = "\
     insert into low_water select 1, 1, 1, 0, false, n, n, n from generate_series($from, $to) n; \
     insert into segment select 1, 0, n, '' from generate_series($from, $to) n; \
     insert into run select 1, 0, n, n, n from generate_series($from, $to) n; \
+    insert into record select 1, 'job/' || n, '' from generate_series($from, $to) n; \
     insert into settlement select 1, n, n, true, null from generate_series($from, $to) n; \
     insert into intake (id, environment, transaction, kind) select n, 1, '1', 1 from generate_series($from, $to) n";
 
 const EMPTY: &str = "\
     delete from delivery; delete from message; delete from dedup; delete from chunk; delete from upload; delete from head; \
-    delete from counters; delete from low_water; delete from segment; delete from run; delete from settlement; delete from intake";
+    delete from counters; delete from low_water; delete from segment; delete from run; delete from settlement; delete from intake; \
+    delete from record";
 
 #[test]
 fn plans_do_not_depend_on_what_is_known_of_the_tables() {

@@ -288,6 +288,7 @@ impl StoreReader for PostgresReader {
         let horizon = Horizon::of(&answers.remove(0))?;
         let durable = answers.remove(0).first().map_or(Ok(0), |row| get(row, 0))?;
         let mut rows: Vec<Row> = answers.into_iter().flatten().collect();
+        let limit = limit.min(external::fitting(&rows)?);
         let more = rows.len() > limit;
         rows.truncate(limit);
         let transactions: Vec<i64> = rows.iter().map(|row| get(row, 1)).collect::<Result<_, _>>()?;

@@ -1,9 +1,9 @@
 //! Vacuums Millpond's tables from the server, and removes the rows of deleted environments.
 //!
-//! Each message leaves three dead tuples: two deliveries and the message. Autovacuum runs once a minute and
-//! is throttled, so under full load the tables grow to gigabytes and commits pay for cache misses. The server
-//! counts the rows it removes, checks at half of `vacuum_after`, and vacuums tables that are one-fifth
-//! dead. While tables stay small this takes a fraction of a second.
+//! Each message leaves three dead tuples: two deliveries and the message. A job also leaves its entries in
+//! `record`. Autovacuum runs once a minute and is throttled, so under full load the tables grow to gigabytes and
+//! commits pay for cache misses. The server counts the rows it removes, checks at half of `vacuum_after`, and
+//! vacuums tables that are one-fifth dead. While tables stay small this takes a fraction of a second.
 //!
 //! An open transaction keeps vacuum from reclaiming newer dead tuples, so a vacuum is not repeated until the
 //! oldest transaction has changed.
@@ -66,6 +66,7 @@ impl Upkeep {
         let rows = changes.deliveries.iter().filter(is_replaced).count()
             + changes.external_taken.len()
             + changes.counters.len()
+            + changes.records_removed.len()
             + changes.runs_put.len();
         self.replaced.fetch_add(rows as u64, Ordering::Relaxed);
     }

@@ -8,6 +8,7 @@ mod documents;
 mod fencing;
 mod flush;
 mod hang_ups;
+mod jobs_sql;
 mod killed_workers;
 mod large_bodies;
 mod left_out;

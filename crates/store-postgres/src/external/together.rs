@@ -39,11 +39,11 @@ macro_rules! of_transaction {
 }
 pub(crate) use of_transaction;
 
-/// How much it is.
+/// Its commands and bytes. A job command counts once for each of its jobs.
 pub(crate) const SIZE: &str = concat!(
-    "select count(*), coalesce(sum(coalesce(octet_length(b.data), 0) + coalesce(octet_length(b.attributes), 0) \
-     + coalesce(octet_length(b.output), 0)), 0)::bigint from (",
-    behind!("data, attributes, output"),
+    "select coalesce(sum(case b.kind when 7 then b.data_kind else 1 end), 0), coalesce(sum(coalesce(octet_length(b.data), 0) \
+     + coalesce(octet_length(b.attributes), 0) + coalesce(octet_length(b.output), 0)), 0)::bigint from (",
+    behind!("kind, data_kind, data, attributes, output"),
     ") b"
 );
 pub(crate) const REST: &str = behind!(intake_columns!());

@@ -8,6 +8,7 @@ use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
 use millpond_test_postgres::Cluster;
 
 use crate::factory;
+use crate::sql::job_queue;
 
 const PAGE: &str = include_str!("../../../../docs/reference/sql.md");
 const DEFAULT: &str = "orgs/default/projects/default/envs/default";
@@ -16,7 +17,7 @@ const OTHER: &str = "orgs/acme/projects/shop/envs/prod";
 const MESSAGE: &str = "msg_06EZ3TB6ZG0000G00000RTQ3MZ";
 const GENERATION: u64 = 1_048_577;
 
-/// What the examples speak of: two queues that SQL settles, a topic, a message that is leased, tables and a role.
+/// What the examples speak of: two queues that SQL settles, a topic, a job queue, a message that is leased, tables and a role.
 fn prepare(cluster: &Cluster, owner: &mut Owner) {
     let named = |number, name: &str, role| QueueRow {
         name: name.into(),
@@ -30,6 +31,8 @@ fn prepare(cluster: &Cluster, owner: &mut Owner) {
         changes.queues_put.push(named(2, "topics/news", Role::Topic));
         let group = Role::Group { topic: QueueNumber(2) };
         changes.queues_put.push(named(3, "topics/news/groups/billing", group));
+        changes.queues_put.push(named(4, "reports", Role::Queue));
+        changes.records_put.push(job_queue(4));
     });
     let parts = cluster.sql("postgres", &format!("select * from millpond.read_message_id('{MESSAGE}')"));
     let parts: Vec<i64> = parts.expect("it is an id")[0]
@@ -92,7 +95,7 @@ fn every_function_that_a_role_is_granted_has_its_section_and_every_view_its_colu
         assert!(PAGE.contains(&format!("`{name}(")), "{name}: its arguments");
     }
     let columns = "select table_name, column_name from information_schema.columns where table_schema = 'millpond' \
-                   and table_name in (select table_name from information_schema.views) and table_name <> 'allowed_deliveries' \
+                   and table_name in (select table_name from information_schema.views) and table_name not like 'allowed%' \
                    order by ordinal_position";
     for row in cluster.sql("postgres", columns).expect("the catalogs can be read") {
         let (view, column) = (row[0].clone().expect("a name"), row[1].clone().expect("a name"));

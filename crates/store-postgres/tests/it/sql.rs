@@ -1,11 +1,14 @@
 //! What SQL may do, and what comes of it in the intake.
 
 use millpond_core::external::{ExternalAction, ExternalCommand};
-use millpond_core::id::{MessageId, Sequence};
+use millpond_core::id::{MessageId, QueueNumber, Sequence};
+use millpond_core::job::JobQueueRow;
+use millpond_core::record::Record;
 use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_core::time::Timestamp;
 use millpond_store::{StoreFactory as _, StoreReader};
 use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
+use millpond_store_postgres::PostgresFactory;
 use millpond_test_postgres::Cluster;
 
 use crate::factory;
@@ -68,6 +71,58 @@ pub(crate) fn taken(owner: &mut Owner, limit: usize) -> Vec<ExternalCommand> {
         owner.commit(|changes| changes.external_taken = ids);
     }
     page.commands.into_iter().map(|external| external.command).collect()
+}
+
+/// Returns the record that makes a queue a job queue.
+pub(crate) fn job_queue(number: u32) -> Record {
+    let mut row = JobQueueRow::default();
+    row.queue = QueueNumber(number);
+    Record::JobQueue(row.into())
+}
+
+fn with_job_queue() -> (Cluster, PostgresFactory, Owner) {
+    let cluster = Cluster::start().expect("PostgreSQL is installed");
+    let factory = factory(&cluster.url("postgres"));
+    let mut owner = Owner::open_named(&factory, DEFAULT);
+    owner.commit(|changes| {
+        changes.queues_put.push(QueueRow { name: "q".into(), ..queue(1) });
+        changes.records_put.push(job_queue(1));
+    });
+    (cluster, factory, owner)
+}
+
+#[test]
+fn a_transaction_with_many_jobs_is_read_in_parts() {
+    let (cluster, _factory, mut owner) = with_job_queue();
+    let send = "select count(*) from generate_series(1, 11) n, \
+                millpond.send_jobs('q', to_jsonb(array_fill(jsonb_build_object('data', n), '{1000}')))";
+    cluster.sql("postgres", send).expect("the jobs are valid");
+    assert_eq!([(); 3].map(|()| taken(&mut owner, 100).len()), [4, 7, 0]);
+}
+
+#[test]
+fn a_page_ends_with_the_transaction_that_fills_its_first_mib_of_job_commands() {
+    let (cluster, _factory, mut owner) = with_job_queue();
+    let send = |count: usize| {
+        format!(
+            "select millpond.send_job('q', to_jsonb(repeat('x', 600000))) from generate_series(1, {count})"
+        )
+    };
+    // Transactions that were open at an earlier read are found by another statement.
+    for were_open in [false, true] {
+        let sessions = [1, 3, 1, 1, 1].map(|count| {
+            let mut session =
+                postgres::Client::connect(&cluster.url("postgres"), postgres::NoTls).expect("it connects");
+            session.batch_execute(&format!("begin; {}", send(count))).expect("the jobs are valid");
+            session
+        });
+        if were_open {
+            owner.commit(|_| {});
+            assert!(taken(&mut owner, 100).is_empty());
+        }
+        sessions.into_iter().for_each(|mut session| session.batch_execute("commit").expect("it commits"));
+        assert_eq!([(); 4].map(|()| taken(&mut owner, 100).len()), [4, 2, 1, 0], "{were_open}");
+    }
 }
 
 pub(crate) const DEFAULT: &str = "orgs/default/projects/default/envs/default";

@@ -1,10 +1,12 @@
 //! Tables are kept in shape while the server works.
 
-use millpond_core::id::{CommitSequence, Sequence};
+use millpond_core::id::{CommitSequence, QueueNumber, Sequence};
+use millpond_core::record::Record;
 use millpond_core::{ChangeSet, DeliveryChange};
 use millpond_store_conformance::rows::{Owner, delivery, environment, insert};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_postgres::Cluster;
+use millpond_test_wait::eventually;
 
 use crate::failures::{DATABASE, ENVIRONMENT, sql};
 
@@ -41,4 +43,18 @@ fn what_messages_leave_behind_is_vacuumed_without_the_databases_own_vacuum() {
     while vacuums(&cluster) != [[Some("delivery".to_owned())], [Some("message".to_owned())]] {
         pass(&mut owner);
     }
+}
+
+#[test]
+fn removed_records_are_vacuumed_without_autovacuum() {
+    let cluster = Cluster::start_with(&[("autovacuum", "off")]).expect("PostgreSQL is installed");
+    let settings = PostgresSettings { vacuum_after: 1_000, ..PostgresSettings::default() };
+    let factory = PostgresFactory::open(&cluster.url(DATABASE), settings).expect("it is reachable");
+    let mut owner = Owner::open_named(&factory, ENVIRONMENT);
+    let records: Vec<_> = (0..500).map(|number| Record::DeletedQueue(QueueNumber(number))).collect();
+    eventually("the table is vacuumed", || {
+        owner.commit(|changes| changes.records_put.clone_from(&records));
+        owner.commit(|changes| changes.records_removed = records.iter().map(Record::key).collect());
+        vacuums(&cluster).contains(&vec![Some("record".to_owned())])
+    });
 }
