@@ -5,6 +5,8 @@
 
 #[path = "../src/access_arguments.rs"]
 mod access_arguments;
+#[path = "../src/attached.rs"]
+mod attached;
 #[path = "../src/descriptors.rs"]
 mod descriptors;
 #[path = "../src/log.rs"]
@@ -16,17 +18,17 @@ mod serve_arguments;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
-use serve_arguments::ServeArguments;
+use serve::Serve;
 
 #[derive(Parser)]
 enum Arguments {
-    Serve(ServeArguments),
+    Serve(Serve),
 }
 
 fn main() -> anyhow::Result<()> {
     let matches = Arguments::command().get_matches();
-    let Arguments::Serve(arguments) = Arguments::from_arg_matches(&matches)?;
-    serve::run(arguments, &matches)
+    let Arguments::Serve(command) = Arguments::from_arg_matches(&matches)?;
+    command.run(&matches)
 }
 
 mod wiring {

@@ -2,6 +2,7 @@
 
 mod access_arguments;
 mod arguments;
+mod attached;
 mod bench;
 mod commands;
 mod confirm;
@@ -35,7 +36,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
-        Command::Serve(command) => return command.run(&matches),
+        Command::Serve(command) => return finish(command.run(&matches)),
         Command::Ack(command) => run(command.run()),
         Command::Backup(command) => run(command.run()),
         Command::Completions(command) => command.run(),
@@ -71,6 +72,9 @@ fn main() -> ExitCode {
 /// The end of a command that makes no calls of its own.
 fn finish(done: anyhow::Result<()>) -> ExitCode {
     let Err(error) = done else { return Exit::Done.into() };
+    if error.is::<attached::Reported>() {
+        return Exit::Refused.into();
+    }
     // If stderr cannot be written either, the exit code is all that is left to say it.
     let _ = writeln!(std::io::stderr(), "millpond: {}", output::safe(&one_line(&error)));
     if error.is::<DatabaseFailed>() {

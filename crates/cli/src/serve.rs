@@ -1,10 +1,7 @@
 //! `millpond serve`: opens the store, starts the engine, serves HTTP and shuts down gracefully on a signal.
 
-mod attached;
-
 use std::fmt::{self, Display};
 use std::io::Write as _;
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
@@ -17,10 +14,9 @@ use millpond_server::{
 };
 use millpond_store::StoreError;
 
-use crate::exit::Exit;
+use crate::attached::{Attachment, Status, report_failure};
 use crate::serve_arguments::ServeArguments;
-use crate::{descriptors, finish, log, one_line, wiring};
-use attached::{Attachment, Status};
+use crate::{descriptors, log, wiring};
 
 /// Options that `--attached` replaces with its settings on stdin, or that need a TCP port.
 const NOT_ATTACHED: [&str; 7] =
@@ -38,16 +34,8 @@ pub(crate) struct Serve {
 
 impl Serve {
     /// `matches` are those of the whole command line.
-    pub(crate) fn run(self, matches: &ArgMatches) -> ExitCode {
-        let is_attached = self.attached;
-        match self.start(matches) {
-            // The parent reports the failure, so it is not written to stderr too.
-            Err(error) if is_attached => match (Status::Failed { message: one_line(&error) }).report() {
-                Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => finish(Err(error.into())),
-                _ => Exit::Refused.into(),
-            },
-            done => finish(done),
-        }
+    pub(crate) fn run(self, matches: &ArgMatches) -> anyhow::Result<()> {
+        if self.attached { self.start(matches).map_err(report_failure) } else { self.start(matches) }
     }
 
     fn start(self, matches: &ArgMatches) -> anyhow::Result<()> {
@@ -70,10 +58,7 @@ impl Serve {
         let Some(attachment) = Attachment::acquire(&mut settings)? else {
             return Ok(Status::Served.report()?);
         };
-        let served = runtime.block_on(serve_until_stopped(settings.resolve()?, signals, Some(&attachment)));
-        // The store must be closed before the lock lets the next server open it.
-        drop(runtime);
-        served
+        runtime.block_on(serve_until_stopped(settings.resolve()?, signals, Some(&attachment)))
     }
 }
 

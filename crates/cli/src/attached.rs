@@ -3,8 +3,10 @@
 //! Several processes may start one for the same socket at once. A lock file beside the socket elects one of
 //! them, and only the holder of the lock creates or removes the socket.
 
+use std::fmt::{self, Display};
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, BufRead as _, Read as _, Write as _};
+use std::mem::ManuallyDrop;
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -36,7 +38,7 @@ struct Input {
 /// The one line that the server writes to stdout.
 #[derive(Serialize)]
 #[serde(tag = "status", rename_all = "snake_case")]
-pub(super) enum Status {
+pub(crate) enum Status {
     /// This server accepts connections.
     Listening,
     /// Another server accepts connections on the socket, so this one exits.
@@ -46,25 +48,43 @@ pub(super) enum Status {
 }
 
 impl Status {
-    pub(super) fn report(&self) -> io::Result<()> {
+    pub(crate) fn report(&self) -> io::Result<()> {
         let mut stdout = io::stdout().lock();
         writeln!(stdout, "{}", serde_json::to_string(self)?)?;
         stdout.flush()
     }
 }
 
+/// A failure that was reported to the parent, and is therefore not written to stderr.
+#[derive(Debug)]
+pub(crate) struct Reported;
+
+impl Display for Reported {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the attached server did not start")
+    }
+}
+
+/// Reports a failure to the parent. Returns it unchanged if stdout cannot be written.
+pub(crate) fn report_failure(error: anyhow::Error) -> anyhow::Error {
+    let status = Status::Failed { message: format!("{error:#}") };
+    if status.report().is_ok() { error.context(Reported) } else { error }
+}
+
 /// The exclusive right to listen on a socket. Dropping it removes the socket.
-pub(super) struct Attachment {
+pub(crate) struct Attachment {
     socket: PathBuf,
     /// Closed when stdin is.
     parent: watch::Receiver<()>,
-    _lock: File,
+    /// Held until the process exits: a store's threads can hold the store's own lock that long, and the
+    /// next server would fail to open it.
+    _lock: ManuallyDrop<File>,
 }
 
 impl Attachment {
     /// Reads the store's location from stdin into `settings` and acquires the socket's lock. Returns `None` if
     /// another server listens on the socket.
-    pub(super) fn acquire(settings: &mut RawSettings) -> anyhow::Result<Option<Self>> {
+    pub(crate) fn acquire(settings: &mut RawSettings) -> anyhow::Result<Option<Self>> {
         let socket = read_settings(settings)?;
         let parent = watch_stdin()?;
         let directory = socket.parent().filter(|_| socket.is_absolute());
@@ -78,7 +98,7 @@ impl Attachment {
         let begun = Instant::now();
         loop {
             match lock.try_lock() {
-                Ok(()) => return Ok(Some(Self { socket, parent, _lock: lock })),
+                Ok(()) => return Ok(Some(Self { socket, parent, _lock: ManuallyDrop::new(lock) })),
                 Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
                 Err(TryLockError::WouldBlock) if UnixStream::connect(&socket).is_ok() => return Ok(None),
                 Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
@@ -92,7 +112,7 @@ impl Attachment {
         }
     }
 
-    pub(super) fn listen(&self) -> anyhow::Result<UnixListener> {
+    pub(crate) fn listen(&self) -> anyhow::Result<UnixListener> {
         let bind = || {
             self.remove_socket()?;
             let listener = UnixListener::bind(&self.socket)?;
@@ -103,7 +123,7 @@ impl Attachment {
     }
 
     /// Waits until stdin closes.
-    pub(super) async fn detached(&self) {
+    pub(crate) async fn detached(&self) {
         // Nothing is ever sent, so this returns only when the sender is dropped.
         let _ = self.parent.clone().changed().await;
     }
