@@ -3,7 +3,7 @@
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 
-const INVOICES = 300
+const INVOICES = 120
 
 const store = process.argv[2]
 if (!store) {

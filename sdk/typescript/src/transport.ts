@@ -4,7 +4,8 @@
  */
 
 import type { Socket } from 'node:net'
-import { buildConnector, Client, Pool, type Dispatcher } from 'undici'
+// Bun replaces the bare name `undici` with an incomplete implementation.
+import { buildConnector, Client, Pool, type Dispatcher } from 'undici/index.js'
 
 import type { Attachment } from './attached/index.js'
 import { MillpondError, messageOf } from './errors.js'

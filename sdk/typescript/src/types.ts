@@ -240,7 +240,7 @@ export interface RedriveOptions {
 
 export interface RedriveResult {
   redrivenCount: number
-  destinations: { queue: string; count: number }[]
+  destinations: { queue: string; count: number; conflictCount: number }[]
   unroutableCount: number
   conflictCount: number
 }

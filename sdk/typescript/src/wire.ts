@@ -261,7 +261,7 @@ export interface RedriveRequest {
 
 export interface RedriveResponse {
   redriven_count: number
-  destinations: { queue: string; count: number }[]
+  destinations: { queue: string; count: number; conflict_count: number }[]
   unroutable_count: number
   conflict_count: number
 }

@@ -159,6 +159,21 @@ describe('an attached server', () => {
     })
   }
 
+  test('warns if a restart fails, and keeps trying', async (t) => {
+    const warnings = []
+    const millpond = await connect(t, {
+      dataDir: temporaryDirectory(),
+      onWarning: (text) => warnings.push(text)
+    })
+    setVariable(t, 'MILLPOND_BINARY', join(temporaryDirectory(), 'missing'))
+    process.kill(serversOf(process)[0], 'SIGKILL')
+    await eventually('the failure is reported', () =>
+      warnings.some((text) => /still trying.*ENOENT/.test(text))
+    )
+    process.env.MILLPOND_BINARY = binary
+    assert.equal((await leaseOne(millpond)).leased.length, 1)
+  })
+
   test('ignores SIGINT and SIGTERM, and stops when the last client of its process closes', async (t) => {
     const dataDir = temporaryDirectory()
     const link = join(temporaryDirectory(), 'link')

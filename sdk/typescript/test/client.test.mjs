@@ -76,7 +76,10 @@ describe('the native client', () => {
       })
     }
     assert.equal((await queue.get()).status.totalCount, 0)
-    await assert.rejects(Millpond.connect({ uri: 'x' }), { code: 'unknown_field', field: 'uri' })
+    await assert.rejects(Millpond.connect({ url: fixture.server.url, uri: 'x' }), {
+      code: 'unknown_field',
+      field: 'uri'
+    })
     await assert.rejects(fixture.millpond.jobQueue('missing').send({}), (error) => {
       return error instanceof MillpondError && error.code === 'queue_not_found' && error.status === 404
     })
@@ -186,7 +189,7 @@ describe('the native client', () => {
     await queue.fail(await queue.fetch(), { output: { why_not: 1 } })
     const [{ source }] = await collect(dead.findJobs())
     assert.deepEqual([source.queue, source.id, source.output], [queue.name, id, { why_not: 1 }])
-    assert.deepEqual((await dead.redrive()).destinations, [{ queue: queue.name, count: 1 }])
+    assert.deepEqual((await dead.redrive()).destinations, [{ queue: queue.name, count: 1, conflictCount: 0 }])
     assert.equal((await queue.fetch())[0].data, 'payload')
   })
 

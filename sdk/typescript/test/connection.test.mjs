@@ -37,12 +37,16 @@ test('a request carries the key, the environment and an encoded query', async (t
   assert.equal(requests[0].headers.authorization, 'Bearer secret')
 })
 
-test('invalid settings are refused by name, without showing a password', async () => {
+test('invalid settings are refused by name, without showing a password', async (t) => {
+  const { url } = await startMock(t, () => ({}))
   await assert.rejects(connect({ url: 'postgres://app:hunter2@127.0.0.1/shop' }), (error) => {
     return error.field === 'url' && !error.message.includes('hunter2')
   })
-  await assert.rejects(connect({ environment: 'orgs/../x' }), { code: 'invalid_field', field: 'environment' })
-  await assert.rejects(connect({ apiKey: 'a\r\nb' }), { code: 'invalid_field', field: 'apiKey' })
+  await assert.rejects(connect({ url, environment: 'orgs/../x' }), {
+    code: 'invalid_field',
+    field: 'environment'
+  })
+  await assert.rejects(connect({ url, apiKey: 'a\r\nb' }), { code: 'invalid_field', field: 'apiKey' })
 })
 
 test('an unreachable url fails the connect and does not fall back to an attached server', async (t) => {
@@ -82,6 +86,15 @@ for (const [code, fail] of Object.entries({
     assert.equal(requests.length, 3)
   })
 }
+
+test('retries end after 30 s, and an earlier unknown outcome is not reported as no effect', async (t) => {
+  const { connection, requests } = await connectToMock(t, (_, response) =>
+    requests.length === 1 ? void response.destroy() : problem(response, 503, 'storage_unavailable')
+  )
+  t.mock.method(performance, 'now', () => requests.length * 10_000)
+  await assert.rejects(connection.request('GET', '/x'), { code: 'storage_unavailable', effect: 'unknown' })
+  assert.equal(requests.length, 4)
+})
 
 test('a quota error reaches the caller at once, with its fields', async (t) => {
   const fields = { field: 'jobs', value: '11', limit: '10' }

@@ -146,7 +146,7 @@ describe('the packed SDK', () => {
     const { stdout, stderr } = await run(project, process.execPath, 'demo.mjs', store)
     assert.match(
       stdout,
-      /^killed the process that runs the server after \d+ invoices\nworked all 300 invoices/
+      /^killed the process that runs the server after \d+ invoices\nworked all 120 invoices/
     )
     assert.equal(stderr, '')
   }
