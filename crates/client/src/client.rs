@@ -126,7 +126,22 @@ impl Client {
 
     /// Path of a queue.
     pub(crate) fn queue_path(&self, queue: &str) -> String {
-        self.member_path("queues", queue)
+        self.shared_member_path("queues", "jobQueues", queue)
+    }
+
+    /// Path of a job queue.
+    pub(crate) fn job_queue_path(&self, queue: &str) -> String {
+        self.shared_member_path("jobQueues", "queues", queue)
+    }
+
+    /// Path in `collection` of a resource that can also be given by its full name in `other`.
+    fn shared_member_path(&self, collection: &str, other: &str, name: &str) -> String {
+        match name.rsplitn(3, '/').collect::<Vec<_>>()[..] {
+            [id, _, environment] if is_member(other, name) => {
+                self.member_path(collection, &format!("{environment}/{collection}/{id}"))
+            }
+            _ => self.member_path(collection, name),
+        }
     }
 
     /// Path of the topics of the client's environment.
@@ -250,6 +265,16 @@ mod tests {
         );
         assert_eq!(short.topic_path("T_1"), "/v1/topics/T_1");
         assert_eq!(short.topic_path(whole), format!("/v1/topics/{}", whole.replace('/', "%2F")));
+    }
+
+    #[test]
+    fn a_job_queue_is_found_by_either_of_its_full_names() {
+        let client = Client::new("http://localhost:1").expect("a client");
+        let environment = "orgs/a/projects/b/envs/c";
+        for name in ["queues", "jobQueues"].map(|collection| format!("{environment}/{collection}/A.b~")) {
+            assert_eq!(client.queue_path(&name), format!("/v1/{environment}/queues/A.b~"));
+            assert_eq!(client.job_queue_path(&name), format!("/v1/{environment}/jobQueues/A.b~"));
+        }
     }
 
     #[test]

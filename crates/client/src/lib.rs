@@ -23,6 +23,8 @@
 //! | Module | Contents |
 //! | --- | --- |
 //! | [`client`], [`publish`], [`subscriptions`], [`triggers`], [`keys`], [`backups`] | API methods |
+//! | [`jobs`] | Job queues, jobs, flows and schedules, with their own retry rules |
+//! | [`statistics`] | The history of counts, wait times and run times |
 //! | [`worker`] | A worker that leases messages, runs a handler and settles them |
 //! | [`event`], [`message`], [`queue`], [`topic`], [`trigger`], [`request`] | Request and response types |
 //! | [`source`] | Sources and destinations of messages |
@@ -37,6 +39,7 @@ pub mod client;
 mod environments;
 pub mod error;
 pub mod event;
+pub mod jobs;
 pub mod keys;
 pub mod message;
 mod messages;
@@ -47,6 +50,7 @@ pub mod request;
 pub mod retry;
 mod security;
 pub mod source;
+pub mod statistics;
 pub mod subscriptions;
 pub mod topic;
 mod topics;
@@ -54,6 +58,7 @@ mod transport;
 pub mod trigger;
 pub mod triggers;
 mod wire;
+mod words;
 pub mod worker;
 
 pub use tokio_util::sync::CancellationToken;

@@ -140,7 +140,7 @@ impl Client {
         self.fetch::<Value>(Call::change(Method::DELETE, &path).within(BULK_ANSWER_MAX)).await.map(drop)
     }
 
-    fn group_path(&self, topic: &str, group: &str) -> String {
+    pub(crate) fn group_path(&self, topic: &str, group: &str) -> String {
         format!("{}/groups/{}", self.topic_path(topic), encode(group))
     }
 }

@@ -63,6 +63,33 @@ pub(crate) mod some_duration {
     }
 }
 
+/// Distinguishes `null` from an absent field: `#[serde(default, deserialize_with = "wire::present")]`.
+pub(crate) fn present<'de, T: serde::Deserialize<'de>, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    T::deserialize(deserializer).map(Some)
+}
+
+/// For durations that `null` clears: `#[serde(default, with = "wire::clearable_duration")]`.
+pub(crate) mod clearable_duration {
+    use std::time::Duration;
+
+    use serde::{Deserializer, Serializer};
+
+    pub(crate) fn serialize<S: Serializer>(
+        duration: &Option<Option<Duration>>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        super::duration::serialize(&duration.flatten(), serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Option<Duration>>, D::Error> {
+        super::duration::deserialize(deserializer).map(Some)
+    }
+}
+
 /// For times: `#[serde(with = "wire::time")]`.
 pub(crate) mod time {
     use std::time::{Duration, SystemTime};

@@ -1,6 +1,7 @@
 //! The client against a server in the same process, and against one that answers what it is told to.
 
 mod calls;
+mod jobs;
 mod lists;
 mod retries;
 mod server;

@@ -1,0 +1,141 @@
+//! Job queues, jobs, flows and schedules.
+//!
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! use millpond_client::Client;
+//! use millpond_client::jobs::{FetchOptions, NewJob, NewJobQueue};
+//!
+//! let jobs = Client::new("http://127.0.0.1:8400")?.jobs();
+//! jobs.create_queue("reports", &NewJobQueue::default()).await?;
+//! jobs.send("reports", &[NewJob::json(&"2026-10")?]).await?;
+//! for job in jobs.fetch("reports", &FetchOptions::default()).await? {
+//!     println!("{}", job.data);
+//!     jobs.complete("reports", &[job.target()]).await?;
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Job requests carry no idempotency key, so what happens after a lost response depends on the request:
+//!
+//! | Request | After an unknown outcome |
+//! | --- | --- |
+//! | Reads, queue updates, subscriptions, schedules, `supervise` | Retried, because they are idempotent |
+//! | `send`, `publish`, `flow` | Retried with the same job IDs, so each job is stored once |
+//! | Changes of state whose targets all have a lease generation | Retried, because they are fenced |
+//! | All others | Not retried; [`Error::may_have_happened`] returns `true` |
+//!
+//! A request that is known to have had no effect is retried in every case.
+
+mod input;
+mod job;
+mod queues;
+mod schedules;
+mod search;
+mod send;
+mod update;
+mod work;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use self::input::{JobGroup, JobOptions, NewJob};
+pub use self::job::{Job, JobReference, JobSettings, JobSource, JobState};
+pub use self::queues::{
+    DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, NewJobQueue, Policy, Supervise,
+};
+pub use self::schedules::{Missed, NewSchedule, Schedule};
+pub use self::search::{JobPage, JobQuery, JobRedrive, JobsRedriven, RedriveDestination};
+pub use self::send::{FlowJob, Refusal, RefusalReason, SentJob};
+pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};
+pub use self::work::{FetchOptions, GroupLimit, JobTarget};
+use crate::call::Call;
+use crate::client::Client;
+use crate::error::Error;
+
+/// Generates a job ID (a UUIDv7) for a send that the application may need to repeat later.
+pub fn new_job_id() -> String {
+    uuid::Uuid::now_v7().to_string()
+}
+
+/// The job API of one environment. Methods accept a job queue by ID or by full name.
+///
+/// Any method can return an [`Error`]. Those that name a queue fail with `queue_not_found` if it does not
+/// exist, and with `unsuited_resource` if it is a plain queue.
+#[derive(Clone, Debug)]
+pub struct Jobs {
+    client: Client,
+}
+
+impl Client {
+    /// Returns the job API.
+    pub fn jobs(&self) -> Jobs {
+        Jobs { client: self.clone() }
+    }
+}
+
+/// Whether a request is retried after an attempt that may have taken effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AfterUnknown {
+    Retry,
+    Stop,
+}
+
+/// The result of a request's last attempt.
+struct Attempted<T> {
+    result: Result<T, Error>,
+    /// The error of an earlier attempt that may have taken effect.
+    unknown: Option<Error>,
+}
+
+impl<T> Attempted<T> {
+    /// Returns the result. A later failure must not hide that the request may have taken effect.
+    fn finish(self) -> Result<T, Error> {
+        self.result.map_err(|last| self.unknown.unwrap_or(last))
+    }
+}
+
+impl Jobs {
+    fn path(&self, queue: &str) -> String {
+        self.client.job_queue_path(queue)
+    }
+
+    fn verb(&self, queue: &str, verb: &str, body: &impl Serialize) -> Call {
+        Call::harmless(&format!("{}:{verb}", self.path(queue))).json(body)
+    }
+
+    /// Returns a request that is not specific to one queue.
+    fn environment_verb(&self, verb: &str, body: &impl Serialize) -> Call {
+        Call::harmless(&format!("{}:{verb}", self.client.collection_path("jobs"))).json(body)
+    }
+
+    async fn attempt<T: DeserializeOwned>(&self, call: Call, after: AfterUnknown) -> Attempted<T> {
+        let (mut attempts, mut unknown) = (0, None);
+        loop {
+            let error = match self.client.fetch_once(call.clone()).await {
+                Ok(response) => return Attempted { result: Ok(response), unknown },
+                Err(error) => error,
+            };
+            attempts += 1;
+            let is_safe = after == AfterUnknown::Retry || !error.may_have_happened();
+            let wait = self.client.retry_policy().wait(attempts, &error, fastrand::f64());
+            let Some(wait) = wait.filter(|_| is_safe) else {
+                return Attempted { result: Err(error), unknown };
+            };
+            if error.may_have_happened() {
+                unknown = Some(error);
+            }
+            tokio::time::sleep(wait).await;
+        }
+    }
+
+    /// Sends a request that must not take effect twice.
+    async fn at_most_once<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
+        self.attempt(call, AfterUnknown::Stop).await.finish()
+    }
+
+    /// Sends a request that is safe to repeat.
+    async fn idempotent<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
+        self.attempt(call, AfterUnknown::Retry).await.finish()
+    }
+}

@@ -1,0 +1,164 @@
+//! A stored job.
+
+use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::{JobGroup, JobTarget, Policy};
+use crate::wire;
+use crate::words::words;
+
+words! {
+    /// The state of a job.
+    JobState {
+        /// Queued for its first attempt.
+        Created "created",
+        /// Queued for another attempt.
+        Retry "retry",
+        /// Fetched by a worker.
+        Active "active",
+        /// Finished successfully.
+        Completed "completed",
+        /// Cancelled; it can be resumed.
+        Cancelled "cancelled",
+        /// Out of retries.
+        Failed "failed",
+    }
+}
+
+/// The [options](super::JobOptions) of a job or a queue, with defaults filled in.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobSettings {
+    /// The number of retries after the first attempt.
+    pub retry_limit: u32,
+    /// The delay before a retry.
+    #[serde(with = "wire::some_duration")]
+    pub retry_delay: Duration,
+    /// Whether the delay doubles with each retry.
+    pub retry_backoff: bool,
+    /// The longest delay with backoff.
+    #[serde(default, with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub retry_delay_max: Option<Duration>,
+    /// How long an attempt may take.
+    #[serde(with = "wire::some_duration")]
+    pub expire_in: Duration,
+    /// How long a job may wait after its start time.
+    #[serde(with = "wire::some_duration")]
+    pub retention: Duration,
+    /// How long a finished job is kept; 0 means forever.
+    #[serde(with = "wire::some_duration")]
+    pub delete_after: Duration,
+    /// The longest time between heartbeats.
+    #[serde(default, with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub heartbeat: Option<Duration>,
+    /// The job queue that receives a copy of a failed job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letter: Option<String>,
+}
+
+/// A job as returned by the server.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Job {
+    /// The job's UUID.
+    pub id: String,
+    /// The ID of its queue.
+    pub queue: String,
+    /// The current state.
+    pub state: JobState,
+    /// The payload exactly as it was sent, or `null`.
+    pub data: Box<RawValue>,
+    /// Higher priorities are fetched first.
+    pub priority: i32,
+    /// The number of retries that have started.
+    pub retry_count: u32,
+    /// The concurrency key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<JobGroup>,
+    /// The fencing token of the current attempt, while the job is active.
+    #[serde(default, with = "wire::optional_number", skip_serializing_if = "Option::is_none")]
+    pub lease_generation: Option<u64>,
+    /// The ID under which the message API shows this job.
+    pub message_id: String,
+    /// The policy of its queue.
+    pub policy: Policy,
+    /// The options in effect.
+    #[serde(flatten)]
+    pub settings: JobSettings,
+    /// The key to which the policy and throttling apply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub singleton_key: Option<String>,
+    /// The start of its throttle window.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub throttle_time: Option<SystemTime>,
+    /// When the job was sent.
+    #[serde(with = "wire::time")]
+    pub create_time: SystemTime,
+    /// When the job may start.
+    #[serde(with = "wire::time")]
+    pub start_at: SystemTime,
+    /// When the job is deleted if it is still queued.
+    #[serde(with = "wire::time")]
+    pub keep_until: SystemTime,
+    /// When the latest attempt started.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub start_time: Option<SystemTime>,
+    /// When the latest heartbeat arrived.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub heartbeat_time: Option<SystemTime>,
+    /// When the job was completed, was cancelled or failed.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub finish_time: Option<SystemTime>,
+    /// Whether it waits for parents in a flow.
+    pub blocked: bool,
+    /// Whether other jobs of a flow wait for it.
+    pub blocking: bool,
+    /// The number of parents that have not completed.
+    pub pending_dependencies: u32,
+    /// The result or error of the latest attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<Box<RawValue>>,
+    /// For a dead letter, the job that failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source: Option<JobSource>,
+    /// For a dead letter or a redriven job, the ID of the first job in the chain.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub root_id: Option<String>,
+}
+
+impl Job {
+    /// Returns a target for this job. If the job is active, the target is fenced to the current attempt.
+    pub fn target(&self) -> JobTarget {
+        JobTarget { lease_generation: self.lease_generation, ..JobTarget::new(&self.id) }
+    }
+}
+
+/// The failed job of which a dead letter is a copy.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobSource {
+    /// Its queue.
+    pub queue: String,
+    /// Its ID.
+    pub id: String,
+    /// When it was sent.
+    #[serde(with = "wire::time")]
+    pub create_time: SystemTime,
+    /// The number of retries it used.
+    pub retry_count: u32,
+    /// The error of its last attempt.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<Box<RawValue>>,
+}
+
+/// A parent or child of a job in a flow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobReference {
+    /// Its queue.
+    pub queue: String,
+    /// Its ID.
+    pub id: String,
+}

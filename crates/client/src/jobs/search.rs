@@ -1,0 +1,158 @@
+//! Reads jobs, and purges or redrives those that match a filter.
+
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::{Job, JobReference, JobState, Jobs};
+use crate::call::{BULK_ANSWER_MAX, Call, encode};
+use crate::error::Error;
+use crate::wire;
+
+/// The filters and page of a search. A job must match every filter that is set.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct JobQuery {
+    /// Only these jobs: 1 to 1,000 IDs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ids: Option<Vec<String>>,
+    /// Only jobs with this key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub singleton_key: Option<String>,
+    /// Only jobs in these states. Default: all states.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub states: Vec<JobState>,
+    /// Only jobs whose payload contains this JSON, as with PostgreSQL's `@>`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<RawValue>>,
+    /// Only jobs created after the job with this ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
+    /// The maximum number of jobs, 1 to 1,000. Default: 50.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub page_size: Option<u32>,
+    /// The `next_page_token` of the previous page.
+    pub page_token: String,
+}
+
+/// One page of jobs. A short or empty page is not necessarily the last.
+#[derive(Clone, Debug, Deserialize)]
+#[non_exhaustive]
+pub struct JobPage {
+    /// The jobs, in creation order.
+    pub jobs: Vec<Job>,
+    /// The token for the next page; empty on the last page.
+    pub next_page_token: String,
+}
+
+/// The dead letters to redrive and their destination.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct JobRedrive {
+    /// The ID of the queue for the new jobs. Default: each job's source queue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination: Option<String>,
+    /// Only dead letters from the queue with this ID.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_queue: Option<String>,
+    /// Only jobs whose payload contains this JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<RawValue>>,
+    /// Only jobs that arrived before this time.
+    #[serde(with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub created_before: Option<SystemTime>,
+    /// Only these jobs: 1 to 1,000 IDs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ids: Option<Vec<String>>,
+    /// The maximum number of jobs to move, oldest first. Range: 1 to 100,000. Default: 1,000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub limit: Option<u32>,
+    /// Reports the result without changing anything.
+    pub validate_only: bool,
+}
+
+/// The result of a redrive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobsRedriven {
+    /// The number of jobs moved.
+    pub redriven_count: u64,
+    /// Where they were moved.
+    pub destinations: Vec<RedriveDestination>,
+    /// The number of jobs that were skipped because they have no destination.
+    pub unroutable_count: u64,
+    /// The number of jobs that their destination's policy refused. They fail in place.
+    pub conflict_count: u64,
+}
+
+/// The jobs that a redrive moved to one queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RedriveDestination {
+    /// The ID of the queue.
+    pub queue: String,
+    /// The number of jobs moved.
+    pub count: u64,
+    /// The number of jobs that this queue's policy refused.
+    pub conflict_count: u64,
+}
+
+#[derive(Deserialize)]
+struct Related {
+    jobs: Vec<JobReference>,
+}
+
+#[derive(Deserialize)]
+struct Purged {
+    deleted_count: u64,
+}
+
+impl Jobs {
+    /// Returns a job.
+    ///
+    /// # Errors
+    /// `job_not_found`.
+    pub async fn get(&self, queue: &str, id: &str) -> Result<Job, Error> {
+        self.client.fetch(Call::get(&self.job_path(queue, id))).await
+    }
+
+    /// Returns a page of the jobs that match `query`.
+    ///
+    /// # Errors
+    /// `page_token_invalid`; `job_not_found` if the job named by `after` no longer exists.
+    pub async fn find(&self, queue: &str, query: &JobQuery) -> Result<JobPage, Error> {
+        self.client.fetch(self.verb(queue, "find", query)).await
+    }
+
+    /// Returns the jobs that a job of a flow depends on.
+    pub async fn parents(&self, queue: &str, id: &str) -> Result<Vec<JobReference>, Error> {
+        self.related(queue, id, "parents").await
+    }
+
+    /// Returns the jobs that depend on a job of a flow.
+    pub async fn children(&self, queue: &str, id: &str) -> Result<Vec<JobReference>, Error> {
+        self.related(queue, id, "children").await
+    }
+
+    /// Deletes all jobs in these states and returns their number. An interrupted purge may be partial.
+    pub async fn purge(&self, queue: &str, states: &[JobState]) -> Result<u64, Error> {
+        let call = self.verb(queue, "purge", &json!({ "states": states })).within(BULK_ANSWER_MAX);
+        Ok(self.at_most_once::<Purged>(call).await?.deleted_count)
+    }
+
+    /// Replaces the queued jobs of a dead-letter queue with new jobs. An interrupted redrive may be partial.
+    pub async fn redrive(&self, queue: &str, redrive: &JobRedrive) -> Result<JobsRedriven, Error> {
+        self.at_most_once(self.verb(queue, "redrive", redrive).within(BULK_ANSWER_MAX)).await
+    }
+
+    async fn related(&self, queue: &str, id: &str, relation: &str) -> Result<Vec<JobReference>, Error> {
+        let call = Call::get(&format!("{}/{relation}", self.job_path(queue, id)));
+        Ok(self.client.fetch::<Related>(call).await?.jobs)
+    }
+
+    fn job_path(&self, queue: &str, id: &str) -> String {
+        format!("{}/jobs/{}", self.path(queue), encode(id))
+    }
+}

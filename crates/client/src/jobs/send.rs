@@ -1,0 +1,167 @@
+//! Creates jobs: in one queue, in every subscribed queue, or as a flow.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+
+use super::{AfterUnknown, Jobs, NewJob};
+use crate::call::Call;
+use crate::error::{Error, ErrorCode};
+use crate::words::words;
+
+words! {
+    /// The kind of conflict that prevented a job from being created.
+    RefusalReason {
+        /// The queue has a job with the same ID.
+        DuplicateId "duplicate_id",
+        /// The queue's policy allows no further job with the same key.
+        Policy "policy",
+        /// Another job has taken the throttle window.
+        Throttled "throttled",
+    }
+}
+
+/// The conflict that prevented a job from being created.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Refusal {
+    /// The kind of conflict.
+    pub reason: RefusalReason,
+    /// The ID of the job that it conflicts with.
+    pub existing_id: String,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { reason, existing_id } = self;
+        let conflict = match reason {
+            RefusalReason::DuplicateId => "already has this ID",
+            RefusalReason::Policy => "already holds this key under the queue's policy",
+            RefusalReason::Throttled => "has taken the throttle window",
+            RefusalReason::Other(_) => "conflicts with it",
+        };
+        write!(formatter, "job {existing_id} {conflict} ({reason})")
+    }
+}
+
+impl std::error::Error for Refusal {}
+
+/// The result of sending one job to one queue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SentJob {
+    /// The ID of the queue.
+    pub queue: String,
+    /// The ID with which the job was sent.
+    pub id: String,
+    /// Whether the job was stored.
+    pub created: bool,
+    /// Why it was not.
+    #[serde(flatten)]
+    pub refusal: Option<Refusal>,
+}
+
+/// A job in a flow.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct FlowJob {
+    /// Names the job within its flow.
+    #[serde(rename = "ref")]
+    pub reference: String,
+    /// The ID of its queue.
+    pub queue: String,
+    /// The `reference` of each job that must complete first.
+    pub depends_on: Vec<String>,
+    /// The job.
+    #[serde(flatten)]
+    pub job: NewJob,
+}
+
+impl FlowJob {
+    /// Creates a job without parents.
+    pub fn new(reference: impl Into<String>, queue: impl Into<String>, job: NewJob) -> Self {
+        Self { reference: reference.into(), queue: queue.into(), depends_on: Vec::new(), job }
+    }
+}
+
+#[derive(Serialize)]
+struct Batch<'a, T> {
+    jobs: &'a [T],
+}
+
+#[derive(Serialize)]
+struct Publication<'a> {
+    event: &'a str,
+    job: NewJob,
+}
+
+#[derive(Deserialize)]
+struct Results {
+    results: Vec<SentJob>,
+}
+
+impl Jobs {
+    /// Sends up to 1,000 jobs of 16 MiB in total, and returns their results in order.
+    ///
+    /// A conflict is not an error: that job's result has a [`Refusal`], and the others are stored. If a retry
+    /// after a lost response finds a job's ID taken, the job counts as created. To repeat a send that returned
+    /// an error, set each [`NewJob::id`] beforehand.
+    ///
+    /// # Errors
+    /// `invalid_field`, `message_limit`, `byte_limit`; none of the jobs is stored.
+    pub async fn send(&self, queue: &str, jobs: &[NewJob]) -> Result<Vec<SentJob>, Error> {
+        let jobs: Vec<NewJob> = jobs.iter().map(NewJob::identified).collect();
+        self.create(self.verb(queue, "send", &Batch { jobs: &jobs })).await
+    }
+
+    /// Sends a job to every queue that is subscribed to `event`, in one commit. The copies share one ID.
+    /// Results and errors are those of [`Jobs::send`].
+    pub async fn publish(&self, event: &str, job: &NewJob) -> Result<Vec<SentJob>, Error> {
+        self.create(self.environment_verb("publish", &Publication { event, job: job.identified() })).await
+    }
+
+    async fn create(&self, call: Call) -> Result<Vec<SentJob>, Error> {
+        let attempted = self.attempt::<Results>(call, AfterUnknown::Retry).await;
+        let is_repeated = attempted.unknown.is_some();
+        let mut results = attempted.finish()?.results;
+        for sent in &mut results {
+            if is_repeated && sent.refusal.as_ref().is_some_and(|refusal| refusal.existing_id == sent.id) {
+                (sent.created, sent.refusal) = (true, None);
+            }
+        }
+        Ok(results)
+    }
+
+    /// Atomically sends up to 1,000 jobs that depend on each other, and returns their IDs by reference.
+    ///
+    /// # Errors
+    /// `job_conflict`, which names the existing job, if any job is refused; none is stored.
+    pub async fn flow(&self, jobs: &[FlowJob]) -> Result<BTreeMap<String, String>, Error> {
+        let mut sent = jobs.to_vec();
+        let mut ids = BTreeMap::new();
+        for own in &mut sent {
+            ids.insert(own.reference.clone(), own.job.id.get_or_insert_with(super::new_job_id).clone());
+        }
+        let call = self.environment_verb("flow", &Batch { jobs: &sent });
+        let attempted = self.attempt::<IgnoredAny>(call, AfterUnknown::Retry).await;
+        let is_conflict =
+            attempted.result.as_ref().err().and_then(Error::code) == Some(&ErrorCode::JobConflict);
+        // The retry may have conflicted with the first attempt. Flows are atomic, so any one job shows whether
+        // it did. A generated ID is the best evidence, because no other request can have used it.
+        if is_conflict
+            && attempted.unknown.is_some()
+            && let Some(witness) = jobs.iter().min_by_key(|own| own.job.id.is_some())
+        {
+            match self.get(&witness.queue, &ids[&witness.reference]).await {
+                Ok(_) => return Ok(ids),
+                Err(error) if error.code() == Some(&ErrorCode::JobNotFound) => {
+                    return attempted.result.map(|_| ids);
+                }
+                Err(_) => {}
+            }
+        }
+        attempted.finish().map(|_| ids)
+    }
+}

@@ -1,0 +1,189 @@
+//! Fetches jobs and changes their states.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use super::{AfterUnknown, Job, Jobs};
+use crate::client::Client;
+use crate::error::Error;
+use crate::wire;
+
+/// The maximum number of active jobs per group, across all workers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct GroupLimit {
+    /// The limit for jobs whose tier is not listed. At least 1.
+    pub default: u32,
+    /// The limits by tier.
+    pub tiers: BTreeMap<String, u32>,
+}
+
+impl GroupLimit {
+    /// Creates the same limit for all tiers.
+    pub fn new(default: u32) -> Self {
+        Self { default, tiers: BTreeMap::new() }
+    }
+}
+
+/// Options for [`Jobs::fetch`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct FetchOptions {
+    /// The maximum number of jobs, up to 1,000. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_jobs: Option<u32>,
+    /// How long to wait for the first job, up to 20 s. Default: 0.
+    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub wait: Option<Duration>,
+    /// Whether to fetch deferred jobs too.
+    pub ignore_start_at: bool,
+    /// The lowest priority to fetch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_priority: Option<i32>,
+    /// The highest priority to fetch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_priority: Option<i32>,
+    /// Skips the jobs of groups that have reached this limit. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_limit: Option<GroupLimit>,
+    /// Skips the jobs of these groups.
+    pub ignore_groups: Vec<String>,
+    /// Added to each job's expiry, so that the worker can report its own timeout. Up to 60 s. Default: 0.
+    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Duration>,
+    /// Allows the queue's jobs to be settled from SQL from now on.
+    pub settled_by_sql: bool,
+}
+
+/// A job whose state is to change. [`Job::target`] returns one that is fenced to a fetched attempt.
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct JobTarget {
+    /// The job's ID.
+    pub id: String,
+    /// Skips the job unless it is active under this lease.
+    #[serde(with = "wire::optional_number", skip_serializing_if = "Option::is_none")]
+    pub lease_generation: Option<u64>,
+    /// Skips the job unless it is active with this retry count.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_count: Option<u32>,
+    /// The result or error to store: any JSON of up to 1 MiB. Only for completing and failing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<Box<RawValue>>,
+}
+
+impl JobTarget {
+    /// Creates an unfenced target, which applies to whichever attempt is current.
+    pub fn new(id: impl Into<String>) -> Self {
+        Self { id: id.into(), lease_generation: None, retry_count: None, output: None }
+    }
+}
+
+#[derive(Serialize)]
+struct Fetch<'a> {
+    include_metadata: bool,
+    #[serde(flatten)]
+    options: &'a FetchOptions,
+}
+
+#[derive(Deserialize)]
+struct Fetched {
+    jobs: Vec<Job>,
+}
+
+#[derive(Serialize)]
+struct Change<'a> {
+    jobs: &'a [JobTarget],
+    #[serde(flatten)]
+    flags: BTreeMap<&'a str, bool>,
+}
+
+#[derive(Deserialize)]
+struct Affected {
+    ids: Vec<String>,
+}
+
+/// Each change of state takes up to 1,000 targets and returns the IDs of the jobs that changed. Unknown jobs,
+/// jobs in another state and stale leases are skipped. If a response is lost, the retry can skip jobs that the
+/// first attempt changed.
+impl Jobs {
+    /// Leases jobs by descending priority, then in creation order.
+    pub async fn fetch(&self, queue: &str, options: &FetchOptions) -> Result<Vec<Job>, Error> {
+        let call = self.verb(queue, "fetch", &Fetch { include_metadata: true, options });
+        let wait = options.wait.unwrap_or_default().min(crate::call::BULK_ANSWER_MAX);
+        Ok(self.at_most_once::<Fetched>(call.within(Client::patience(wait))).await?.jobs)
+    }
+
+    /// Completes active jobs.
+    pub async fn complete(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "complete", jobs, None).await
+    }
+
+    /// Completes jobs that are active or still queued.
+    pub async fn complete_queued(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "complete", jobs, Some("include_queued")).await
+    }
+
+    /// Fails jobs. Those with retries left are queued again.
+    pub async fn fail(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "fail", jobs, None).await
+    }
+
+    /// Fails jobs and skips their remaining retries.
+    pub async fn fail_terminally(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "fail", jobs, Some("terminal")).await
+    }
+
+    /// Sends heartbeats for active jobs. This does not extend `expire_in`.
+    pub async fn touch(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "touch", jobs, None).await
+    }
+
+    /// Returns active jobs to the queue without using an attempt.
+    pub async fn release(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "release", jobs, None).await
+    }
+
+    /// Cancels queued or active jobs.
+    pub async fn cancel(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "cancel", jobs, None).await
+    }
+
+    /// Queues cancelled jobs again.
+    ///
+    /// # Errors
+    /// `job_conflict` if that would violate the queue's policy; nothing changes.
+    pub async fn resume(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "resume", jobs, None).await
+    }
+
+    /// Queues failed jobs again and raises their `retry_limit` by one.
+    ///
+    /// # Errors
+    /// `job_conflict` if that would violate the queue's policy; nothing changes.
+    pub async fn retry(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "retry", jobs, None).await
+    }
+
+    /// Deletes jobs in any state.
+    pub async fn delete(&self, queue: &str, jobs: &[JobTarget]) -> Result<Vec<String>, Error> {
+        self.change(queue, "delete", jobs, None).await
+    }
+
+    async fn change(
+        &self,
+        queue: &str,
+        verb: &str,
+        jobs: &[JobTarget],
+        flag: Option<&str>,
+    ) -> Result<Vec<String>, Error> {
+        // A retry count is not enough: a released job is fetched again with the same one.
+        let is_fenced = jobs.iter().all(|job| job.lease_generation.is_some());
+        let after = if is_fenced { AfterUnknown::Retry } else { AfterUnknown::Stop };
+        let body = Change { jobs, flags: flag.map(|name| (name, true)).into_iter().collect() };
+        Ok(self.attempt::<Affected>(self.verb(queue, verb, &body), after).await.finish()?.ids)
+    }
+}
