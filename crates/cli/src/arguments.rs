@@ -13,6 +13,8 @@ use crate::commands::event::EventCommand;
 use crate::commands::export::Export;
 use crate::commands::group::GroupCommand;
 use crate::commands::import::Import;
+use crate::commands::job::JobCommand;
+use crate::commands::job_queue::JobQueueCommand;
 use crate::commands::key::KeyCommand;
 use crate::commands::lease::Lease;
 use crate::commands::message::MessageCommand;
@@ -20,9 +22,11 @@ use crate::commands::peek::Peek;
 use crate::commands::publish::Publish;
 use crate::commands::queue::QueueCommand;
 use crate::commands::restore::Restore;
+use crate::commands::schedule::ScheduleCommand;
 use crate::commands::send::Send;
 use crate::commands::settle::{Ack, Extend, Nack};
 use crate::commands::signing_secret::SigningSecretCommand;
+use crate::commands::stats::Stats;
 use crate::commands::subscription::SubscriptionCommand;
 use crate::commands::topic::TopicCommand;
 use crate::commands::trigger::TriggerCommand;
@@ -74,6 +78,12 @@ pub(crate) enum Command {
     Group(GroupCommand),
     /// Import an export into an empty environment
     Import(Import),
+    /// Send, inspect and process jobs
+    #[command(subcommand)]
+    Job(JobCommand),
+    /// Manage job queues
+    #[command(subcommand)]
+    JobQueue(JobQueueCommand),
     /// Manage access keys
     #[command(subcommand)]
     Key(KeyCommand),
@@ -93,6 +103,9 @@ pub(crate) enum Command {
     Queue(QueueCommand),
     /// Restore a backup into an offline data directory
     Restore(Restore),
+    /// Manage schedules, which send recurring jobs
+    #[command(subcommand)]
+    Schedule(ScheduleCommand),
     /// Send messages to a queue or topic
     Send(Send),
     /// Run the server on SQLite or PostgreSQL
@@ -100,6 +113,8 @@ pub(crate) enum Command {
     /// Show or rotate the secret that signs push requests
     #[command(subcommand)]
     SigningSecret(SigningSecretCommand),
+    /// Show the history of a queue's or group's counts, wait times and run times
+    Stats(Stats),
     /// Manage subscriptions, which copy a topic's events into queues
     #[command(subcommand)]
     Subscription(SubscriptionCommand),

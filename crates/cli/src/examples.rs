@@ -36,6 +36,31 @@ millpond group pause billing --topic orders
 millpond group resume billing --topic orders
 millpond group delete billing --topic orders
 millpond import --from shop.jsonl --database-url postgres://millpond@127.0.0.1/shop
+millpond job send reports '{"month": "2026-10"}' --priority 5 --singleton-key 2026-10
+millpond job send reports --file months.jsonl --set retry_limit=5
+millpond job list reports --state failed
+millpond job show reports JOB
+millpond job update reports JOB --priority 10
+millpond job fetch reports --max 10 --wait 20s
+millpond job complete reports JOB@1048577 --output '{"pages": 12}'
+millpond job fail reports JOB@1048577 --output 'no such month' --terminal
+millpond job cancel reports JOB
+millpond job resume reports JOB
+millpond job retry reports JOB
+millpond job delete reports JOB
+millpond job purge reports --state completed,cancelled
+millpond job redrive reports-dead --from reports
+millpond job publish month.closed '{"month": "2026-10"}'
+millpond job flow flow.jsonl
+millpond job work reports --concurrency 8 -- ./build-report --pdf
+millpond job-queue create reports --policy stately --set retry_limit=5 --set heartbeat=30s
+millpond job-queue list
+millpond job-queue show reports
+millpond job-queue update reports --set expire_in=1h --unset heartbeat
+millpond job-queue subscribe reports month.closed
+millpond job-queue unsubscribe reports month.closed
+millpond job-queue blocked-keys ledger
+millpond job-queue delete reports
 millpond key create --scope events:publish --name checkout --ttl 90d
 millpond key create --scope events:write --scope events:read --name mail-worker
 millpond key list
@@ -58,6 +83,9 @@ millpond queue redrive mail-dead --to mail
 millpond queue purge mail --target dead-letters
 millpond queue delete mail
 millpond restore --from ./backup --data-dir ./data
+millpond schedule set reports '0 6 * * MON' '{"kind": "weekly"}' --key weekly --time-zone Europe/Berlin
+millpond schedule list
+millpond schedule remove reports --key weekly
 millpond send mail '{"to": "ada@example.com"}' --delay 5m
 millpond send mail --file customers.jsonl --idempotency-key welcome-1
 millpond send --topic orders '{"order": 7}'
@@ -66,6 +94,8 @@ millpond serve --listen 0.0.0.0:8400 --admin-key-file admin.key --tls-cert cert.
 millpond serve --database-url postgres://millpond@127.0.0.1/shop
 millpond signing-secret show
 millpond signing-secret rotate --grace 12h
+millpond stats mail --since 1d --bucket 1h --percentiles 50,99.9
+millpond stats --topic orders --group billing
 millpond subscription create receipts --queue mail --type order.paid
 millpond subscription list
 millpond subscription show receipts

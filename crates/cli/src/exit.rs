@@ -18,7 +18,7 @@ pub(crate) enum Exit {
     WrongUsage = 2,
     /// The server cannot be reached, or could not do it now.
     Unreachable = 3,
-    /// With `work --drain`, the command failed at least once.
+    /// With `work --drain` or `job work --drain`, the command failed at least once.
     CommandFailed = 4,
     /// Interrupted before it was done.
     Interrupted = 130,
@@ -123,6 +123,11 @@ impl Failure {
 fn advice(error: &Error) -> Option<String> {
     match error {
         Error::InvalidArgument { .. } => None,
+        Error::Refused(problem)
+            if problem.code == ErrorCode::UnsuitedResource && problem.detail.contains("expected a plain queue") =>
+        {
+            Some("for a job queue, use the `millpond job` and `millpond job-queue` commands".to_owned())
+        }
         Error::Refused(problem) => Some(match refusal_advice(&problem.code) {
             "" => format!("see {}", problem.type_uri),
             advice => advice.to_owned(),

@@ -128,6 +128,13 @@ pub(crate) fn fields(pairs: &[(&str, String)]) -> String {
     lines.map(|(name, value)| format!("{name:width$}  {}", safe(value))).collect::<Vec<_>>().join("\n")
 }
 
+/// Returns the names and values of a struct's JSON members, for [`fields`].
+pub(crate) fn members<T: Serialize>(value: &T) -> Vec<(String, String)> {
+    let value = serde_json::to_value(value).expect("a struct can be written as JSON");
+    let text = |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    value.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), text(value))).collect()
+}
+
 /// `1 message`, `2 messages`.
 pub(crate) fn count_of(count: u64, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
@@ -158,6 +165,11 @@ pub(crate) fn data_line(event: &Event) -> String {
         Some(Data::Json(json)) => json.get(),
         Some(Data::Text(text)) => text,
     };
+    abbreviated(text)
+}
+
+/// Returns the start of a text, on one line.
+pub(crate) fn abbreviated(text: &str) -> String {
     let mut shown: String = text.chars().take(DATA_SHOWN_CHARS).map(printable).collect();
     if text.chars().count() > DATA_SHOWN_CHARS {
         shown.push('…');

@@ -1,7 +1,8 @@
 //! `millpond why`: explains why a queue or group is not delivering, suggests a fix and reports dead letters.
 
 use clap::Args;
-use millpond_client::{Client, Queue, Why as Reason};
+use millpond_client::jobs::JobQueue;
+use millpond_client::{Client, Error, Queue, Why as Reason};
 use serde::Serialize;
 
 use super::reader::{GroupArguments, Reader};
@@ -39,11 +40,17 @@ impl Why {
     pub(crate) async fn run(&self) -> Outcome {
         let reader = self.group.reader(self.queue.as_deref(), None);
         let client = self.common.client()?;
+        let failed = |error| Failure::call(&format!("diagnose {}", asked(&reader)), &error);
+        if let Reader::Queue(queue) = &reader
+            && let Some(found) = unless_refused(client.jobs().get_queue(queue).await).map_err(failed)?
+        {
+            return self.explain_job_queue(queue, &found);
+        }
         let why = match &reader {
             Reader::Group { topic, group, .. } => client.why_group(topic, group).await,
             Reader::Queue(queue) => client.why(queue).await,
         };
-        let why = why.map_err(|error| Failure::call(&format!("diagnose {}", asked(&reader)), &error))?;
+        let why = why.map_err(failed)?;
         let (queue, topic, group) = match &reader {
             Reader::Group { topic, group, .. } => (None, Some(topic.as_str()), Some(group.as_str())),
             Reader::Queue(queue) => (Some(queue.as_str()), None, None),
@@ -58,6 +65,28 @@ impl Why {
         }
         self.common.format.show(&answer, || lines.join("\n"))?;
         Ok(Exit::Done)
+    }
+
+    fn explain_job_queue(&self, queue: &str, found: &JobQueue) -> Outcome {
+        let (why, failed) = (&found.status.why, found.status.failed_count);
+        let advice = advice_on_job_queue(queue, &why.reason);
+        let mut lines = vec![job_sentence(queue, why)];
+        if failed > 0 && why.reason != "all_dead" {
+            let count = count_of(failed, "failed job");
+            lines.push(format!("{queue}: {count}: `millpond job list {queue} --state failed`"));
+        }
+        let answer = Answer { queue: Some(queue), topic: None, group: None, why, advice };
+        self.common.format.show(&answer, || lines.join("\n"))?;
+        Ok(Exit::Done)
+    }
+}
+
+/// Treats an error response to a job queue lookup as "no job queue": the name may be that of a plain queue, or
+/// the server may predate jobs.
+pub(super) fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Refused(problem)) if !problem.retryable => Ok(None),
+        other => other.map(Some),
     }
 }
 
@@ -93,9 +122,17 @@ fn asked(reader: &Reader) -> String {
 
 /// What is the matter and what to do, in one sentence.
 pub(super) fn sentence(reader: &Reader, why: &Reason) -> String {
-    let called = reader.called();
-    match advice(reader, &why.reason) {
-        advice if advice.is_empty() => format!("{called}: {}", safe(&why.detail)),
+    compose(&reader.called(), why, &advice(reader, &why.reason))
+}
+
+/// Like [`sentence`], for a job queue.
+pub(super) fn job_sentence(queue: &str, why: &Reason) -> String {
+    compose(queue, why, &advice_on_job_queue(queue, &why.reason))
+}
+
+fn compose(called: &str, why: &Reason, advice: &str) -> String {
+    match advice {
+        "" => format!("{called}: {}", safe(&why.detail)),
         advice => format!("{called}: {}: {advice}", safe(&why.detail)),
     }
 }
@@ -157,6 +194,35 @@ fn advice_on_queue(queue: &str, reason: &str) -> String {
     }
 }
 
+fn advice_on_job_queue(queue: &str, reason: &str) -> String {
+    let list = |states: &str| format!("`millpond job list {queue} --state {states}`");
+    match reason {
+        "all_dead" => format!(
+            "inspect them with {}, fix the cause, then run `millpond job retry {queue} JOB`",
+            list("failed")
+        ),
+        "all_delayed" => format!("wait, or inspect them with {}", list("created,retry")),
+        "all_leased" | "keys_busy" => {
+            format!("wait for the workers, or list their jobs with {}", list("active"))
+        }
+        "empty" => format!("send a job with `millpond job send {queue} DATA`"),
+        "group_saturated" => {
+            "wait for the group's active jobs, or raise the workers' group limit (--group-limit)".to_owned()
+        }
+        "key_blocked" => format!(
+            "run `millpond job retry {queue} JOB` or `millpond job delete {queue} JOB`; `millpond job-queue blocked-keys {queue}` lists all such keys"
+        ),
+        "leased_limit" => format!(
+            "wait for the workers, or raise the limit with `millpond queue update {queue} --set leased_max=N`"
+        ),
+        "no_consumer" => format!("start a worker, such as `millpond job work {queue} -- COMMAND`"),
+        "waiting_for_parents" => format!(
+            "find the parents with `millpond job show {queue} JOB`, then start their workers, or retry or resume them"
+        ),
+        other => advice_on_queue(queue, other),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -181,6 +247,20 @@ mod tests {
         let of_groups = reasons(include_str!("../../../../docs/reference/topics.md"));
         assert_eq!(of_groups, ["target_down", "trigger_starts", "no_deployment"]);
         assert!(of_groups.iter().all(|reason| !advice(&group, reason).is_empty()));
+    }
+
+    #[test]
+    fn advice_on_a_job_queue_names_no_command_that_refuses_it() {
+        let of_jobs = ["group_saturated", "key_blocked", "keys_busy", "waiting_for_parents"];
+        for reason in reasons(include_str!("../../../../docs/reference/queues.md")).into_iter().chain(of_jobs)
+        {
+            let advice = advice_on_job_queue("q", reason);
+            let refused = ["millpond work", "millpond dead", "queue replay"];
+            assert!(
+                !advice.is_empty() && !refused.iter().any(|command| advice.contains(command)),
+                "{reason}"
+            );
+        }
     }
 
     #[test]

@@ -3,31 +3,29 @@
 //! Each command has its own process group, so Ctrl-C reaches only the worker, which stops leasing and waits
 //! for running commands. A second signal terminates them; a third exits without releasing the leases.
 
-mod child;
-mod report;
+pub(super) mod child;
+pub(super) mod report;
+pub(super) mod session;
 
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use clap::Args;
-use millpond_client::{CancellationToken, Client, Delivery, Error, ErrorCode, Nack, Tally, Worker};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use millpond_client::{Client, Delivery, Error, ErrorCode, Nack, Tally, Worker};
 
 use self::child::Runner;
-use self::report::Report;
+use self::report::{Report, Subject};
+use self::session::{Session, Stops};
 use super::Common;
 use super::reader::{GroupArguments, Reader};
-use crate::exit::{Exit, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::value;
 
 /// With `--drain`, a server that is away for so long ends the work.
-const GIVE_UP: Duration = Duration::from_secs(60);
+pub(super) const GIVE_UP: Duration = Duration::from_secs(60);
 /// Redelivery delay after a local fault, such as a missing shell. The message is returned with an ordinary
 /// nack, so the delivery still counts towards `max_deliveries`.
 const FAULT_DELAY: Duration = Duration::from_secs(30);
-/// After the third signal, how long what was told so far may take to be written.
-const LAST_WORDS: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(crate) struct Work {
@@ -65,46 +63,18 @@ pub(crate) struct Work {
     common: Common,
 }
 
-/// What signals asked for.
-#[derive(Clone, Debug, Default)]
-struct Stops {
-    /// Take nothing more.
-    drain: CancellationToken,
-    /// End what runs.
-    kill: CancellationToken,
-    /// Wait for nothing.
-    abandon: CancellationToken,
-}
-
 impl Work {
     pub(crate) async fn run(&self) -> Outcome {
         let client = self.common.client()?;
         let reader = self.group.reader(self.queue.as_deref(), self.partition.as_deref());
-        let stops = Stops::default();
-        let json = self.common.format.json;
-        let report = Arc::new(Report::new(&reader, json, self.concurrency.into(), stops.drain.clone())?);
-        let watch = tokio::spawn(watch_signals(stops.clone(), Arc::clone(&report))?);
-        let tally = self.work(client, &reader, &stops, &report).await;
+        let session = Session::start(&reader, Subject::Message, self.common.format.json, self.concurrency)?;
+        let tally = self.work(client, &reader, &session.stops, &session.report).await;
         let told = tally.as_ref().ok().map(|Tally { acked, nacked, lost, .. }| {
             format!("{}: {acked} done, {nacked} failed, {lost} lost", reader.called())
         });
-        tokio::select! {
-            () = report.finish(told) => {}
-            // Who does not read is not waited for.
-            () = async {
-                stops.abandon.cancelled().await;
-                tokio::time::sleep(LAST_WORDS).await;
-            } => {}
-        }
-        watch.abort();
-        report.failure()?;
+        session.finish(told).await?;
         let tally = tally.map_err(|error| Failure::call(&format!("work on {}", reader.called()), &error))?;
-        let stopped = stops.drain.is_cancelled();
-        Ok(match () {
-            () if stops.kill.is_cancelled() || (self.drain && stopped) => Exit::Interrupted,
-            () if self.drain && tally.nacked > 0 => Exit::CommandFailed,
-            () => Exit::Done,
-        })
+        Ok(session.exit(self.drain, tally.nacked > 0))
     }
 
     async fn work(
@@ -185,39 +155,4 @@ async fn work_on(delivery: Delivery, runner: &Runner, report: &Report) -> Result
         report.ended(&id, ended.code);
     }
     result
-}
-
-/// Waits for SIGHUP, SIGINT and SIGTERM: the first drains, the second ends what runs, the third waits for nothing.
-fn watch_signals(stops: Stops, report: Arc<Report>) -> Outcome<impl Future<Output = ()>> {
-    let mut caught = vec![SignalKind::interrupt(), SignalKind::terminate()];
-    if !is_hangup_ignored() {
-        caught.push(SignalKind::hangup());
-    }
-    let signals: std::io::Result<Vec<Signal>> = caught.into_iter().map(signal).collect();
-    let mut signals = signals
-        .map_err(|error| Failure::new(Exit::Refused, "cannot install signal handlers", error.to_string()))?;
-    Ok(async move {
-        for (token, told) in [
-            (&stops.drain, "waiting for running commands; a second signal terminates them"),
-            (&stops.kill, "terminating running commands; a third signal exits immediately"),
-            (&stops.abandon, "exiting; unfinished messages are redelivered when their leases expire"),
-        ] {
-            std::future::poll_fn(|context| {
-                let came = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
-                if came { Poll::Ready(()) } else { Poll::Pending }
-            })
-            .await;
-            report.say(told);
-            token.cancel();
-        }
-        std::future::pending().await
-    })
-}
-
-/// Under `nohup` a hangup means nothing. Where it can't be told it does.
-fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 << (SignalKind::hangup().as_raw_value() - 1) != 0)
 }

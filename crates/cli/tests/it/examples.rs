@@ -100,6 +100,11 @@ fn prepare(directory: &Path) {
     });
     fs::write(directory.join("vercel.json"), project.to_string()).expect("written");
     fs::write(directory.join("customers.jsonl"), "{\"to\": \"ada\"}\n").expect("written");
+    let (_, flow) = include_str!("../../../../docs/reference/cli.md")
+        .split_once("### millpond job flow")
+        .expect("a section");
+    let flow = flow.split("```json\n").nth(1).and_then(|block| block.split("```").next());
+    fs::write(directory.join("flow.jsonl"), flow.expect("an example")).expect("written");
     fs::write(directory.join("letter.pdf"), b"%PDF-1.7\xff").expect("written");
 }
 
@@ -113,6 +118,9 @@ fn fill_in(server: &Server, line: &str) -> String {
     // This one builds on the example before it.
     if line.contains("< leased") {
         return line.to_owned();
+    }
+    if line.starts_with("millpond job") || line.starts_with("millpond schedule") {
+        return fill_in_job(server, line);
     }
     if ["trigger", "deployment", "signing-secret"]
         .iter()
@@ -156,4 +164,29 @@ fn fill_in(server: &Server, line: &str) -> String {
     server.run(&["nack", "mail", &lease]).done();
     assert_eq!(server.json_one("message-show", &["mail", id])["state"], "dead");
     line.replace("msg_…", id)
+}
+
+/// Creates the job queues that the examples name, and replaces `JOB` with a job in the state that `line` needs.
+fn fill_in_job(server: &Server, line: &str) -> String {
+    server.run(&["job-queue", "delete", "reports", "--yes", "--allow-missing"]).done();
+    server.run(&["job-queue", "create", "reports"]).done();
+    // They exist from the second example on.
+    server.run(&["job-queue", "create", "reports-dead"]);
+    server.run(&["job-queue", "create", "ledger", "--policy", "key_strict_fifo"]);
+    server.run(&["schedule", "set", "reports", "0 0 29 2 *", "--key", "weekly"]).done();
+    let sent = server.run(&["job", "send", "reports"]).done();
+    let id = sent.trim_end();
+    if line.contains('@') {
+        let job = server.json_one("job-fetch", &["reports"]);
+        return line.replace(
+            "JOB@1048577",
+            &format!("{id}@{}", job["lease_generation"].as_str().expect("a number")),
+        );
+    }
+    if line.contains("job resume") {
+        server.run(&["job", "cancel", "reports", id]).done();
+    } else if line.contains("job retry") {
+        server.run(&["job", "fail", "reports", id, "--terminal"]).done();
+    }
+    line.replace("JOB", id)
 }

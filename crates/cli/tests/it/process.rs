@@ -123,11 +123,11 @@ impl Server {
     /// A command on this server that must succeed, in JSON: its lines, checked against the schema of the command.
     #[track_caller]
     pub(crate) fn json(&self, command: &str, arguments: &[&str]) -> Vec<Value> {
-        // One command has a name of two words.
-        let mut all: Vec<&str> = match command.strip_prefix("signing-secret-") {
-            Some(verb) => vec!["signing-secret", verb],
-            None => command.split('-').collect(),
-        };
+        // Some families of commands have a name of two words.
+        let split =
+            |family: &'static str| Some(vec![family, command.strip_prefix(family)?.strip_prefix('-')?]);
+        let known = ["job-queue", "signing-secret"].into_iter().find_map(split);
+        let mut all: Vec<&str> = known.unwrap_or_else(|| command.split('-').collect());
         all.extend_from_slice(arguments);
         all.push("--json");
         crate::schema::check(command, &self.run(&all).done())

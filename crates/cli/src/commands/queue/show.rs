@@ -1,5 +1,7 @@
 //! `millpond queue list`, `show`, `pause` and `resume`.
 
+use std::collections::HashMap;
+
 use clap::Args;
 use millpond_client::{Queue, QueueQuery};
 
@@ -7,7 +9,7 @@ use super::PAGE;
 use crate::commands::reader::Reader;
 use crate::commands::{Common, why};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when};
+use crate::output::{Table, count_of, fields, members, print, print_json, safe, tell, when};
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -34,11 +36,16 @@ impl List {
         };
         let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
         let mut count = 0;
+        let failed = |error| Failure::call("list queues", &error);
+        // Only the job API reports the keys, groups and flows that hold jobs back.
+        let job_queues = why::unless_refused(client.jobs().list_queues().await).map_err(failed)?;
+        let mut reasons: HashMap<_, _> =
+            job_queues.into_iter().flatten().map(|queue| (queue.uid, queue.status.why)).collect();
         loop {
-            let page = client.list_queues(&query).await;
-            let page = page.map_err(|error| Failure::call("list queues", &error))?;
+            let mut page = client.list_queues(&query).await.map_err(failed)?;
             count += page.queues.len();
-            for queue in &page.queues {
+            for queue in &mut page.queues {
+                queue.status.why = reasons.remove(&queue.uid).or(queue.status.why.take());
                 if self.common.format.json {
                     print_json(queue)?;
                 } else {
@@ -85,17 +92,25 @@ pub(crate) struct Show {
 
 impl Show {
     pub(super) async fn run(&self) -> Outcome {
-        let queue = self.common.client()?.get_queue(&self.queue).await;
-        let queue = queue.map_err(|error| Failure::call(&format!("show queue {}", self.queue), &error))?;
-        self.common.format.show(&queue, || describe(&queue))?;
+        let client = self.common.client()?;
+        let failed = |error| Failure::call(&format!("show queue {}", self.queue), &error);
+        let mut queue = client.get_queue(&self.queue).await.map_err(failed)?;
+        let job_queue = why::unless_refused(client.jobs().get_queue(&self.queue).await).map_err(failed)?;
+        if let Some(job_queue) = &job_queue {
+            queue.status.why = Some(job_queue.status.why.clone());
+        }
+        self.common.format.show(&queue, || describe(&queue, job_queue.is_some()))?;
         Ok(Exit::Done)
     }
 }
 
-fn describe(queue: &Queue) -> String {
+fn describe(queue: &Queue, holds_jobs: bool) -> String {
     let (meta, status) = (&queue.meta, &queue.status);
     let labels: Vec<String> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let why = status.why.as_ref().map(|known| why::sentence(&Reader::Queue(queue.id().to_owned()), known));
+    let why = status.why.as_ref().map(|known| match holds_jobs {
+        true => why::job_sentence(queue.id(), known),
+        false => why::sentence(&Reader::Queue(queue.id().to_owned()), known),
+    });
     let counts = format!(
         "{} ready, {} delayed, {} leased, {} dead, {} finished",
         status.ready_count,
@@ -115,10 +130,13 @@ fn describe(queue: &Queue) -> String {
         ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
         ("why", why.unwrap_or_default()),
     ];
-    let spec = serde_json::to_value(&queue.spec).expect("a spec can be written as JSON");
-    for (name, value) in spec.as_object().into_iter().flatten() {
-        pairs.push((name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)));
+    let mut spec = members(&queue.spec);
+    if holds_jobs {
+        // The other policies do not apply to jobs.
+        spec.retain(|(name, _)| name == "concurrency_max" || name == "leased_max");
+        spec.push(("job options".to_owned(), format!("see `millpond job-queue show {}`", queue.id())));
     }
+    pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
     fields(&pairs)
 }
 

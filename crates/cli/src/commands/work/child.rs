@@ -24,8 +24,8 @@ const DATA_AGAIN: Duration = Duration::from_secs(1);
 /// Variables that say what a message was taken from; which of them there are depends on that.
 const OF_READER: [&str; 4] = ["MILLPOND_QUEUE", "MILLPOND_TOPIC", "MILLPOND_GROUP", "MILLPOND_DELIVERY"];
 
-const LEASE_LOST: &str = "its lease was lost";
-const TOLD_TO_STOP: &str = "the worker was stopped";
+pub(crate) const LEASE_LOST: &str = "its lease was lost";
+pub(crate) const TOLD_TO_STOP: &str = "the worker was stopped";
 
 /// Runs the command.
 pub(super) struct Runner {
@@ -41,13 +41,13 @@ pub(super) struct Runner {
 
 /// How a command ended.
 #[derive(Debug)]
-pub(super) struct Ended {
+pub(crate) struct Ended {
     /// Its exit code, if it had one.
-    pub(super) code: Option<i32>,
+    pub(crate) code: Option<i32>,
     /// Done, or why not.
-    pub(super) result: Result<(), String>,
+    pub(crate) result: Result<(), String>,
     /// It is not the message's fault: this machine could not run any command.
-    pub(super) is_fault: bool,
+    pub(crate) is_fault: bool,
 }
 
 impl Ended {
@@ -59,7 +59,12 @@ impl Ended {
         Self { is_fault: true, ..Self::not_run(reason) }
     }
 
-    fn not_begun(reason: &str) -> Self {
+    pub(crate) fn not_spawned(program: &str, error: &std::io::Error) -> Self {
+        let reason = format!("{program} cannot be run: {error}");
+        if is_of_message(error.kind()) { Self::not_run(reason) } else { Self::fault(reason) }
+    }
+
+    pub(crate) fn not_begun(reason: &str) -> Self {
         Self::not_run(format!("the command was not started because {reason}"))
     }
 
@@ -81,51 +86,21 @@ impl Runner {
             Ok(data) => data,
             Err(ended) => return ended,
         };
-        let mut child = match self.command_for(&delivery.message).and_then(|mut command| command.spawn()) {
-            Ok(child) => child,
-            Err(error) => {
-                let reason = format!("sh cannot be run: {error}");
-                return if is_of_message(error.kind()) {
-                    Ended::not_run(reason)
-                } else {
-                    Ended::fault(reason)
-                };
+        let stop = async {
+            tokio::select! {
+                () = delivery.lost.cancelled() => LEASE_LOST,
+                () = self.kill.cancelled() => TOLD_TO_STOP,
             }
         };
-        let group = Group::of(&child);
-        let mut stdin = child.stdin.take();
-        let feed = async {
-            if let Some(stdin) = &mut stdin {
-                // A command that does not read all of its data may have its reasons.
-                let _: std::io::Result<()> = stdin.write_all(&data).await;
-            }
-            drop(stdin.take());
-            // Only the end of the command counts: what it leaves behind may keep its stdin open.
-            std::future::pending::<Infallible>().await
-        };
-        let status = tokio::select! {
-            status = child.wait() => status,
-            never = feed => match never {},
-            () = delivery.lost.cancelled() => return ended(child, group, LEASE_LOST).await,
-            () = self.kill.cancelled() => return ended(child, group, TOLD_TO_STOP).await,
-        };
-        group.let_go();
-        match status {
-            Ok(status) => Ended::of(status),
-            Err(error) => Ended::fault(format!("waiting for the command failed: {error}")),
+        match self.command_for(&delivery.message).and_then(|mut command| command.spawn()) {
+            Ok(child) => supervise(child, &data, stop).await,
+            Err(error) => Ended::not_spawned("sh", &error),
         }
     }
 
     fn command_for(&self, message: &LeasedMessage) -> std::io::Result<Command> {
-        let mut command = Command::new("sh");
-        // This worker may itself be another message's command.
-        for (name, _) in std::env::vars_os().filter(|(name, _)| is_of_one_message(name)) {
-            command.env_remove(name);
-        }
-        command.env_remove(crate::access_arguments::ADMIN_KEY);
-        command.arg("-c").arg(&self.command).envs(self.environment.iter().cloned());
-        command.envs(variables(&self.reader, message));
-        command.stdin(Stdio::piped()).process_group(0).kill_on_drop(true);
+        let mut command = command(OsStr::new("sh"), &self.environment);
+        command.arg("-c").arg(&self.command).envs(variables(&self.reader, message));
         if self.keep_stdout {
             command.stdout(Stdio::from(std::io::stderr().as_fd().try_clone_to_owned()?));
         }
@@ -157,6 +132,47 @@ impl Runner {
                 _ => return Err(Ended::fault(reason)),
             }
         }
+    }
+}
+
+/// Returns a command that runs in its own process group, with the worker's connection settings.
+pub(crate) fn command(program: &OsStr, environment: &[(&'static str, String)]) -> Command {
+    let mut command = Command::new(program);
+    // This worker may itself be another message's command.
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_of_one_message(name)) {
+        command.env_remove(name);
+    }
+    command.env_remove(crate::access_arguments::ADMIN_KEY).envs(environment.iter().cloned());
+    command.stdin(Stdio::piped()).process_group(0).kill_on_drop(true);
+    command
+}
+
+/// Writes `data` to the child's stdin and waits for it to exit. Terminates it if `stop` returns a reason.
+pub(crate) async fn supervise(
+    mut child: Child,
+    data: &[u8],
+    stop: impl Future<Output = &'static str>,
+) -> Ended {
+    let group = Group::of(&child);
+    let mut stdin = child.stdin.take();
+    let feed = async {
+        if let Some(stdin) = &mut stdin {
+            // A command that does not read all of its data may have its reasons.
+            let _: std::io::Result<()> = stdin.write_all(data).await;
+        }
+        drop(stdin.take());
+        // Only the end of the command counts: what it leaves behind may keep its stdin open.
+        std::future::pending::<Infallible>().await
+    };
+    let status = tokio::select! {
+        status = child.wait() => status,
+        never = feed => match never {},
+        reason = stop => return ended(child, group, reason).await,
+    };
+    group.let_go();
+    match status {
+        Ok(status) => Ended::of(status),
+        Err(error) => Ended::fault(format!("waiting for the command failed: {error}")),
     }
 }
 
@@ -220,14 +236,24 @@ fn is_of_message(kind: ErrorKind) -> bool {
 }
 
 const EXTENSION: &str = "MILLPOND_EXTENSION_";
-/// Those that every message has are set anew each time.
+const JOB: &str = "MILLPOND_JOB_";
+/// Variables that every message has and no job has.
+const REQUIRED: [&str; 6] = [
+    "MILLPOND_MESSAGE_ID",
+    "MILLPOND_DELIVERY_COUNT",
+    "MILLPOND_LEASE_EXPIRE_TIME",
+    "MILLPOND_EVENT_ID",
+    "MILLPOND_SOURCE",
+    "MILLPOND_TYPE",
+];
+/// Variables that only some messages have.
 const OPTIONAL: [&str; 4] =
     ["MILLPOND_SUBJECT", "MILLPOND_TIME", "MILLPOND_CONTENT_TYPE", "MILLPOND_DATA_SCHEMA"];
 
-/// Whether a variable tells of one message and may be absent for another.
+/// Whether a variable describes one message or job and may be absent for another.
 fn is_of_one_message(name: &OsStr) -> bool {
-    let own = |name: &str| OF_READER.contains(&name) || OPTIONAL.contains(&name);
-    name.to_str().is_some_and(|name| name.starts_with(EXTENSION) || own(name))
+    let own = |name: &str| OF_READER.contains(&name) || REQUIRED.contains(&name) || OPTIONAL.contains(&name);
+    name.to_str().is_some_and(|name| name.starts_with(EXTENSION) || name.starts_with(JOB) || own(name))
 }
 
 /// What a command learns from its environment.

@@ -20,10 +20,26 @@ use crate::progress;
 /// So many things can be told ahead of whoever reads.
 const AHEAD: usize = 1_000;
 
+/// What a worker processes.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject {
+    Job,
+    Message,
+}
+
+/// The field that identifies a line's subject.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Id {
+    JobId(String),
+    MessageId(String),
+}
+
 /// One line of `--json`.
 #[derive(Serialize)]
 struct Line {
-    message_id: String,
+    #[serde(flatten)]
+    id: Id,
     outcome: &'static str,
     exit_code: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,8 +60,9 @@ enum Item {
     End(Option<String>, oneshot::Sender<()>),
 }
 
-pub(super) struct Report {
+pub(crate) struct Report {
     reader: Reader,
+    subject: Subject,
     items: mpsc::Sender<Item>,
     /// Ends the work.
     stop: CancellationToken,
@@ -65,6 +82,7 @@ impl Report {
     /// At most `concurrency` messages are worked on at once.
     pub(super) fn new(
         reader: &Reader,
+        subject: Subject,
         json: bool,
         concurrency: usize,
         stop: CancellationToken,
@@ -76,28 +94,28 @@ impl Report {
         // It ends with the process if what it writes is never read.
         let started = std::thread::Builder::new().spawn(move || writer.write(received));
         started.map_err(|error| Failure::new(Exit::Refused, "cannot start", error.to_string()))?;
-        Ok(Self { reader: reader.clone(), items, stop, state: Mutex::default(), failure })
+        Ok(Self { reader: reader.clone(), subject, items, stop, state: Mutex::default(), failure })
     }
 
     /// So many messages are to be done.
-    pub(super) fn expect(&self, total: u64) {
+    pub(crate) fn expect(&self, total: u64) {
         self.tell(Item::Expect(total));
     }
 
     /// Waits until there is room for what will be told of a message.
-    pub(super) async fn room(&self, message_id: &str) {
+    pub(crate) async fn room(&self, message_id: &str) {
         if let Ok(room) = self.items.clone().reserve_owned().await {
             self.state().rooms.insert(message_id.to_owned(), room);
         }
     }
 
     /// A command has ended.
-    pub(super) fn ended(&self, message_id: &str, code: Option<i32>) {
+    pub(crate) fn ended(&self, message_id: &str, code: Option<i32>) {
         self.state().codes.insert(message_id.to_owned(), code);
     }
 
     /// This machine can't work on messages: nothing more is taken.
-    pub(super) fn fault(&self, reason: &str) {
+    pub(crate) fn fault(&self, reason: &str) {
         let what = format!("cannot work on {}", self.reader.called());
         let advice = "fix the problem and restart the worker; its messages will be redelivered";
         fail(&self.failure, Failure::new(Exit::Unreachable, what, reason).advise(advice));
@@ -122,7 +140,7 @@ impl Report {
     }
 
     /// Tells people something.
-    pub(super) fn say(&self, text: &str) {
+    pub(crate) fn say(&self, text: &str) {
         self.tell(Item::Said(text.to_owned()));
     }
 
@@ -140,14 +158,19 @@ impl Report {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
     }
 
-    fn settled(&self, message_id: &str, outcome: &'static str, reason: Option<&str>) {
+    /// Reports what became of a message or job.
+    pub(crate) fn settled(&self, message_id: &str, outcome: &'static str, reason: Option<&str>) {
         let mut state = self.state();
         let exit_code = state.codes.remove(message_id).flatten();
         let room = state.rooms.remove(message_id);
         drop(state);
         let said = reason.map(|reason| format!("{message_id}: {reason}"));
         let reason = reason.map(str::to_owned);
-        let line = Line { message_id: message_id.to_owned(), outcome, exit_code, reason };
+        let id = match self.subject {
+            Subject::Job => Id::JobId(message_id.to_owned()),
+            Subject::Message => Id::MessageId(message_id.to_owned()),
+        };
+        let line = Line { id, outcome, exit_code, reason };
         let item = Item::Settled { line, said };
         match room {
             Some(room) => drop(room.send(item)),
@@ -209,7 +232,7 @@ impl Writer {
 
     fn settled(&mut self, line: &Line) {
         if let Some(bar) = &self.bar
-            && line.outcome == "acked"
+            && matches!(line.outcome, "acked" | "completed")
         {
             bar.inc(1);
             bar.set_length(bar.length().unwrap_or(0).max(bar.position()));

@@ -1,0 +1,101 @@
+//! `millpond job`: sends, inspects and processes jobs.
+
+mod bulk;
+mod change;
+mod fetch;
+mod flow;
+pub(super) mod input;
+pub(super) mod options;
+mod send;
+mod show;
+mod update;
+mod work;
+
+use clap::Subcommand;
+use millpond_client::{Error, ErrorCode};
+
+use crate::exit::{Failure, Outcome};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum JobCommand {
+    /// Cancel queued or active jobs
+    Cancel(change::Targets),
+    /// Complete active jobs
+    Complete(change::Complete),
+    /// Delete jobs in any state
+    Delete(change::Delete),
+    /// Fail jobs, which are retried if they have retries left
+    Fail(change::Fail),
+    /// Fetch jobs, which makes them active
+    Fetch(fetch::Fetch),
+    /// Atomically send jobs that depend on each other
+    Flow(flow::Flow),
+    /// List jobs without fetching them
+    List(show::List),
+    /// Send a job to every queue that is subscribed to an event
+    Publish(send::Publish),
+    /// Delete all jobs in some states
+    Purge(bulk::Purge),
+    /// Move the jobs of a dead-letter queue back to their source queues
+    Redrive(bulk::Redrive),
+    /// Queue cancelled jobs again
+    Resume(change::Targets),
+    /// Queue failed jobs again
+    Retry(change::Targets),
+    /// Send jobs to a job queue
+    Send(send::Send),
+    /// Show a job's state, options, payload and output
+    Show(show::Show),
+    /// Change queued jobs, or send one if none matches
+    Update(update::Update),
+    /// Run a command for each job
+    Work(work::Work),
+}
+
+impl JobCommand {
+    pub(crate) fn run(&self) -> Outcome {
+        use super::{run, run_to_end};
+        match self {
+            JobCommand::Cancel(targets) => run(targets.cancel()),
+            JobCommand::Complete(command) => run(command.run()),
+            JobCommand::Delete(command) => run(command.run()),
+            JobCommand::Fail(command) => run(command.run()),
+            JobCommand::Fetch(command) => run(command.run()),
+            JobCommand::Flow(command) => run(command.run()),
+            JobCommand::List(command) => run(command.run()),
+            JobCommand::Publish(command) => run(command.run()),
+            JobCommand::Purge(command) => run(command.run()),
+            JobCommand::Redrive(command) => run(command.run()),
+            JobCommand::Resume(targets) => run(targets.resume()),
+            JobCommand::Retry(targets) => run(targets.retry()),
+            JobCommand::Send(command) => run(command.run()),
+            JobCommand::Show(command) => run(command.run()),
+            JobCommand::Update(command) => run(command.run()),
+            JobCommand::Work(command) => run_to_end(command.run()),
+        }
+    }
+}
+
+/// Like [`Failure::call`], with advice that names the job commands.
+pub(super) fn failed(what: &str, error: &Error) -> Failure {
+    let failure = Failure::call(what, error);
+    failure_advice(error).into_iter().fold(failure, Failure::advise)
+}
+
+fn failure_advice(error: &Error) -> Option<&'static str> {
+    Some(match error.code()? {
+        ErrorCode::InvalidField | ErrorCode::MissingField | ErrorCode::UnknownField => {
+            "fix the field; see docs/reference/jobs.md"
+        }
+        ErrorCode::JobConflict => {
+            "inspect the other job with `millpond job show`; let it finish, or cancel it"
+        }
+        ErrorCode::JobNotFound => "check the queue and ID; the job may have been deleted or have expired",
+        ErrorCode::QueueAlreadyExists => "change it with `millpond job-queue update`, or choose another ID",
+        ErrorCode::QueueNotFound => {
+            "list job queues with `millpond job-queue list`, or create one with `millpond job-queue create QUEUE`"
+        }
+        ErrorCode::UnsuitedResource => "list job queues and their policies with `millpond job-queue list`",
+        _ => return None,
+    })
+}

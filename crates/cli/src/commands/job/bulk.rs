@@ -1,0 +1,145 @@
+//! Irreversible bulk operations: `millpond job purge` and `redrive`.
+
+use std::time::SystemTime;
+
+use clap::Args;
+use millpond_client::jobs::{JobRedrive, JobState, JobsRedriven};
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::options::word;
+use super::{failed, input};
+use crate::commands::Common;
+use crate::confirm::Confirm;
+use crate::exit::{Exit, Outcome};
+use crate::output::count_of;
+use crate::{progress, value};
+
+#[derive(Debug, Args)]
+pub(crate) struct Purge {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// State of the jobs to delete; can be repeated or comma-separated
+    #[arg(long = "state", value_name = "STATE", value_delimiter = ',', default_value = "created,retry",
+        value_parser = word::<JobState>(JobState::NAMES))]
+    states: Vec<JobState>,
+
+    #[command(flatten)]
+    confirm: Confirm,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Purge {
+    pub(super) async fn run(&self) -> Outcome {
+        let what = format!("purge job queue {}", self.queue);
+        self.confirm.check(&what)?;
+        let jobs = self.common.client()?.jobs();
+        let failed = |error| failed(&what, &error);
+        if !self.confirm.is_given() {
+            let queue = jobs.get_queue(&self.queue).await.map_err(failed)?;
+            let states = self.states.iter().map(JobState::as_str).collect::<Vec<_>>().join(" or ");
+            let counts = crate::commands::job_queue::counts(&queue.status);
+            let question = format!("Delete every job of {} in state {states} (it has {counts})?", queue.id);
+            self.confirm.ask(&what, &question).await?;
+        }
+        let count = spinning("purging", jobs.purge(&self.queue, &self.states)).await.map_err(failed)?;
+        let result = json!({ "deleted_count": count });
+        self.common.format.show(&result, || format!("deleted {}", count_of(count, "job")))?;
+        Ok(Exit::Done)
+    }
+}
+
+async fn spinning<T>(doing: &'static str, call: impl Future<Output = T>) -> T {
+    let spinner = progress::spinner().with_message(doing);
+    let result = call.await;
+    spinner.finish_and_clear();
+    result
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Redrive {
+    /// ID or full name of the dead-letter queue
+    queue: String,
+
+    /// ID of the destination queue [default: each job's source queue]
+    #[arg(long, value_name = "QUEUE")]
+    to: Option<String>,
+
+    /// Only dead letters from the queue with this ID
+    #[arg(long, value_name = "QUEUE")]
+    from: Option<String>,
+
+    /// Only this job; can be repeated, up to 1000 times
+    #[arg(long = "job", value_name = "JOB")]
+    jobs: Vec<String>,
+
+    /// Only jobs whose payload contains this JSON
+    #[arg(long, value_name = "JSON", value_parser = input::json)]
+    contains: Option<Box<RawValue>>,
+
+    /// Only jobs dead-lettered before this time: a timestamp (2026-10-07T12:30:00Z) or an age (2h)
+    #[arg(long, value_name = "TIME", value_parser = value::moment)]
+    until: Option<SystemTime>,
+
+    /// Maximum number of jobs to move, oldest first, 1 to 100000
+    #[arg(long, default_value_t = 1_000, value_name = "COUNT")]
+    max: u32,
+
+    /// Report the result without changing anything
+    #[arg(long)]
+    validate_only: bool,
+
+    #[command(flatten)]
+    confirm: Confirm,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Redrive {
+    pub(super) async fn run(&self) -> Outcome {
+        let what = format!("redrive jobs of {}", self.queue);
+        let jobs = self.common.client()?.jobs();
+        let redrive = async |validate_only| {
+            let result = spinning("redriving", jobs.redrive(&self.queue, &self.request(validate_only))).await;
+            result.map_err(|error| failed(&what, &error))
+        };
+        if !self.validate_only && !self.confirm.is_given() {
+            self.confirm.check(&what)?;
+            let question = format!("This {}. Continue?", self.summary(&redrive(true).await?, "would move"));
+            self.confirm.ask(&what, &question).await?;
+        }
+        let result = redrive(self.validate_only).await?;
+        let verb = if self.validate_only { "would move" } else { "moved" };
+        self.common.format.show(&result, || self.summary(&result, verb))?;
+        Ok(Exit::Done)
+    }
+
+    fn request(&self, validate_only: bool) -> JobRedrive {
+        let mut request = JobRedrive::default();
+        (request.destination, request.source_queue) = (self.to.clone(), self.from.clone());
+        (request.data, request.created_before) = (self.contains.clone(), self.until);
+        (request.limit, request.validate_only) = (Some(self.max), validate_only);
+        request.ids = (!self.jobs.is_empty()).then(|| self.jobs.clone());
+        request
+    }
+
+    fn summary(&self, result: &JobsRedriven, verb: &str) -> String {
+        let mut parts = vec![format!("{verb} {}", count_of(result.redriven_count, "job"))];
+        let reached = result.destinations.iter().filter(|destination| destination.count > 0);
+        parts.extend(reached.map(|destination| format!("{} to {}", destination.count, destination.queue)));
+        if result.conflict_count > 0 {
+            parts.push(format!("{} refused by a policy, which fail in place", result.conflict_count));
+        }
+        if result.unroutable_count > 0 {
+            parts.push(format!("{} without a source queue (use --to QUEUE)", result.unroutable_count));
+        }
+        if result.redriven_count + result.conflict_count >= u64::from(self.max) {
+            parts.push("--max was reached, so more may remain".to_owned());
+        }
+        parts.join("; ")
+    }
+}

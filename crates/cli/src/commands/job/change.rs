@@ -1,0 +1,164 @@
+//! `millpond job complete`, `fail`, `cancel`, `resume`, `retry` and `delete`.
+
+use std::collections::HashSet;
+
+use clap::Args;
+use millpond_client::Error;
+use millpond_client::jobs::{JobTarget, Jobs};
+use serde_json::json;
+
+use super::{failed, input};
+use crate::commands::Common;
+use crate::confirm::Confirm;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::count_of;
+
+#[derive(Debug, Args)]
+pub(crate) struct Targets {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// Up to 1000 job IDs; ID@GENERATION, as `job fetch` prints it, applies only to that attempt
+    #[arg(required = true, value_name = "JOB", value_parser = target)]
+    jobs: Vec<JobTarget>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+fn target(text: &str) -> Result<JobTarget, String> {
+    let (id, generation) = text.split_once('@').map_or((text, None), |(id, number)| (id, Some(number)));
+    // The server returns IDs in lower case.
+    let mut target = JobTarget::new(id.to_ascii_lowercase());
+    let generation = generation.map(str::parse).transpose();
+    target.lease_generation =
+        generation.map_err(|_| format!("{text} is not a job, expected ID[@GENERATION]"))?;
+    Ok(target)
+}
+
+/// The words for one change of state.
+struct Wording {
+    verb: &'static str,
+    done: &'static str,
+    /// The states that it applies to.
+    states: &'static str,
+}
+
+impl Targets {
+    pub(super) async fn cancel(&self) -> Outcome {
+        let wording = Wording { verb: "cancel", done: "cancelled", states: "queued or active" };
+        self.report(&wording, self.api()?.cancel(&self.queue, &self.jobs).await)
+    }
+
+    pub(super) async fn resume(&self) -> Outcome {
+        let wording = Wording { verb: "resume", done: "resumed", states: "cancelled" };
+        self.report(&wording, self.api()?.resume(&self.queue, &self.jobs).await)
+    }
+
+    pub(super) async fn retry(&self) -> Outcome {
+        let wording = Wording { verb: "retry", done: "retried", states: "failed" };
+        self.report(&wording, self.api()?.retry(&self.queue, &self.jobs).await)
+    }
+
+    fn api(&self) -> Outcome<Jobs> {
+        Ok(self.common.client()?.jobs())
+    }
+
+    async fn with_output(&self, output: Option<&str>) -> Outcome<Vec<JobTarget>> {
+        let (mut jobs, output) = (self.jobs.clone(), input::payload(output).await?);
+        jobs.iter_mut().for_each(|job| job.output.clone_from(&output));
+        Ok(jobs)
+    }
+
+    /// Prints the result, and fails if any job was skipped.
+    fn report(&self, wording: &Wording, result: Result<Vec<String>, Error>) -> Outcome {
+        let Wording { verb, done, states } = wording;
+        let ids = result.map_err(|error| failed(&format!("{verb} jobs of {}", self.queue), &error))?;
+        let changed: HashSet<&String> = ids.iter().collect();
+        let skipped: Vec<&String> =
+            self.jobs.iter().map(|job| &job.id).filter(|id| !changed.contains(id)).collect();
+        let result = json!({ "ids": ids, "skipped_ids": skipped });
+        self.common.format.show(&result, || format!("{done} {}", count_of(ids.len() as u64, "job")))?;
+        let Some(first) = skipped.first() else { return Ok(Exit::Done) };
+        let what = format!("cannot {verb} {}", count_of(skipped.len() as u64, "job"));
+        let why = format!("the job must be {states}, and its lease, if given, must be current");
+        let advice = format!("check the state with `millpond job show {} {first}`", self.queue);
+        Err(Failure::new(Exit::Refused, what, why).detail(skipped.into_iter().cloned()).advise(advice))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Complete {
+    /// Result to store, as JSON if it parses and as a JSON string otherwise; - reads it from stdin
+    #[arg(long, value_name = "DATA", allow_negative_numbers = true)]
+    output: Option<String>,
+
+    /// Also complete jobs that have not been fetched
+    #[arg(long)]
+    include_queued: bool,
+
+    #[command(flatten)]
+    targets: Targets,
+}
+
+impl Complete {
+    pub(super) async fn run(&self) -> Outcome {
+        let (api, queue) = (self.targets.api()?, &self.targets.queue);
+        let jobs = self.targets.with_output(self.output.as_deref()).await?;
+        let (result, states) = match self.include_queued {
+            true => (api.complete_queued(queue, &jobs).await, "queued or active"),
+            false => (api.complete(queue, &jobs).await, "active"),
+        };
+        self.targets.report(&Wording { verb: "complete", done: "completed", states }, result)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Fail {
+    /// Error to store, as JSON if it parses and as a JSON string otherwise; - reads it from stdin
+    #[arg(long, value_name = "DATA", allow_negative_numbers = true)]
+    output: Option<String>,
+
+    /// Skip the remaining retries
+    #[arg(long)]
+    terminal: bool,
+
+    #[command(flatten)]
+    targets: Targets,
+}
+
+impl Fail {
+    pub(super) async fn run(&self) -> Outcome {
+        let (api, queue) = (self.targets.api()?, &self.targets.queue);
+        let jobs = self.targets.with_output(self.output.as_deref()).await?;
+        let result = match self.terminal {
+            true => api.fail_terminally(queue, &jobs).await,
+            false => api.fail(queue, &jobs).await,
+        };
+        self.targets.report(&Wording { verb: "fail", done: "failed", states: "queued or active" }, result)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    #[command(flatten)]
+    confirm: Confirm,
+
+    #[command(flatten)]
+    targets: Targets,
+}
+
+impl Delete {
+    pub(super) async fn run(&self) -> Outcome {
+        let Targets { queue, jobs, .. } = &self.targets;
+        let what = format!("delete jobs of {queue}");
+        self.confirm.check(&what)?;
+        let api = self.targets.api()?;
+        if !self.confirm.is_given() {
+            let question = format!("Delete {} from job queue {queue}?", count_of(jobs.len() as u64, "job"));
+            self.confirm.ask(&what, &question).await?;
+        }
+        let wording = Wording { verb: "delete", done: "deleted", states: "in this queue" };
+        self.targets.report(&wording, api.delete(queue, jobs).await)
+    }
+}

@@ -1,0 +1,144 @@
+//! Flags that describe a job or its options, shared by the job, job queue and schedule commands.
+
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use millpond_client::jobs::{JobGroup, JobOptions, NewJob};
+use serde_json::value::RawValue;
+
+use crate::value;
+
+/// Returns a parser for one of the client's enums.
+pub(crate) fn word<T>(names: &'static [&'static str]) -> impl TypedValueParser<Value = T>
+where
+    T: From<String> + Clone + Send + Sync + 'static,
+{
+    PossibleValuesParser::new(names.iter().copied()).map(T::from)
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// Set an option: retry_limit, retry_delay, retry_backoff, retry_delay_max, expire_in, retention,
+    /// delete_after, heartbeat or dead_letter; can be repeated
+    #[arg(long, value_name = "FIELD=VALUE", value_parser = assignment)]
+    set: Vec<(String, String)>,
+
+    /// Clear an option; can be repeated
+    #[arg(long, value_name = "FIELD", value_parser = ["retry_delay_max", "heartbeat", "dead_letter"])]
+    unset: Vec<String>,
+}
+
+impl Options {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.set.is_empty() && self.unset.is_empty()
+    }
+
+    pub(crate) fn build(&self) -> JobOptions {
+        let mut options = JobOptions::default();
+        let is_unset = |name: &str| self.unset.iter().any(|field| field == name);
+        options.retry_delay_max = is_unset("retry_delay_max").then_some(None);
+        options.heartbeat = is_unset("heartbeat").then_some(None);
+        options.dead_letter = is_unset("dead_letter").then_some(None);
+        for (field, text) in &self.set {
+            set(&mut options, field, text).expect("the argument parser has validated it");
+        }
+        options
+    }
+}
+
+fn assignment(text: &str) -> Result<(String, String), String> {
+    let (field, text) = value::pair(text)?;
+    set(&mut JobOptions::default(), &field, &text)?;
+    Ok((field, text))
+}
+
+fn set(options: &mut JobOptions, field: &str, text: &str) -> Result<(), String> {
+    let expected = |what: &str| format!("{field} is {text}, expected {what}");
+    let duration = || value::duration(text).map_err(|_| expected("a duration like 30s, 5m or 1h"));
+    match field {
+        "dead_letter" => options.dead_letter = Some(Some(text.to_owned())),
+        "delete_after" => options.delete_after = Some(duration()?),
+        "expire_in" => options.expire_in = Some(duration()?),
+        "heartbeat" => options.heartbeat = Some(Some(duration()?)),
+        "retention" => options.retention = Some(duration()?),
+        "retry_backoff" => options.retry_backoff = Some(text.parse().map_err(|_| expected("true or false"))?),
+        "retry_delay" => options.retry_delay = Some(duration()?),
+        "retry_delay_max" => options.retry_delay_max = Some(Some(duration()?)),
+        "retry_limit" => options.retry_limit = Some(text.parse().map_err(|_| expected("0 to 2147483647"))?),
+        _ => return Err(format!("{field} is not a job option; --help lists them")),
+    }
+    Ok(())
+}
+
+/// The fields that can be changed after a send.
+#[derive(Debug, Args)]
+pub(super) struct Editable {
+    /// Priority; higher is fetched first
+    #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
+    pub(super) priority: Option<i32>,
+
+    /// Delay before the job may start
+    #[arg(long, value_name = "DURATION", value_parser = value::duration)]
+    pub(super) delay: Option<Duration>,
+
+    /// Time at which the job may start, such as 2026-10-07T12:30:00Z
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_rfc3339_weak, conflicts_with = "delay")]
+    pub(super) start_at: Option<SystemTime>,
+
+    /// Group, such as a tenant, to which the workers' --group-limit applies
+    #[arg(long, value_name = "GROUP")]
+    group: Option<String>,
+
+    /// Tier of the group, which selects a --tier-limit
+    #[arg(long, value_name = "TIER", requires = "group")]
+    tier: Option<String>,
+
+    #[command(flatten)]
+    pub(super) options: Options,
+}
+
+impl Editable {
+    pub(super) fn group(&self) -> Option<JobGroup> {
+        let mut group = JobGroup::new(self.group.as_ref()?);
+        group.tier.clone_from(&self.tier);
+        Some(group)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        let is_timed = self.delay.is_some() || self.start_at.is_some();
+        !is_timed && self.priority.is_none() && self.group.is_none() && self.options.is_empty()
+    }
+}
+
+/// Everything about a new job except its ID and payload.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Job")]
+pub(crate) struct Template {
+    #[command(flatten)]
+    editable: Editable,
+
+    /// Key to which the queue's policy and --throttle apply
+    #[arg(long, value_name = "KEY")]
+    singleton_key: Option<String>,
+
+    /// Allow one job per key in each window of this length
+    #[arg(long, value_name = "DURATION", value_parser = value::duration)]
+    throttle: Option<Duration>,
+
+    /// If the throttle window is taken, defer the job to the next one
+    #[arg(long, requires = "throttle")]
+    debounce: bool,
+}
+
+impl Template {
+    pub(crate) fn job(&self, data: Option<Box<RawValue>>) -> NewJob {
+        let (mut job, editable) = (NewJob::default(), &self.editable);
+        (job.data, job.priority, job.group) = (data, editable.priority, editable.group());
+        (job.delay, job.start_at, job.options) =
+            (editable.delay, editable.start_at, editable.options.build());
+        (job.singleton_key, job.throttle, job.debounce) =
+            (self.singleton_key.clone(), self.throttle, self.debounce);
+        job
+    }
+}

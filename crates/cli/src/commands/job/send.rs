@@ -1,0 +1,151 @@
+//! `millpond job send` and `publish`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use millpond_client::jobs::{NewJob, SentJob};
+use serde_json::value::RawValue;
+
+use super::options::Template;
+use super::{failed, input};
+use crate::commands::Common;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::{Format, count_of, tell};
+
+/// The most jobs in a request.
+const BATCH_JOBS: usize = 1_000;
+/// The most payload bytes in a request. The rest of its 16 MiB is left for the other fields.
+const BATCH_BYTES: usize = 4 << 20;
+/// The most refusals that an error lists.
+const REFUSALS_SHOWN: usize = 10;
+
+#[derive(Debug, Args)]
+pub(crate) struct Send {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// Payload, sent as JSON if it parses and as a JSON string otherwise; - reads it from stdin
+    #[arg(allow_negative_numbers = true)]
+    data: Option<String>,
+
+    /// JSON Lines file with one payload per line; - is stdin
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["data", "id"])]
+    file: Option<PathBuf>,
+
+    /// Job ID, a UUID; sending it again stores nothing [default: generated]
+    #[arg(long, value_name = "UUID")]
+    id: Option<String>,
+
+    #[command(flatten)]
+    template: Template,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Send {
+    pub(super) async fn run(&self) -> Outcome {
+        let (jobs, what) = (self.common.client()?.jobs(), format!("send to job queue {}", self.queue));
+        let payloads = match &self.file {
+            Some(path) => input::lines(path, |line| serde_json::from_str(line).map(Some)).await?,
+            None => vec![input::payload(self.data.as_deref()).await?],
+        };
+        let (mut rest, mut results) = (payloads.as_slice(), Vec::new());
+        while !rest.is_empty() {
+            let (batch, later) = rest.split_at(batch_size(rest));
+            let mut batch: Vec<NewJob> = batch.iter().map(|data| self.template.job(data.clone())).collect();
+            batch[0].id.clone_from(&self.id);
+            let sent = jobs.send(&self.queue, &batch).await.map_err(|error| {
+                let progress =
+                    format!("the first {} of the input were sent", count_of(results.len() as u64, "job"));
+                failed(&what, &error).detail((!results.is_empty()).then_some(progress))
+            })?;
+            show(self.common.format, &sent, |job| job.id.clone())?;
+            results.extend(sent);
+            rest = later;
+        }
+        conclude(&what, &results)
+    }
+}
+
+/// Returns how many of the payloads fit in one request, at least one.
+fn batch_size(payloads: &[Option<Box<RawValue>>]) -> usize {
+    let mut bytes = 0;
+    let fitting = payloads.iter().take(BATCH_JOBS).take_while(|data| {
+        bytes += data.as_ref().map_or(0, |data| data.get().len());
+        bytes <= BATCH_BYTES
+    });
+    fitting.count().max(1)
+}
+
+/// Prints every result as JSON, or a line for each created job. A closed stdout does not stop the send.
+fn show(format: Format, results: &[SentJob], line: impl Fn(&SentJob) -> String) -> Outcome<()> {
+    let mut shown = results.iter().filter(|job| format.json || job.created);
+    shown
+        .try_for_each(|job| format.show(job, || line(job)))
+        .or_else(|failure| if failure.is_unread() { Ok(()) } else { Err(failure) })
+}
+
+/// Fails if any job was refused, and names the jobs that they conflict with.
+fn conclude(what: &str, results: &[SentJob]) -> Outcome {
+    let refused: Vec<_> =
+        results.iter().filter_map(|job| Some((&job.queue, job.refusal.as_ref()?))).collect();
+    let Some((queue, first)) = refused.first() else { return Ok(Exit::Done) };
+    let failure = |why: String| {
+        let advice =
+            format!("inspect the existing job with `millpond job show {queue} {}`", first.existing_id);
+        Failure::new(Exit::Refused, format!("cannot {what}"), why).advise(advice)
+    };
+    if results.len() == 1 {
+        return Err(failure(first.to_string()));
+    }
+    let details = refused.iter().take(REFUSALS_SHOWN).map(|(queue, refusal)| format!("{queue}: {refusal}"));
+    Err(failure(format!("{} of {} jobs were refused", refused.len(), results.len())).detail(details))
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Publish {
+    /// Name of the event
+    event: String,
+
+    /// Payload, sent as JSON if it parses and as a JSON string otherwise; - reads it from stdin
+    #[arg(allow_negative_numbers = true)]
+    data: Option<String>,
+
+    /// Job ID in every queue, a UUID; publishing it again stores nothing [default: generated]
+    #[arg(long, value_name = "UUID")]
+    id: Option<String>,
+
+    #[command(flatten)]
+    template: Template,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Publish {
+    pub(super) async fn run(&self) -> Outcome {
+        let (jobs, what) = (self.common.client()?.jobs(), format!("publish {}", self.event));
+        let mut job = self.template.job(input::payload(self.data.as_deref()).await?);
+        job.id.clone_from(&self.id);
+        let results = jobs.publish(&self.event, &job).await.map_err(|error| failed(&what, &error))?;
+        show(self.common.format, &results, |job| format!("{} {}", job.queue, job.id))?;
+        if results.is_empty() && !self.common.format.json {
+            tell("no job queue is subscribed to this event; add one with `millpond job-queue subscribe`");
+        }
+        conclude(&what, &results)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_limited_by_count_and_by_size_but_is_never_empty() {
+        let payloads = |count, bytes| vec![Some(input::json_or_text(&"x".repeat(bytes))); count];
+        assert_eq!(batch_size(&payloads(BATCH_JOBS + 1, 1)), BATCH_JOBS);
+        assert_eq!(batch_size(&payloads(3, BATCH_BYTES / 2 - 2)), 2);
+        assert_eq!(batch_size(&payloads(2, BATCH_BYTES)), 1);
+    }
+}

@@ -1,0 +1,90 @@
+//! `millpond job update`: changes queued jobs.
+
+use clap::Args;
+use millpond_client::jobs::{JobChanges, JobUpdate, Matching};
+
+use super::options::{Editable, word};
+use super::{failed, input};
+use crate::commands::Common;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::{count_of, print_json};
+
+#[derive(Debug, Args)]
+pub(crate) struct Update {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// ID of the job
+    #[arg(required_unless_present = "singleton_key")]
+    id: Option<String>,
+
+    /// Select jobs by key; with ID and --upsert, the key of the job to create
+    #[arg(long, value_name = "KEY")]
+    singleton_key: Option<String>,
+
+    /// Which of the key's queued jobs to change [default: newest]
+    #[arg(long = "match", value_name = "WHICH", value_parser = word::<Matching>(Matching::NAMES), conflicts_with = "id")]
+    matching: Option<Matching>,
+
+    /// Send a job if none matches
+    #[arg(long)]
+    upsert: bool,
+
+    /// New payload; null clears it, and - reads it from stdin
+    #[arg(long, value_name = "DATA", allow_negative_numbers = true)]
+    data: Option<String>,
+
+    /// Remove the job from its group
+    #[arg(long, conflicts_with = "group")]
+    no_group: bool,
+
+    #[command(flatten)]
+    editable: Editable,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Update {
+    pub(super) async fn run(&self) -> Outcome {
+        let what = format!("update jobs of {}", self.queue);
+        if self.editable.is_empty() && self.data.is_none() && !self.no_group && !self.upsert {
+            let failure = Failure::usage(format!("cannot {what}"), "no change was specified");
+            return Err(failure.advise("add an option such as --data or --priority"));
+        }
+        let jobs = self.common.client()?.jobs();
+        let updated = jobs.update(&self.queue, &self.request().await?).await;
+        let updated = updated.map_err(|error| failed(&what, &error))?;
+        if updated.ids.is_empty() {
+            if self.common.format.json {
+                print_json(&updated)?;
+            }
+            let why =
+                updated.refusal.map_or("no queued job matches".to_owned(), |refusal| refusal.to_string());
+            let advice = format!("list the jobs and their states with `millpond job list {}`", self.queue);
+            return Err(Failure::new(Exit::Refused, format!("cannot {what}"), why).advise(advice));
+        }
+        self.common.format.show(&updated, || match updated.inserted_count {
+            0 => format!("updated {}", count_of(updated.updated_count, "job")),
+            _ => format!("created job {}", updated.ids.join(", ")),
+        })?;
+        Ok(Exit::Done)
+    }
+
+    async fn request(&self) -> Outcome<JobUpdate> {
+        let (mut changes, editable) = (JobChanges::default(), &self.editable);
+        changes.data = input::payload(self.data.as_deref()).await?;
+        (changes.priority, changes.options) = (editable.priority, editable.options.build());
+        (changes.delay, changes.start_at) = (editable.delay, editable.start_at);
+        changes.group = if self.no_group { Some(None) } else { editable.group().map(Some) };
+        let mut update = match &self.id {
+            Some(id) => {
+                changes.singleton_key.clone_from(&self.singleton_key);
+                JobUpdate::by_id(id, changes)
+            }
+            None => JobUpdate::by_key(self.singleton_key.clone().unwrap_or_default(), changes),
+        };
+        (update.matching, update.upsert) = (self.matching.clone(), self.upsert);
+        Ok(update)
+    }
+}

@@ -1,0 +1,292 @@
+//! `millpond job-queue`: job queue management.
+
+use clap::{Args, Subcommand};
+use millpond_client::ErrorCode;
+use millpond_client::jobs::{DeleteJobQueue, JobQueue, JobQueueStatus, JobQueueUpdate, NewJobQueue, Policy};
+use serde_json::json;
+
+use super::job::failed;
+use super::job::options::{Options, word};
+use super::{Common, why};
+use crate::confirm::Confirm;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::{Table, count_of, fields, members, safe, when};
+use crate::value;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum JobQueueCommand {
+    /// List the keys that failed jobs block in a key_strict_fifo queue
+    BlockedKeys(Named),
+    /// Create a job queue
+    Create(Create),
+    /// Delete a job queue with its jobs and schedules
+    Delete(Delete),
+    /// List the job queues of an environment, with their counts
+    List(List),
+    /// Show a job queue's options, counts and delivery status
+    Show(Named),
+    /// Subscribe a job queue to the jobs published for an event
+    Subscribe(Subscription),
+    /// Unsubscribe a job queue from an event
+    Unsubscribe(Subscription),
+    /// Change the defaults for a job queue's new jobs
+    Update(Update),
+}
+
+impl JobQueueCommand {
+    pub(crate) async fn run(&self) -> Outcome {
+        match self {
+            JobQueueCommand::BlockedKeys(queue) => queue.blocked_keys().await,
+            JobQueueCommand::Create(command) => command.run().await,
+            JobQueueCommand::Delete(command) => command.run().await,
+            JobQueueCommand::List(command) => command.run().await,
+            JobQueueCommand::Show(queue) => queue.show().await,
+            JobQueueCommand::Subscribe(subscription) => subscription.subscribe().await,
+            JobQueueCommand::Unsubscribe(subscription) => subscription.unsubscribe().await,
+            JobQueueCommand::Update(command) => command.run().await,
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Queue ID: 1 to 255 characters from A-Z, a-z, 0-9, _, ., ~ and -
+    queue: String,
+
+    /// Restriction on jobs that share a singleton key; cannot be changed later [default: standard]
+    #[arg(long, value_name = "POLICY", value_parser = word::<Policy>(Policy::NAMES))]
+    policy: Option<Policy>,
+
+    #[command(flatten)]
+    options: Options,
+
+    /// Backlog above which the queue warns [default: 10000]
+    #[arg(long, value_name = "COUNT")]
+    warning_size: Option<u32>,
+
+    /// Metadata for tools; can be repeated
+    #[arg(long = "annotation", value_name = "KEY=VALUE", value_parser = value::pair)]
+    annotations: Vec<(String, String)>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Create {
+    async fn run(&self) -> Outcome {
+        let mut new = NewJobQueue::default();
+        (new.policy, new.options, new.warning_size) =
+            (self.policy.clone(), self.options.build(), self.warning_size);
+        new.annotations.extend(self.annotations.iter().cloned());
+        let queue = self.common.client()?.jobs().create_queue(&self.queue, &new).await;
+        let queue = queue.map_err(|error| failed(&format!("create job queue {}", self.queue), &error))?;
+        self.common.format.show(&queue, || format!("created job queue {}", queue.id))?;
+        Ok(Exit::Done)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Update {
+    /// ID or full name of the job queue
+    queue: String,
+
+    #[command(flatten)]
+    options: Options,
+
+    /// Backlog above which the queue warns; 0 means 10000
+    #[arg(long, value_name = "COUNT")]
+    warning_size: Option<u32>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Update {
+    async fn run(&self) -> Outcome {
+        let what = format!("update job queue {}", self.queue);
+        if self.options.is_empty() && self.warning_size.is_none() {
+            let failure = Failure::usage(format!("cannot {what}"), "no change was specified");
+            return Err(failure.advise("add an option such as --set retry_limit=5"));
+        }
+        let mut update = JobQueueUpdate::default();
+        (update.options, update.warning_size) = (self.options.build(), self.warning_size);
+        let queue = self.common.client()?.jobs().update_queue(&self.queue, &update).await;
+        let queue = queue.map_err(|error| failed(&what, &error))?;
+        self.common.format.show(&queue, || format!("updated job queue {}", queue.id))?;
+        Ok(Exit::Done)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Delete {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// Succeed if the queue does not exist
+    #[arg(long)]
+    allow_missing: bool,
+
+    /// Delete even if other queues use it as their dead-letter queue
+    #[arg(long)]
+    force: bool,
+
+    #[command(flatten)]
+    confirm: Confirm,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Delete {
+    async fn run(&self) -> Outcome {
+        let what = format!("delete job queue {}", self.queue);
+        if !self.allow_missing {
+            self.confirm.check(&what)?;
+        }
+        let jobs = self.common.client()?.jobs();
+        if !self.confirm.is_given() {
+            match jobs.get_queue(&self.queue).await {
+                Ok(queue) => {
+                    self.confirm.check(&what)?;
+                    let held = count_of(queue.status.total_count, "job");
+                    let question = format!("Delete job queue {} with {held} and its schedules?", queue.id);
+                    self.confirm.ask(&what, &question).await?;
+                }
+                Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::QueueNotFound) => {
+                    return self.report();
+                }
+                Err(error) => return Err(failed(&what, &error)),
+            }
+        }
+        let mut how = DeleteJobQueue::default();
+        (how.allow_missing, how.force) = (self.allow_missing, self.force);
+        jobs.delete_queue(&self.queue, how).await.map_err(|error| match error.code() {
+            Some(ErrorCode::InvalidState) => {
+                Failure::call(&what, &error).advise("unset dead_letter on the other queue, or add --force")
+            }
+            _ => failed(&what, &error),
+        })?;
+        self.report()
+    }
+
+    fn report(&self) -> Outcome {
+        let result = json!({ "queue": self.queue, "deleted": true });
+        self.common.format.show(&result, || format!("deleted job queue {}", self.queue))?;
+        Ok(Exit::Done)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    common: Common,
+}
+
+impl List {
+    async fn run(&self) -> Outcome {
+        let queues = self.common.client()?.jobs().list_queues().await;
+        let queues = queues.map_err(|error| failed("list job queues", &error))?;
+        let mut table =
+            Table::new(&["QUEUE", "POLICY", "READY", "DEFERRED", "BLOCKED", "ACTIVE", "FAILED", "WHY"]);
+        for JobQueue { id, spec, status, .. } in &queues {
+            table.row([
+                id.clone(),
+                spec.policy.to_string(),
+                status.ready_count.to_string(),
+                status.deferred_count.to_string(),
+                status.blocked_count.to_string(),
+                status.active_count.to_string(),
+                status.failed_count.to_string(),
+                status.why.reason.replace('_', " "),
+            ]);
+        }
+        let empty = "no job queues; create one with `millpond job-queue create QUEUE`";
+        self.common.format.list(&queues, &table, empty)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Named {
+    /// ID or full name of the job queue
+    queue: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Named {
+    async fn show(&self) -> Outcome {
+        let queue = self.common.client()?.jobs().get_queue(&self.queue).await;
+        let queue = queue.map_err(|error| failed(&format!("show job queue {}", self.queue), &error))?;
+        self.common.format.show(&queue, || describe(&queue))?;
+        Ok(Exit::Done)
+    }
+
+    async fn blocked_keys(&self) -> Outcome {
+        let keys = self.common.client()?.jobs().blocked_keys(&self.queue).await;
+        let keys = keys.map_err(|error| failed(&format!("list blocked keys of {}", self.queue), &error))?;
+        let lines: Vec<_> = keys.iter().map(|key| json!({ "key": key })).collect();
+        let mut table = Table::new(&["KEY"]);
+        keys.into_iter().for_each(|key| table.row([key]));
+        self.common.format.list(&lines, &table, &format!("no blocked keys in {}", self.queue))
+    }
+}
+
+/// Returns the number of jobs in each state, as a phrase.
+pub(super) fn counts(status: &JobQueueStatus) -> String {
+    let JobQueueStatus { ready_count, deferred_count, blocked_count, active_count, .. } = status;
+    let JobQueueStatus { completed_count, cancelled_count, failed_count, .. } = status;
+    format!(
+        "{ready_count} ready, {deferred_count} deferred, {blocked_count} blocked, {active_count} active, \
+         {completed_count} completed, {cancelled_count} cancelled, {failed_count} failed"
+    )
+}
+
+fn describe(queue: &JobQueue) -> String {
+    let status = &queue.status;
+    let warning = if status.backlog_warning { "the backlog exceeds warning_size" } else { "" };
+    let mut pairs = vec![
+        ("name", queue.name.clone()),
+        ("created", when(queue.create_time)),
+        ("updated", when(queue.update_time)),
+        ("jobs", counts(status)),
+        ("warning", warning.to_owned()),
+        ("paused", if status.paused { "yes" } else { "no" }.to_owned()),
+        ("why", why::job_sentence(&queue.id, &status.why)),
+        ("events", queue.events.join(", ")),
+    ];
+    let spec = members(&queue.spec);
+    pairs.extend(spec.iter().map(|(name, value)| (name.as_str(), value.clone())));
+    fields(&pairs)
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Subscription {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// Name of the event, as given to `job publish`
+    event: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Subscription {
+    async fn subscribe(&self) -> Outcome {
+        let queue = self.common.client()?.jobs().subscribe(&self.queue, &self.event).await;
+        let queue = queue.map_err(|error| failed(&format!("subscribe job queue {}", self.queue), &error))?;
+        self.common.format.show(&queue, || format!("subscribed {} to {}", queue.id, safe(&self.event)))?;
+        Ok(Exit::Done)
+    }
+
+    async fn unsubscribe(&self) -> Outcome {
+        let queue = self.common.client()?.jobs().unsubscribe(&self.queue, &self.event).await;
+        let queue =
+            queue.map_err(|error| failed(&format!("unsubscribe job queue {}", self.queue), &error))?;
+        self.common
+            .format
+            .show(&queue, || format!("unsubscribed {} from {}", queue.id, safe(&self.event)))?;
+        Ok(Exit::Done)
+    }
+}

@@ -1,0 +1,173 @@
+//! `millpond schedule`: recurring jobs.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use millpond_client::jobs::{Missed, NewSchedule};
+use serde_json::json;
+
+use super::Common;
+use super::job::options::{Template, word};
+use super::job::{failed, input};
+use crate::confirm::Confirm;
+use crate::exit::{Exit, Failure, Outcome};
+use crate::output::{Table, abbreviated, safe, when};
+use crate::value;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ScheduleCommand {
+    /// List schedules with their next occurrences
+    List(List),
+    /// Remove a schedule; the jobs that it has sent are kept
+    Remove(Remove),
+    /// Create or replace a schedule
+    Set(Box<Set>),
+}
+
+impl ScheduleCommand {
+    pub(crate) async fn run(&self) -> Outcome {
+        match self {
+            ScheduleCommand::List(command) => command.run().await,
+            ScheduleCommand::Remove(command) => command.run().await,
+            ScheduleCommand::Set(command) => command.run().await,
+        }
+    }
+}
+
+/// Returns how a sentence refers to a schedule.
+fn called(queue: &str, key: &str) -> String {
+    if key.is_empty() {
+        format!("the schedule of {queue}")
+    } else {
+        format!("schedule {} of {queue}", safe(key))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Set {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// Cron expression of five or six fields, or an RFC 5545 recurrence rule
+    expression: String,
+
+    /// Payload of each job, as JSON if it parses and as a JSON string otherwise; - reads it from stdin
+    #[arg(allow_negative_numbers = true)]
+    data: Option<String>,
+
+    /// Name that distinguishes the schedules of one queue
+    #[arg(long, default_value = "", value_name = "KEY")]
+    key: String,
+
+    /// IANA time zone, such as Europe/Berlin [default: UTC]
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<String>,
+
+    /// Whether occurrences missed by over a minute send no job or one job
+    #[arg(long, default_value = "skip", value_name = "POLICY", value_parser = word::<Missed>(Missed::NAMES))]
+    missed: Missed,
+
+    /// Send at most one job in each window of this length
+    #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = value::duration)]
+    min_interval: Duration,
+
+    #[command(flatten)]
+    template: Template,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Set {
+    async fn run(&self) -> Outcome {
+        let (jobs, called) = (self.common.client()?.jobs(), called(&self.queue, &self.key));
+        let job = self.template.job(input::payload(self.data.as_deref()).await?);
+        let mut new = NewSchedule::new(&self.expression, job);
+        (new.key, new.time_zone) = (self.key.clone(), self.time_zone.clone());
+        (new.missed, new.min_interval) = (self.missed.clone(), self.min_interval);
+        let schedule = jobs.schedule(&self.queue, &new).await;
+        let schedule = schedule.map_err(|error| failed(&format!("set {called}"), &error))?;
+        self.common.format.show(&schedule, || match schedule.next_time {
+            Some(next) => format!("set {called}; the next job is due at {}", when(next)),
+            None => format!("set {called}; it has no future occurrence"),
+        })?;
+        Ok(Exit::Done)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// ID or full name of a job queue [default: all]
+    queue: Option<String>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl List {
+    async fn run(&self) -> Outcome {
+        let schedules = self.common.client()?.jobs().list_schedules(self.queue.as_deref()).await;
+        let schedules = schedules.map_err(|error| failed("list schedules", &error))?;
+        let mut table = Table::new(&["QUEUE", "KEY", "EXPRESSION", "ZONE", "NEXT", "LAST"]);
+        for schedule in &schedules {
+            table.row([
+                schedule.queue.clone(),
+                schedule.key.clone(),
+                abbreviated(&schedule.expression),
+                schedule.time_zone.clone(),
+                schedule.next_time.map(when).unwrap_or_default(),
+                schedule.last_time.map(when).unwrap_or_default(),
+            ]);
+        }
+        let empty = "no schedules; create one with `millpond schedule set QUEUE EXPRESSION`";
+        self.common.format.list(&schedules, &table, empty)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Remove {
+    /// ID or full name of the job queue
+    queue: String,
+
+    /// Key of the schedule
+    #[arg(long, default_value = "", value_name = "KEY")]
+    key: String,
+
+    /// Succeed if the schedule does not exist
+    #[arg(long)]
+    allow_missing: bool,
+
+    #[command(flatten)]
+    confirm: Confirm,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Remove {
+    async fn run(&self) -> Outcome {
+        let (jobs, called) = (self.common.client()?.jobs(), called(&self.queue, &self.key));
+        let what = format!("remove {called}");
+        if !self.allow_missing {
+            self.confirm.check(&what)?;
+        }
+        // The server accepts any key, so a mistyped one would leave the schedule running unnoticed.
+        let schedules =
+            jobs.list_schedules(Some(&self.queue)).await.map_err(|error| failed(&what, &error))?;
+        if let Some(schedule) = schedules.iter().find(|schedule| schedule.key == self.key) {
+            if !self.confirm.is_given() {
+                self.confirm.check(&what)?;
+                self.confirm
+                    .ask(&what, &format!("Remove {called} ({})?", safe(&schedule.expression)))
+                    .await?;
+            }
+            jobs.unschedule(&self.queue, &self.key).await.map_err(|error| failed(&what, &error))?;
+        } else if !self.allow_missing {
+            let failure = Failure::new(Exit::Refused, format!("cannot {what}"), "it does not exist");
+            return Err(failure.advise("list the schedules and their keys with `millpond schedule list`"));
+        }
+        let result = json!({ "queue": self.queue, "key": self.key, "removed": true });
+        self.common.format.show(&result, || format!("removed {called}"))?;
+        Ok(Exit::Done)
+    }
+}

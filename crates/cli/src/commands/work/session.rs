@@ -1,0 +1,102 @@
+//! The signal handling, output and exit code that `work` and `job work` share.
+
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use millpond_client::CancellationToken;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinHandle;
+
+use super::report::{Report, Subject};
+use crate::commands::reader::Reader;
+use crate::exit::{Exit, Failure, Outcome};
+
+/// After the third signal, how long what was told so far may take to be written.
+const LAST_WORDS: Duration = Duration::from_millis(200);
+
+/// What signals asked for.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stops {
+    /// Take nothing more.
+    pub(crate) drain: CancellationToken,
+    /// End what runs.
+    pub(crate) kill: CancellationToken,
+    /// Wait for nothing.
+    pub(crate) abandon: CancellationToken,
+}
+
+/// One run of a worker.
+pub(crate) struct Session {
+    pub(crate) stops: Stops,
+    pub(crate) report: Arc<Report>,
+    signals: JoinHandle<()>,
+}
+
+impl Session {
+    pub(crate) fn start(reader: &Reader, subject: Subject, json: bool, concurrency: u16) -> Outcome<Self> {
+        let stops = Stops::default();
+        let report = Arc::new(Report::new(reader, subject, json, concurrency.into(), stops.drain.clone())?);
+        let signals = tokio::spawn(watch_signals(stops.clone(), Arc::clone(&report))?);
+        Ok(Self { stops, report, signals })
+    }
+
+    /// Flushes the output and the summary, and returns the failure that stopped the worker, if any.
+    pub(crate) async fn finish(&self, summary: Option<String>) -> Outcome<()> {
+        tokio::select! {
+            () = self.report.finish(summary) => {}
+            // After the third signal, a stalled reader must not delay the exit.
+            () = async {
+                self.stops.abandon.cancelled().await;
+                tokio::time::sleep(LAST_WORDS).await;
+            } => {}
+        }
+        self.signals.abort();
+        self.report.failure()
+    }
+
+    /// Returns the exit code, given whether `--drain` was set and whether any command failed.
+    pub(crate) fn exit(&self, drain: bool, has_failures: bool) -> Exit {
+        let stopped = self.stops.drain.is_cancelled();
+        match () {
+            () if self.stops.kill.is_cancelled() || (drain && stopped) => Exit::Interrupted,
+            () if drain && has_failures => Exit::CommandFailed,
+            () => Exit::Done,
+        }
+    }
+}
+
+/// Waits for SIGHUP, SIGINT and SIGTERM: the first drains, the second ends what runs, the third waits for nothing.
+fn watch_signals(stops: Stops, report: Arc<Report>) -> Outcome<impl Future<Output = ()>> {
+    let mut caught = vec![SignalKind::interrupt(), SignalKind::terminate()];
+    if !is_hangup_ignored() {
+        caught.push(SignalKind::hangup());
+    }
+    let signals: std::io::Result<Vec<Signal>> = caught.into_iter().map(signal).collect();
+    let mut signals = signals
+        .map_err(|error| Failure::new(Exit::Refused, "cannot install signal handlers", error.to_string()))?;
+    Ok(async move {
+        for (token, told) in [
+            (&stops.drain, "waiting for running commands; a second signal terminates them"),
+            (&stops.kill, "terminating running commands; a third signal exits immediately"),
+            (&stops.abandon, "exiting; unfinished messages are redelivered when their leases expire"),
+        ] {
+            std::future::poll_fn(|context| {
+                let came = signals.iter_mut().any(|signal| signal.poll_recv(context).is_ready());
+                if came { Poll::Ready(()) } else { Poll::Pending }
+            })
+            .await;
+            report.say(told);
+            token.cancel();
+        }
+        std::future::pending().await
+    })
+}
+
+/// Under `nohup` a hangup means nothing. Where it can't be told it does.
+fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    ignored.is_some_and(|mask| mask & 1 << (SignalKind::hangup().as_raw_value() - 1) != 0)
+}

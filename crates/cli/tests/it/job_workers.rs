@@ -1,0 +1,104 @@
+//! `job work`: what the command gets, what becomes of its job, and how the worker stops.
+
+use std::process::{Child, Stdio};
+
+use millpond_test_wait::eventually;
+use serde_json::{Value, json};
+
+use crate::jobs::{QUEUE, send, server, show};
+use crate::process::{Ran, Server};
+use crate::schema;
+
+fn start(server: &Server, options: &[&str], script: &str) -> Child {
+    let mut command =
+        server.command(&[&["job", "work", QUEUE, "--json"], options, &["--", "sh", "-c", script]].concat());
+    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs")
+}
+
+/// Waits for a worker, checks its exit code, and returns its results.
+#[track_caller]
+fn results(worker: Child, code: i32) -> Vec<Value> {
+    let ran = Ran::of(worker.wait_with_output().expect("it ends"));
+    assert_eq!(ran.code, Some(code), "{ran:?}");
+    schema::check("job-work", &ran.stdout)
+}
+
+#[test]
+fn the_command_gets_the_payload_and_its_stdout_becomes_the_output() {
+    let (_directory, server) = server(&[]);
+    let id = send(&server, &[r#"{"n": 1}"#, "--singleton-key", "a b"]);
+    let script = r#"echo "[$(cat), \"$MILLPOND_JOB_ID\", \"$MILLPOND_JOB_SINGLETON_KEY\"]""#;
+    let results = results(start(&server, &["--drain"], script), 0);
+    assert_eq!(results, [json!({ "job_id": id, "outcome": "completed", "exit_code": 0 })]);
+    assert_eq!(show(&server, &id)["output"], json!([{ "n": 1 }, id, "a b"]));
+}
+
+#[test]
+fn a_failing_command_is_retried_and_its_error_is_stored() {
+    let (_directory, server) = server(&["--set", "retry_limit=1"]);
+    let id = send(&server, &[]);
+    let script = "echo try $MILLPOND_JOB_RETRY_COUNT >&2; exit 3";
+    assert_eq!(results(start(&server, &["--drain"], script), 4).len(), 2);
+    let job = show(&server, &id);
+    assert_eq!(
+        (&job["state"], &job["output"]["stderr"], &job["output"]["exit_code"]),
+        (&json!("failed"), &json!("try 1"), &json!(3))
+    );
+}
+
+#[test]
+fn a_large_payload_is_piped_and_an_output_over_the_limit_still_completes() {
+    let (_directory, server) = server(&[]);
+    let id = server.feed(&["job", "send", QUEUE, "-"], &"x".repeat(2 << 20)).done();
+    assert_eq!(results(start(&server, &["--drain"], "cat"), 0)[0]["outcome"], "completed");
+    assert!(show(&server, id.trim_end())["output"].to_string().contains("larger than 1 MiB"));
+}
+
+#[test]
+fn commands_run_concurrently() {
+    let (directory, server) = server(&[]);
+    server.feed(&["job", "send", QUEUE, "--file", "-"], "1\n2\n").done();
+    let path = directory.path().display();
+    let script = format!("cd '{path}'; touch $(cat); until [ -e 1 ] && [ -e 2 ]; do sleep 0.02; done");
+    assert_eq!(results(start(&server, &["--drain", "--concurrency", "2"], &script), 0).len(), 2);
+}
+
+#[test]
+fn heartbeats_are_sent_and_a_cancelled_jobs_command_is_terminated() {
+    let (_directory, server) = server(&["--set", "heartbeat=3s", "--set", "retry_limit=1000"]);
+    let id = send(&server, &[]);
+    let worker = start(&server, &["--drain"], "sleep 600");
+    eventually("a heartbeat arrives", || {
+        let job = show(&server, &id);
+        job["state"] == "active" && job["heartbeat_time"] != job["start_time"]
+    });
+    server.json_one("job-cancel", &[QUEUE, &id]);
+    assert_eq!(results(worker, 0).last().expect("a result")["outcome"], "lost");
+    assert_eq!(show(&server, &id)["state"], "cancelled");
+}
+
+#[test]
+fn a_command_that_exceeds_the_expiry_is_terminated() {
+    let (_directory, server) = server(&["--set", "expire_in=1s", "--set", "retry_limit=0"]);
+    let id = send(&server, &[]);
+    start(&server, &["--drain"], "sleep 600").wait_with_output().expect("it ends");
+    let job = show(&server, &id);
+    assert!(job["state"] == "failed" && job["output"].to_string().contains("job timed out"), "{job}");
+}
+
+#[test]
+fn a_command_that_cannot_start_uses_no_attempt() {
+    let (_directory, server) = server(&["--set", "retry_limit=0"]);
+    let id = send(&server, &[]);
+    let error = server.run(&["job", "work", QUEUE, "--", "/nonexistent/program"]).failed(3);
+    assert!(error.contains("/nonexistent/program cannot be run"), "{error}");
+    assert_eq!(show(&server, &id)["state"], "created");
+}
+
+#[test]
+fn a_signal_lets_the_running_command_finish() {
+    let (_directory, server) = server(&[]);
+    let id = send(&server, &[]);
+    assert_eq!(results(start(&server, &[], "kill -TERM $PPID; echo done"), 0).len(), 1);
+    assert_eq!(show(&server, &id)["output"], "done");
+}
