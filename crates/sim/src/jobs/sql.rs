@@ -88,6 +88,8 @@ impl World {
                     (MessageId { sent_at: now, sequence: Sequence(0), nonce: 0 }, workload.message());
                 let send =
                     ExternalSend { queue, partition: None, message, content, visible_at: None, key: None };
+                // After a clock jump and a restart, `now` can be ahead of the server, which the invariants reject.
+                open.beside.set_now(self.stored.now());
                 open.beside.send(send).map(drop)
             }
             7 => open.beside.allow_settle(&queue),
