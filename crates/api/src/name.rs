@@ -21,12 +21,12 @@ pub(crate) const JOB_QUEUE_ID_PATTERN: &str = "^(\\.{0,2}[A-Za-z0-9_~-]|\\.{3})[
 /// What [`QueueName::parse`] takes.
 pub(crate) const QUEUE_NAME_PATTERN: &str = concat!(
     "^orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
-    "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/queues/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"
+    "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/queues/(\\.{0,2}[A-Za-z0-9_~-]|\\.{3})[A-Za-z0-9_.~-]{0,254}$"
 );
 /// What [`QueueReference::parse`] takes.
 pub(crate) const QUEUE_REFERENCE_PATTERN: &str = concat!(
     "^(orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
-    "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/queues/)?[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$"
+    "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/queues/)?(\\.{0,2}[A-Za-z0-9_~-]|\\.{3})[A-Za-z0-9_.~-]{0,254}$"
 );
 
 /// What [`ResourceName::parse`] takes of topics, groups and partitions.
@@ -82,6 +82,12 @@ pub fn check_job_queue_id(id: &str) -> Result<(), Fault> {
 /// Checks an id that stood in `field`.
 pub fn parse_id(field: &str, id: &str) -> Result<String, InputError> {
     check_id(id).map_err(|fault| fault.at(field, id))?;
+    Ok(id.to_owned())
+}
+
+/// Checks the id of a plain queue or a job queue that stood in `field`.
+fn parse_queue_id(field: &str, id: &str) -> Result<String, InputError> {
+    Kind::Queue.check_existing_id(id).map_err(|fault| fault.at(field, id))?;
     Ok(id.to_owned())
 }
 
@@ -161,7 +167,7 @@ pub struct QueueName {
 impl QueueName {
     /// The name from environment and id.
     pub fn new(environment: EnvironmentName, queue: &str) -> Result<QueueName, InputError> {
-        Ok(QueueName { environment, queue: parse_id("queue", queue)? })
+        Ok(QueueName { environment, queue: parse_queue_id("queue", queue)? })
     }
 
     /// Reads the whole name, as it stands in `field`.
@@ -170,7 +176,7 @@ impl QueueName {
             text.rsplit_once('/').and_then(|(rest, queue)| Some((rest.strip_suffix("/queues")?, queue)));
         match parts {
             Some((environment, queue)) => {
-                check_id(queue).map_err(|fault| fault.at(field, text))?;
+                Kind::Queue.check_existing_id(queue).map_err(|fault| fault.at(field, text))?;
                 Ok(QueueName {
                     environment: EnvironmentName::parse(field, environment)?,
                     queue: queue.to_owned(),
@@ -214,7 +220,7 @@ impl QueueReference {
         if text.contains('/') {
             QueueName::parse(field, text).map(QueueReference::Name)
         } else {
-            parse_id(field, text).map(QueueReference::Id)
+            parse_queue_id(field, text).map(QueueReference::Id)
         }
     }
 
@@ -299,7 +305,7 @@ mod tests {
         let by_id = QueueReference::parse("q", "dead").expect("valid").resolve(&environment);
         let by_name = QueueReference::parse("q", &by_id.to_string()).expect("valid").resolve(&environment);
         assert_eq!(by_id, by_name);
-        assert!(QueueReference::parse("q", "Dead").is_err());
+        assert!(QueueReference::parse("q", "dead!").is_err());
     }
 
     proptest! {

@@ -230,7 +230,7 @@ mod tests {
             "topics/t/groups/g/x",
             "topics/t/queues/q",
             "topics//groups/g",
-            "queues/Mail",
+            "queues/mail!",
             &format!("topics/{long}"),
         ] {
             for kind in [Kind::Group, Kind::Partition, Kind::Queue, Kind::Topic] {

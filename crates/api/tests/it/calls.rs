@@ -253,7 +253,7 @@ fn a_settle_call_has_bounds() {
                 "sends[0].priority is 1.5",
             ),
             (
-                r#"{"sends":[{"events":[{"id":"1","source":"/s","type":"t"}],"queue":"Q"}]}"#,
+                r#"{"sends":[{"events":[{"id":"1","source":"/s","type":"t"}],"queue":"q!"}]}"#,
                 "sends[0].queue is",
             ),
             (

@@ -191,7 +191,7 @@ fn replays_and_redrives_have_bounds() {
             assert_eq!(error.and_then(|error| error.field).as_deref(), field, "{body}");
         }
     }
-    let nowhere = RedriveRequest::parse(br#"{"destination":"No"}"#).expect_err("no id");
+    let nowhere = RedriveRequest::parse(br#"{"destination":"no!"}"#).expect_err("no id");
     assert_eq!(nowhere.field.as_deref(), Some("destination"));
     assert!(ReplayRequest::parse(br#"{"destination":"no"}"#).is_err());
 }

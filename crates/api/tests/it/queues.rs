@@ -118,7 +118,7 @@ fn each_setting_is_taken_at_its_bounds_and_refused_beyond() {
         (
             "dead_letter_queue",
             [json!("dead"), json!("orgs/a/projects/b/envs/c/queues/dead")],
-            [json!("Dead"), json!("a/b")],
+            [json!("dead!"), json!("a/b")],
         ),
     ] {
         for value in taken {

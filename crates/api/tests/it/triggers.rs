@@ -65,7 +65,7 @@ fn each_setting_is_taken_at_its_bounds_and_refused_beyond() {
         ("max_deliveries", vec![json!(1), json!(1_000_000)], vec![json!(0), json!(1_000_001), json!("1")]),
         ("max_concurrency", vec![json!(1), json!(1_000_000)], vec![json!(0), json!(1_000_001)]),
         ("visibility_timeout", vec![json!("1s"), json!("43200s")], vec![json!("0s"), json!("43200.001s")]),
-        ("dead_letter_queue", vec![json!("dead")], vec![json!("Dead"), json!("a/b"), json!("")]),
+        ("dead_letter_queue", vec![json!("dead")], vec![json!("dead!"), json!("a/b"), json!("")]),
     ] {
         for value in taken {
             assert!(parse(&with(field, value.clone())).is_ok(), "{field} {value}");

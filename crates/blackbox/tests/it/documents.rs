@@ -26,6 +26,7 @@ fn s24_the_lines_of_the_documents_work() {
         ("docs/guides/use-the-http-api.md", 8),
         ("docs/reference/events.md", 5),
         ("docs/reference/http.md", 4),
+        ("docs/reference/jobs.md", 9),
         ("docs/reference/queues.md", 5),
         ("docs/reference/topics.md", 5),
     ] {

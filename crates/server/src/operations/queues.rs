@@ -19,7 +19,7 @@ const DEAD_LETTERS: &str = "dead letters";
 pub(super) fn all() -> Vec<Operation> {
     let on_one_queue =
         [management(), control(), delivery(), settlement(), inspection(), dead()].into_iter().flatten();
-    let on_one_queue = on_one_queue.map(|operation| operation.codes(&[QueueNotFound]));
+    let on_one_queue = on_one_queue.map(|operation| operation.codes(&[QueueNotFound, UnsuitedResource]));
     collection().into_iter().chain(on_one_queue).map(Operation::uses_engine).collect()
 }
 

@@ -60,6 +60,11 @@ async fn plain_calls_accept_a_job_queues_name_once_it_exists() {
     assert_eq!(jobs.server.get("/v1/queues/Mail.send~v2").await.refusal(), refused(400, "invalid_field"));
     jobs.create("Mail.send~v2", json!({})).await;
     jobs.server.get("/v1/queues/Mail.send~v2").await.ok();
+    let subscription = json!({ "spec": { "queue": "Mail.send~v2" } });
+    jobs.server.post("/v1/subscriptions?subscription_id=s", subscription).await.ok();
+    jobs.server.post("/v1/topics/default:publish", json!({ "events": [event("a")] })).await.ok();
+    let fetched = jobs.call_on("Mail.send~v2", "fetch", json!({})).await.ok();
+    assert_eq!(field(&fetched["jobs"], "data"), json!([event("a")["data"]]));
     let first = jobs.server.get("/v1/queues?page_size=1").await.ok();
     let rest = format!("/v1/queues?page_token={}", first["next_page_token"].as_str().expect("a token"));
     assert_eq!(jobs.server.get(&rest).await.ok()["queues"].as_array().map(Vec::len), Some(1));
