@@ -126,8 +126,7 @@ function toJobInput(job: JobRow): JobInput {
     ...toChangedSettings({
       ...settingsOf(job),
       retryLimit: Math.max(job.retry_limit - attemptsUsed, 0),
-      // The server counts retention from the start time, or from now if that has passed.
-      retentionSeconds: Math.max((Date.parse(job.keep_until) - Math.max(start.getTime(), Date.now())) / 1000, 1)
+      retentionSeconds: Math.max((Date.parse(job.keep_until) - start.getTime()) / 1000, 1)
     }),
     id: job.id,
     data: job.data,

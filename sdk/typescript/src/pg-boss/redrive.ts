@@ -32,12 +32,13 @@ export async function previewRedrive(session: Session, name: string, options: Re
   refuseDb('previewRedrive', options)
   const body = { ...toFilter(options), limit: checkLimit('previewRedrive', options.limit), validate_only: true }
   const preview = await session.post<wire.RedriveResponse>(name, 'redrive', body, true)
+  // pg-boss's preview does not predict policy conflicts, so it counts those jobs too.
   const destinations = preview.destinations
-    .map(({ queue, count }) => ({ name: queueName(queue), count }))
+    .map(({ queue, count, conflict_count }) => ({ name: queueName(queue), count: count + conflict_count }))
     .sort((a, b) => b.count - a.count || a.name.localeCompare(b.name))
   const unroutable = preview.unroutable_count
   return {
-    total: destinations.reduce((sum, { count }) => sum + count, unroutable + preview.conflict_count),
+    total: destinations.reduce((sum, { count }) => sum + count, unroutable),
     destinations,
     unroutable
   }

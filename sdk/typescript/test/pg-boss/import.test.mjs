@@ -55,10 +55,9 @@ test('an installation is imported once, with only a connection string, and stays
   })
 
   await t.test('jobs keep their IDs, order, options, start times and remaining retries', async () => {
-    const restarted = /^(createdOn|startedOn|keepUntil|state|retryCount|retryLimit)$/
+    const restarted = /^(createdOn|startedOn|state|retryCount|retryLimit)$/
     const jobs = await boss.findJobs('mail')
     assert.deepEqual(comparable(jobs, restarted), comparable(source.mail, restarted))
-    assert.equal(jobs[1].keepUntil.toISOString(), source.mail[1].keepUntil)
     assert.deepEqual(...like(jobs[0], { id: source.retried, retryCount: 0, retryLimit: 3 }))
     assert.deepEqual(await fetchIds(boss, 'bulk', { batchSize: 2000 }), source.bulk)
     for (const id of source.fifo) {

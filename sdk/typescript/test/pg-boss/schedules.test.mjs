@@ -12,23 +12,28 @@ const start = useServer()
 const VECTORS = new URL('../../../../crates/recurrence/tests/vectors.json', import.meta.url)
 const RULE = 'DTSTART:20990101T090000\nRRULE:FREQ=DAILY;COUNT=2'
 
-test("previewSchedule agrees with the server's test vectors", () => {
+test("previewSchedule agrees with the server's test vectors", (t) => {
+  // A stopped clock keeps the preview's time budget out of the test.
+  t.mock.method(Date, 'now', () => 0)
   const boss = new PgBoss({})
   const vectors = JSON.parse(readFileSync(VECTORS, 'utf8'))
   assert.ok(vectors.length > 0)
   for (const { expression, time_zone, from, occurrences } of vectors) {
-    const preview = (after) => boss.previewSchedule(expression, { tz: time_zone, from: new Date(after), count: 1 })
-    // One occurrence per call keeps the time budget out of the test.
-    const starts = [from, ...occurrences].slice(0, occurrences.length || 1)
+    const preview = boss.previewSchedule(expression, {
+      tz: time_zone,
+      from: new Date(from),
+      count: occurrences.length || 1
+    })
     assert.deepEqual(
-      starts.flatMap(preview),
+      preview,
       occurrences.map((time) => new Date(time)),
       `${expression} in ${time_zone}`
     )
   }
 })
 
-test('previewSchedule returns five occurrences by default, or those that are left', () => {
+test('previewSchedule returns five occurrences by default, or those that are left', (t) => {
+  t.mock.method(Date, 'now', () => 0)
   const boss = new PgBoss({})
   assert.equal(boss.previewSchedule('0 * * * *').length, 5)
   assert.deepEqual(boss.previewSchedule(RULE, { tz: 'Asia/Tokyo' }), [new Date('2099-01-01'), new Date('2099-01-02')])

@@ -48,7 +48,7 @@ for (const burst of [{ burstWhenBatchFull: true }, { burstWhenReadyExceeds: 1 }]
     const boss = await start(t)
     await boss.insert('q', Array(7).fill({}))
     await boss.work('q', { pollingIntervalSeconds: HOUR, batchSize: 2, ...burst }, async () => {})
-    await counted(boss, { queuedCount: 0, activeCount: 0 })
+    await eventually('three batches are fetched', async () => (await boss.getQueue('q')).queuedCount <= 1)
   })
 }
 

@@ -216,7 +216,7 @@ class Sequence {
 
   async redrive() {
     const filter = this.oneIn(3, { data: { color: 'red' } })
-    await this.call('previewRedrive', [this.dead, filter], ({ total, unroutable }) => ({ total, unroutable }))
+    await this.call('previewRedrive', [this.dead, filter])
     await this.call('redrive', [this.dead, { ...filter, limit: 1 }])
   }
 
