@@ -44,9 +44,9 @@ impl Core {
             return Err(Stop::Needs(missing));
         }
         let claims: Vec<_> = page.iter().filter_map(|external| self.claim_for(external, stamp.now)).collect();
-        let unknown: Vec<_> = claims.iter().copied().filter(|key| !self.claims.knows(*key)).collect();
-        if !unknown.is_empty() {
-            return Err(Stop::Needs(unknown.into_iter().map(RowKey::Claim).collect()));
+        if claims.iter().any(|key| !self.claims.knows(*key)) {
+            // Claims that are not free last for one batch, so the known ones are requested again too.
+            return Err(Stop::Needs(claims.into_iter().map(RowKey::Claim).collect()));
         }
         let of_jobs = self.take_external_jobs(page, &claims, stamp)?;
         for External { id, command } in page {
