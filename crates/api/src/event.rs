@@ -11,7 +11,7 @@ mod attributes;
 pub mod batch;
 pub mod binary;
 mod data;
-mod portable;
+pub(crate) mod portable;
 pub mod structured;
 pub mod sylphx;
 

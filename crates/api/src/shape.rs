@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
+use crate::event::portable;
 use crate::input_error::{Fault, InputError};
 use crate::name::check_job_queue_id;
 use crate::reader::Node;
@@ -20,7 +21,7 @@ pub enum Shape {
     Generation,
     /// An integer in this inclusive range.
     Integer(u32, u32),
-    /// Any JSON of at most this many bytes, kept as it was sent.
+    /// JSON of at most this many bytes that any parser can read, kept as it was sent.
     Json(usize),
     /// An array whose length is in this inclusive range.
     List(&'static Shape, usize, usize),
@@ -186,7 +187,9 @@ impl Shape {
             Self::Json(most) if node.text().len() > most => {
                 return Err(InputError::too_large(node.path(), node.text().len(), most));
             }
-            Self::Json(_) => Parsed::Json(node.text()),
+            Self::Json(_) => {
+                portable::check(node.text()).map(|()| Parsed::Json(node.text())).map_err(refuse)?
+            }
             Self::List(item, least, most) => {
                 Parsed::List(node.list(least..=most)?.map(|own| item.read(&own)).collect::<Result<_, _>>()?)
             }

@@ -14,9 +14,18 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         .map_err(|error| format!("{error}; expected a duration like 30s, 5m or 1h"))
 }
 
+/// Parses an RFC 3339 time. Without an offset it is in UTC.
+pub(crate) fn time(text: &str) -> Result<SystemTime, String> {
+    let with_offset = || SystemTime::try_from(text.parse::<jiff::Timestamp>().ok()?).ok();
+    let time = humantime::parse_rfc3339_weak(text).ok().or_else(with_offset);
+    time.ok_or_else(|| {
+        "expected a timestamp like 2026-10-07T12:30:00Z or 2026-10-07T14:30:00+02:00".to_owned()
+    })
+}
+
 /// A moment in RFC 3339, or a duration ago.
 pub(crate) fn moment(text: &str) -> Result<SystemTime, String> {
-    if let Ok(time) = humantime::parse_rfc3339_weak(text) {
+    if let Ok(time) = time(text) {
         return Ok(time);
     }
     let expected = || format!("{text} is neither a timestamp like 2026-10-07T12:30:00Z nor an age like 2h");

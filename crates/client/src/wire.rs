@@ -110,8 +110,9 @@ pub(crate) mod time {
     }
 
     pub(crate) fn parse<E: de::Error>(text: &str) -> Result<SystemTime, E> {
-        let refuse = |_| E::invalid_value(de::Unexpected::Str(text), &"an RFC 3339 time in UTC");
-        humantime::parse_rfc3339(text).map_err(refuse)
+        let refuse = || E::invalid_value(de::Unexpected::Str(text), &"an RFC 3339 time");
+        let with_offset = || SystemTime::try_from(text.parse::<jiff::Timestamp>().ok()?).ok();
+        humantime::parse_rfc3339(text).ok().or_else(with_offset).ok_or_else(refuse)
     }
 
     pub(crate) fn serialize<S: Serializer>(time: &SystemTime, serializer: S) -> Result<S::Ok, S::Error> {

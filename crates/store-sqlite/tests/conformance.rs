@@ -43,6 +43,13 @@ impl Place for Directory {
         Box::new(SqliteFactory::open(self.directory.path(), settings()).expect("the directory is free"))
     }
 
+    fn snapshots(&mut self) -> Option<Box<dyn millpond_store::Snapshots>> {
+        Some(Box::new(
+            millpond_store_sqlite::SqliteSnapshots::open(self.directory.path())
+                .expect("the directory is free"),
+        ))
+    }
+
     fn back_up(&mut self) {
         copy(self.directory.path(), self.copy.path());
     }

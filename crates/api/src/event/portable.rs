@@ -7,7 +7,7 @@ use crate::input_error::Fault;
 use crate::limits::JSON_DEPTH_MAX;
 
 /// Checks JSON text whose syntax is known to be valid. One pass over the bytes, without recursion.
-pub(super) fn check(text: &str) -> Result<(), Fault> {
+pub(crate) fn check(text: &str) -> Result<(), Fault> {
     let bytes = text.as_bytes();
     let (mut at, mut depth) = (0, 0_usize);
     while let Some(byte) = bytes.get(at) {

@@ -82,6 +82,11 @@ impl Set {
     async fn run(&self) -> Outcome {
         let (jobs, called) = (self.common.client()?.jobs(), called(&self.queue, &self.key));
         let job = self.template.job(input::payload(self.data.as_deref()).await?);
+        if job.start_at.is_some() {
+            let why = "--start-at would defer every job to the same time".to_owned();
+            return Err(crate::exit::Failure::usage(format!("cannot set {called}"), why)
+                .advise("use --delay, or a rule with DTSTART"));
+        }
         let mut new = NewSchedule::new(&self.expression, job);
         (new.key, new.time_zone) = (self.key.clone(), self.time_zone.clone());
         (new.missed, new.min_interval) = (self.missed.clone(), self.min_interval);

@@ -206,6 +206,9 @@ fn advice_on_job_queue(queue: &str, reason: &str) -> String {
             format!("wait for the workers, or list their jobs with {}", list("active"))
         }
         "empty" => format!("send a job with `millpond job send {queue} DATA`"),
+        "filtered_out" => {
+            "start a worker without --min-priority, --max-priority or --ignore-group".to_owned()
+        }
         "group_saturated" => {
             "wait for the group's active jobs, or raise the workers' group limit (--group-limit)".to_owned()
         }
@@ -251,7 +254,7 @@ mod tests {
 
     #[test]
     fn advice_on_a_job_queue_names_no_command_that_refuses_it() {
-        let of_jobs = ["group_saturated", "key_blocked", "keys_busy", "waiting_for_parents"];
+        let of_jobs = ["filtered_out", "group_saturated", "key_blocked", "keys_busy", "waiting_for_parents"];
         for reason in reasons(include_str!("../../../../docs/reference/queues.md")).into_iter().chain(of_jobs)
         {
             let advice = advice_on_job_queue("q", reason);

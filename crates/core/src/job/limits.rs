@@ -10,12 +10,14 @@ const DAY: u64 = 24 * 3600;
 pub const JOBS_MAX: usize = 1_000;
 /// The most dependencies in one flow.
 pub const DEPENDENCIES_MAX: usize = 10_000;
-/// The most jobs that one update changes.
+/// The most queued jobs of a key from which an update selects.
 pub const UPDATED_MAX: usize = 10_000;
 /// The largest payload.
 pub const DATA_BYTES_MAX: usize = 4 << 20;
 /// The largest output.
 pub const OUTPUT_BYTES_MAX: usize = 1 << 20;
+/// The limit on all copies together, where one command stores the same payload or output for several jobs.
+pub const COPIED_BYTES_MAX: usize = 64 << 20;
 /// The size of payloads and outputs at which a fetch or a page of jobs ends.
 pub const PAGE_BYTES: u64 = 16 << 20;
 /// The longest queue name, group ID, tier, event name or schedule key.

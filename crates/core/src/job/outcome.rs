@@ -206,6 +206,8 @@ pub struct JobQueueView {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum JobWhy {
+    /// The last fetch found nothing that its priority or group filters allow.
+    FilteredOut,
     /// This group has this many active jobs, which is the limit that workers ask for.
     GroupSaturated(Box<str>, u64),
     /// This failed job blocks this key.

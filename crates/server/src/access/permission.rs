@@ -18,7 +18,7 @@ pub(crate) enum Permission {
     Downloads,
     /// Changes resources.
     Manages,
-    /// Creates triggers. Their targets receive tokens that can send, so this needs that scope too.
+    /// Creates triggers or schedules. Both lead to sends, so this needs that scope too.
     Deploys,
     /// Administers something within the credential's parent.
     Administers,

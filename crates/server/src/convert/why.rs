@@ -88,6 +88,10 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
     let jobs = |count: u64| if count == 1 { "1 job is".to_owned() } else { format!("{count} jobs are") };
     let (ready, failed) = (jobs(view.counts.ready), jobs(view.queue.counters.dead));
     match (&view.why, &view.queue.why) {
+        (Some(JobWhy::FilteredOut), _) => because(
+            "filtered_out",
+            format!("{ready} ready, but outside the priorities or groups that the last worker asked for"),
+        ),
         (Some(JobWhy::GroupSaturated(group, active)), _) => {
             let detail = format!(
                 "{ready} ready, but group {group} is at the workers' limit: {} active",

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Mount::Environment;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
-use crate::access::Permission::{self, Consumes, Manages, Reads, Sends};
+use crate::access::Permission::{self, Consumes, Deploys, Manages, Reads, Sends};
 use crate::handlers::jobs::{queues, schedules, search, send, work};
 use crate::handlers::statistics;
 
@@ -174,7 +174,7 @@ fn searching() -> Vec<Operation> {
 
 fn scheduling() -> Vec<Operation> {
     vec![
-        on_queue("jobQueues/{job_queue}:schedule", "schedule_jobs", Manages, handler!(schedules::put))
+        on_queue("jobQueues/{job_queue}:schedule", "schedule_jobs", Deploys, handler!(schedules::put))
             .named(QUEUES, "jobQueues.schedule", "Create or replace a schedule")
             .body("JobScheduleInput")
             .returns("JobSchedule"),

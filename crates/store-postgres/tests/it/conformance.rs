@@ -33,6 +33,14 @@ impl Place for Database {
         Box::new(factory(&self.cluster.url(&self.name)))
     }
 
+    fn snapshots(&mut self) -> Option<Box<dyn millpond_store::Snapshots>> {
+        let opened = millpond_store_postgres::PostgresSnapshots::open(
+            &self.cluster.url(&self.name),
+            Default::default(),
+        );
+        Some(Box::new(opened.expect("the database is reachable")))
+    }
+
     fn back_up(&mut self) {
         self.sql(&format!("create database {} template {}", self.copy, self.name));
     }

@@ -151,14 +151,15 @@ test('a handler that times out fails its job and holds its worker until it retur
   await jobIn(boss, 'q', next, 'completed')
 })
 
-test('a result or error that is too large to store fails the job with the reason', async (t) => {
+test('a result or error that is too large to store is replaced by the reason', async (t) => {
   const boss = await start(t, { q: { retryLimit: 0 } })
   const ids = await boss.insert('q', [{ data: { throws: false } }, { data: { throws: true } }], { returnId: true })
   await boss.work('q', async ([{ data }]) => {
     if (data.throws) throw new Error('x'.repeat(2 << 20))
     return 'x'.repeat(2 << 20)
   })
-  for (const id of ids) assert.match((await jobIn(boss, 'q', id, 'failed')).output.message, /output/)
+  assert.match((await jobIn(boss, 'q', ids[0], 'completed')).output.message, /output/)
+  assert.match((await jobIn(boss, 'q', ids[1], 'failed')).output.message, /output/)
 })
 
 test('a worker reports a missing queue and starts once it exists', async (t) => {

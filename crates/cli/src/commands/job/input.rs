@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::exit::{Failure, Outcome};
+use crate::output::tell;
 
 /// The most input that a command reads. It is validated in memory before anything is sent.
 const INPUT_MIB_MAX: u64 = 256;
@@ -22,10 +23,15 @@ pub(super) fn json(text: &str) -> Result<Box<RawValue>, String> {
 
 /// Returns the payload that an argument gives; `-` reads it from stdin.
 pub(crate) async fn payload(argument: Option<&str>) -> Outcome<Option<Box<RawValue>>> {
-    Ok(match argument {
-        Some("-") => Some(json_or_text(&read(Path::new("-")).await?)),
-        other => other.map(json_or_text),
-    })
+    let text = match argument {
+        Some("-") => read(Path::new("-")).await?,
+        Some(text) => text.to_owned(),
+        None => return Ok(None),
+    };
+    if let Some(error) = json(&text).err().filter(|_| text.trim_start().starts_with(['{', '['])) {
+        tell(&format!("warning: the payload is sent as a string; {error}"));
+    }
+    Ok(Some(json_or_text(&text)))
 }
 
 /// Parses each line of a JSON Lines file that is not blank; `-` is stdin.
@@ -35,8 +41,10 @@ pub(super) async fn lines<T>(
 ) -> Outcome<Vec<T>> {
     let text = read(path).await?;
     let invalid = |index: usize, error: serde_json::Error| {
-        Failure::usage(format!("cannot read line {} of {}", index + 1, name(path)), error.to_string())
-            .advise("write one JSON value per line; nothing was sent")
+        // The parser sees one line at a time, so its own line number is always 1.
+        let why = error.to_string().replace(" at line 1 column ", " at column ");
+        Failure::usage(format!("cannot read line {} of {}", index + 1, name(path)), why)
+            .advise("write each job on one line, not in an array; nothing was sent")
     };
     let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
     lines.map(|(index, line)| parse(line).map_err(|error| invalid(index, error))).collect()

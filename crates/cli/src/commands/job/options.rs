@@ -83,7 +83,7 @@ pub(super) struct Editable {
     pub(super) delay: Option<Duration>,
 
     /// Time at which the job may start, such as 2026-10-07T12:30:00Z
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_rfc3339_weak, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = value::time, conflicts_with = "delay")]
     pub(super) start_at: Option<SystemTime>,
 
     /// Group, such as a tenant, to which the workers' --group-limit applies

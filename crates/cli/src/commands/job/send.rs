@@ -88,9 +88,10 @@ fn show(format: Format, results: &[SentJob], line: impl Fn(&SentJob) -> String) 
 
 /// Fails if any job was refused, and names the jobs that they conflict with.
 fn conclude(what: &str, results: &[SentJob]) -> Outcome {
+    let numbered = results.iter().zip(1..);
     let refused: Vec<_> =
-        results.iter().filter_map(|job| Some((&job.queue, job.refusal.as_ref()?))).collect();
-    let Some((queue, first)) = refused.first() else { return Ok(Exit::Done) };
+        numbered.filter_map(|(job, number)| Some((&job.queue, job.refusal.as_ref()?, number))).collect();
+    let Some((queue, first, _)) = refused.first() else { return Ok(Exit::Done) };
     let failure = |why: String| {
         let advice =
             format!("inspect the existing job with `millpond job show {queue} {}`", first.existing_id);
@@ -99,7 +100,10 @@ fn conclude(what: &str, results: &[SentJob]) -> Outcome {
     if results.len() == 1 {
         return Err(failure(first.to_string()));
     }
-    let details = refused.iter().take(REFUSALS_SHOWN).map(|(queue, refusal)| format!("{queue}: {refusal}"));
+    let details = refused
+        .iter()
+        .take(REFUSALS_SHOWN)
+        .map(|(queue, refusal, number): &(_, _, usize)| format!("job {number}, for {queue}: {refusal}"));
     Err(failure(format!("{} of {} jobs were refused", refused.len(), results.len())).detail(details))
 }
 

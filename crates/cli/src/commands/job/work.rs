@@ -30,7 +30,7 @@ const DRAIN_WAIT: Duration = Duration::from_millis(500);
 /// The delay before a failed request is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Reasons for which the worker may wait until an operator acts.
-const STALLS: [&str; 3] = ["key_blocked", "paused", "waiting_for_parents"];
+const STALLS: [&str; 4] = ["filtered_out", "key_blocked", "paused", "waiting_for_parents"];
 
 #[derive(Debug, Args)]
 pub(crate) struct Work {

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::apply::create_queue::{check_duration, check_range};
 use crate::job::limits::{
-    DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX,
+    COPIED_BYTES_MAX, DATA_BYTES_MAX, JOBS_MAX, KEY_BYTES_MAX, LEASE_MAX, NAME_BYTES_MAX, RETRY_LIMIT_MAX,
+    SPAN_MAX,
 };
 use crate::job::{JobGroup, JobKey, JobOptions, JobQueueRow, NewJob, Policy, Span, StartTime};
 use crate::limits::ANNOTATIONS_BYTES_MAX;
@@ -32,6 +33,16 @@ pub(super) fn check_bytes(field: &'static str, text: Option<&str>, most: usize) 
         Some(bytes) => Err(Rejection::out_of_range(field, format!("{bytes} bytes"), format!("{most} bytes"))),
         None => Ok(()),
     }
+}
+
+/// Checks the total size of text that is stored once for each of `jobs`.
+pub(super) fn check_copies(field: &'static str, text: Option<&str>, jobs: usize) -> Result<(), Rejection> {
+    let bytes = text.map_or(0, str::len);
+    if bytes.saturating_mul(jobs) <= COPIED_BYTES_MAX {
+        return Ok(());
+    }
+    let value = format!("{bytes} bytes for each of {jobs} jobs");
+    Err(Rejection::out_of_range(field, value, format!("{COPIED_BYTES_MAX} bytes in total")))
 }
 
 /// Checks text that becomes part of a stored key.
@@ -106,7 +117,7 @@ impl Core {
             return Err(Rejection::out_of_range(
                 "singleton_key",
                 "missing",
-                "required in a key_strict_fifo queue",
+                "a key, because the policy is key_strict_fifo",
             ));
         }
         check_span("throttle", job.throttle, SECOND, SPAN_MAX)?;

@@ -172,7 +172,11 @@ impl Core {
                 (counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked))
             }
             _ => by_keys.or_else(|| {
-                self.jobs.held_back.get(&queue.queue.number).filter(|_| queue.counters.leased > 0).cloned()
+                let still_holds = |why: &&JobWhy| match why {
+                    JobWhy::FilteredOut => queue.why == Why::Delivering,
+                    _ => queue.counters.leased > 0,
+                };
+                self.jobs.held_back.get(&queue.queue.number).filter(still_holds).cloned()
             }),
         }
     }

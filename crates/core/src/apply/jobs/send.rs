@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::check::{check_count, check_text};
+use super::check::{check_copies, check_count, check_text};
 use super::transaction::{Job, Payload, Step, Tally, Transaction};
 use crate::apply::send::first_delivery;
 use crate::job::limits::NAME_BYTES_MAX;
@@ -62,6 +62,7 @@ impl Transaction<'_> {
         let queues: Vec<_> =
             self.core.jobs.queues.values().filter(|queue| queue.events.contains(event)).collect();
         queues.iter().try_for_each(|queue| self.core.check_new_job(queue, job))?;
+        check_copies("data", job.data.as_deref(), queues.len())?;
         self.send_each(queues.into_iter().map(|queue| (queue, job)))
     }
 

@@ -10,7 +10,7 @@ use crate::apply::create_queue::check_range;
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::limits::{GRACE_MAX, JOBS_MAX, NAME_BYTES_MAX};
-use crate::job::{Fetch, JobCommand, JobOutcome, Span};
+use crate::job::{Fetch, JobCommand, JobOutcome, JobWhy, Policy, Span};
 use crate::limits::WAIT_MAX;
 use crate::outcome::Rejection;
 use crate::stamp::Stamp;
@@ -42,7 +42,7 @@ impl Core {
         // A fetch that equals one that found nothing finds nothing either.
         let mut unserved: Option<Arc<JobCommand>> = None;
         for (id, deadline) in waiting {
-            let Some((command, _)) = self.jobs.calls.get(&id).cloned() else {
+            let Some((command, asked_at)) = self.jobs.calls.get(&id).cloned() else {
                 self.jobs.end_fetch(number, id);
                 continue;
             };
@@ -52,9 +52,12 @@ impl Core {
                 self.answer_fetch(number, id, JobOutcome::Rejected(rejection.into()));
                 continue;
             };
-            if unserved.as_ref() != Some(&command) {
+            // A deferred job that is due must take its place in its key before a later one can be fetched.
+            let is_behind = queue.policy == Policy::KeyStrictFifo && self.has_due_jobs(number, asked_at);
+            if !is_behind && unserved.as_ref() != Some(&command) {
                 let (jobs, why) = self.maintain(stamp, |own| own.fetch(&queue, fetch))?;
                 self.jobs.held_back.remove(&number);
+                let why = why.or((jobs.is_empty() && has_filters(fetch)).then_some(JobWhy::FilteredOut));
                 self.jobs.held_back.extend(why.map(|why| (number, why)));
                 if !jobs.is_empty() {
                     self.jobs.tasks.unpin(Task::Serve(number));
@@ -83,6 +86,10 @@ impl Core {
             [&queue.delayed, &queue.leased].iter().any(|window| !window.is_complete() && window.len() == 0);
         unread || self.leases_wait || queue.first_due(true).is_some_and(|due| due <= now)
     }
+}
+
+fn has_filters(fetch: &Fetch) -> bool {
+    (fetch.min_priority, fetch.max_priority) != (i32::MIN, i32::MAX) || !fetch.ignore_groups.is_empty()
 }
 
 fn check_fetch(fetch: &Fetch) -> Result<(), Rejection> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::check::{check_bytes, check_count};
+use super::check::{check_bytes, check_copies, check_count};
 use super::transaction::{Halt, Job, Step, Tally, Transaction};
 use crate::change::LeaseKey;
 use crate::job::limits::{OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
@@ -34,6 +34,7 @@ impl Transaction<'_> {
         outputs
             .map(Option::as_deref)
             .try_for_each(|output| check_bytes("output", output, OUTPUT_BYTES_MAX))?;
+        check_copies("output", settle.output.as_deref(), settle.jobs.len())?;
         let mut settled = BTreeSet::new();
         let affected = self.each(&settle.jobs, |own, target| {
             let Some(job) = own.target(queue, target)?.filter(|_| settled.insert(target.id)) else {

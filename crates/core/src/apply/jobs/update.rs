@@ -5,9 +5,8 @@
 
 use std::sync::Arc;
 
-use super::check::{check_bytes, check_group, check_start, check_text};
+use super::check::{check_bytes, check_copies, check_group, check_start, check_text};
 use super::transaction::{Job, Step, Transaction};
-use crate::apply::create_queue::check_range;
 use crate::job::limits::{DATA_BYTES_MAX, KEY_BYTES_MAX, UPDATED_MAX};
 use crate::job::{JobKey, JobOutcome, JobQueueRow, Matching, NewJob, UpdateJobs};
 use crate::outcome::Rejection;
@@ -34,6 +33,7 @@ impl Transaction<'_> {
             };
             return self.send(name, &[job]);
         }
+        check_copies("data", update.data.as_ref().and_then(Option::as_deref), jobs.len())?;
         let ids = self.each(jobs, |own, job| own.update_one(&job, update).map(|()| job.row.id))?;
         self.check_quotas()?;
         Ok(JobOutcome::Affected(ids, None))
@@ -53,12 +53,15 @@ impl Transaction<'_> {
                 return Err(Rejection::out_of_range("id", "missing", "an id or a singleton_key").into());
             }
         };
-        let limit = if update.matching == Matching::Oldest { 1 } else { usize::MAX };
+        let limit = if update.matching == Matching::Oldest { 1 } else { UPDATED_MAX + 1 };
         let mut found = self.refs(&JobKey::named(queue.queue, "queued", key), None, limit)?;
+        if found.len() > UPDATED_MAX {
+            let limit = format!("a key with at most {UPDATED_MAX} queued jobs, unless match is oldest");
+            return Err(Rejection::out_of_range("singleton_key", key, limit).into());
+        }
         if update.matching == Matching::Newest {
             found.drain(..found.len().saturating_sub(1));
         }
-        check_range("match", found.len(), 0, UPDATED_MAX)?;
         let jobs = self.each(found, |own, job| own.load(queue, job))?;
         Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job)).collect())
     }

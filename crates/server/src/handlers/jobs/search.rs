@@ -1,5 +1,6 @@
 //! Reads jobs, and purges or redrives those that match a filter.
 
+mod containment;
 mod pages;
 
 use std::collections::BTreeMap;

@@ -3,12 +3,14 @@
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::access::Scope;
 use millpond_api::job as request;
 use millpond_core::job::SentJob;
 use millpond_core::{JobCommand, JobOutcome};
 use serde_json::{Map, Value};
 
 use super::{queue_of, read, submit};
+use crate::access::caller;
 use crate::app::App;
 use crate::convert::job::{self, Object};
 use crate::convert::job_input;
@@ -79,6 +81,9 @@ pub(crate) async fn update(
 ) -> Result<Response, ApiError> {
     let body = read(app, parts, body).await?;
     let update = job_input::update(&request::UPDATE.parse(&body)?)?;
+    if update.upsert || update.data.is_some() {
+        caller().require(Scope::Publish, "an upsert or a new payload")?;
+    }
     let (updated, sent) =
         match submit(app, target, JobCommand::Update(queue_of(target)?, Box::new(update))).await? {
             JobOutcome::Affected(ids, _) => (ids, Vec::new()),

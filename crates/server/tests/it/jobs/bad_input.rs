@@ -18,6 +18,7 @@ async fn one_invalid_job_rejects_the_whole_send() {
         (json!({ "singleton_key": "a\u{0}" }), "singleton_key"),
         (json!({ "dead_letter": "missing" }), "dead_letter"),
         (json!({ "debounce": true }), "debounce"),
+        (json!({ "data": (0..70).fold(json!(1), |inner, _| json!([inner])) }), "jobs[1].data"),
         (json!({ "start_at": "9999-01-01T00:00:00Z" }), "start_at"),
         (json!({ "start_at": "2030-01-01T00:00:00Z", "delay": "1s" }), "delay"),
     ] {
@@ -38,4 +39,16 @@ async fn an_invalid_schedule_is_rejected() {
         assert_eq!(jobs.call("schedule", schedule).await.json()["field"], field);
     }
     assert_eq!(jobs.server.get("/v1/jobSchedules").await.ok()["schedules"], json!([]));
+}
+
+#[tokio::test]
+async fn copies_of_one_value_are_limited_together() {
+    let jobs = Jobs::with(json!({})).await;
+    let sent = jobs.call("send", json!({ "jobs": vec![json!({ "singleton_key": "k" }); 100] })).await.ok();
+    let ids: Vec<_> =
+        sent["results"].as_array().expect("a list").iter().map(|job| json!({ "id": job["id"] })).collect();
+    let large = "x".repeat(900_000);
+    assert_eq!(jobs.call("fail", json!({ "jobs": ids, "output": large })).await.json()["field"], "output");
+    let update = json!({ "singleton_key": "k", "match": "all", "job": { "data": large } });
+    assert_eq!(jobs.call("update", update).await.json()["field"], "data");
 }

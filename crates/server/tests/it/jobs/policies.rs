@@ -98,6 +98,14 @@ async fn a_job_that_ran_ahead_of_a_deferred_one_keeps_its_fifo_key() {
 }
 
 #[tokio::test]
+async fn a_job_that_became_due_during_downtime_is_first_for_its_fifo_key() {
+    let jobs = Jobs::with(json!({ "policy": "key_strict_fifo" })).await;
+    jobs.send(json!({ "singleton_key": "a", "data": 1, "delay": "10s" })).await;
+    jobs.send(json!({ "singleton_key": "a", "data": 2 })).await;
+    assert_eq!(jobs.restart(20).await.fetch().await, json!([1]));
+}
+
+#[tokio::test]
 async fn debounce_defers_one_job_to_the_next_window() {
     let jobs = Jobs::with(json!({})).await;
     let job = |data| json!({ "data": data, "throttle": "100s", "debounce": true });
@@ -125,6 +133,16 @@ async fn a_saturated_group_does_not_hold_back_others() {
     assert_eq!(jobs.fetch_with(limits.clone()).await, json!(["a0", "b0", "b1", "none"]));
     assert_eq!((jobs.fetch_with(limits).await, jobs.why().await), (json!([]), json!("group_saturated")));
     assert_eq!(jobs.fetch_with(json!({ "ignore_groups": ["a"] })).await, json!(["b2", "b3", "b4"]));
+}
+
+#[tokio::test]
+async fn why_reports_jobs_that_the_workers_filters_exclude() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.send(json!({})).await;
+    assert_eq!(
+        (jobs.fetch_with(json!({ "min_priority": 5 })).await, jobs.why().await),
+        (json!([]), json!("filtered_out"))
+    );
 }
 
 #[tokio::test]

@@ -138,22 +138,31 @@ export class Batch {
 
   /** Returns the IDs of the jobs that were still held. */
   async #settleAll(verb: 'complete' | 'fail', value: unknown): Promise<string[]> {
-    const { session, name } = this.#work
-    const [queue, output] = [queueId(name), toOutput(value)]
-    const held = await Promise.all(
-      this.#attempts.map((attempt) => session.batcher[verb](queue, { ...attempt, output }))
-    )
+    const output = toOutput(value)
+    const held = await Promise.all(this.#attempts.map((attempt) => this.#settle(verb, attempt, output)))
     return this.#attempts.filter((_, index) => held[index]).map(({ id }) => id)
   }
 
-  async #fail(reason: unknown): Promise<void> {
-    try {
-      await this.#settleAll('fail', reason)
-    } catch (error) {
-      // The server refuses an error that is too large to store. Its own error is small, and says so.
-      if (!(error instanceof MillpondError) || (error.status !== 400 && error.status !== 413)) throw error
-      await this.#settleAll('fail', error)
+  /** Returns whether the job was still held. */
+  async #settle(verb: 'complete' | 'fail' | 'deadletter', attempt: Attempt, output: unknown): Promise<boolean> {
+    const { session, name } = this.#work
+    const send = async (output: unknown): Promise<boolean> => {
+      const job = { ...attempt, output }
+      if (verb !== 'deadletter') return session.batcher[verb](queueId(name), job)
+      const { ids } = await session.post<wire.SettleResponse>(name, 'fail', { jobs: [job], terminal: true }, true)
+      return ids.length > 0
     }
+    try {
+      return await send(output)
+    } catch (error) {
+      // An output that cannot be stored must not change the job's fate. The refusal is small, and says why.
+      if (!(error instanceof MillpondError) || (error.status !== 400 && error.status !== 413)) throw error
+      return send(toOutput(error))
+    }
+  }
+
+  async #fail(reason: unknown): Promise<void> {
+    await this.#settleAll('fail', reason)
     await this.#report([], undefined)
   }
 
@@ -170,11 +179,8 @@ export class Batch {
         output: new Error('no disposition returned by handler')
       }
       const job = { ...attempt, output: toOutput(output) }
-      const held =
-        status === 'deadletter'
-          ? (await session.post<wire.SettleResponse>(name, 'fail', { jobs: [job], terminal: true }, true)).ids.length >
-            0
-          : await session.batcher[status === 'completed' ? 'complete' : 'fail'](queueId(name), job)
+      const verb = status === 'completed' ? 'complete' : status === 'failed' ? 'fail' : 'deadletter'
+      const held = await this.#settle(verb, attempt, job.output)
       const spy = held ? session.host.spies.get(name) : undefined
       if (status === 'completed') spy?.record(job.id, this.jobs[index]!.data, 'completed', output)
       else spy?.record(job.id, this.jobs[index]!.data, 'failed', job.output)

@@ -129,6 +129,7 @@ impl Runner {
                 self.report.fault(reason);
                 (Settled::Released, None)
             }
+            Err(_) if self.kill.is_cancelled() => (Settled::Released, None),
             Err(reason) => (Settled::Failed, Some(captured.error(reason, ended.code))),
         };
         target.output = output;

@@ -10,6 +10,7 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, JobCommand, JobOutcome, Outcome};
 use serde_json::Value;
 
+use super::containment::Containment;
 use crate::app::App;
 use crate::convert::job::data_of;
 use crate::convert::job_input::job_id;
@@ -40,39 +41,19 @@ impl Filter {
         Ok(Self { ids: body.get("ids").items().iter().filter_map(job_id).collect(), data, ..Self::default() })
     }
 
-    fn matches(&self, job: &JobView) -> bool {
-        let source = job.row.source.as_ref().map(|source| &source.queue);
-        let has_data =
-            |wanted| serde_json::from_str(&data_of(job)).is_ok_and(|data| contains_at_top(&data, wanted));
-        self.key.as_ref().is_none_or(|key| job.row.key.as_ref() == Some(key))
-            && self.source_queue.as_ref().is_none_or(|queue| source == Some(queue))
-            && self.created_before.is_none_or(|before| job.delivery.sent_at < before)
-            && self.data.as_ref().is_none_or(has_data)
-    }
-}
-
-/// PostgreSQL's `@>`, in which a top-level array also contains each of its scalars.
-fn contains_at_top(data: &Value, wanted: &Value) -> bool {
-    match data {
-        Value::Array(items) if !wanted.is_array() && !wanted.is_object() => {
-            items.iter().any(|item| contains(item, wanted))
-        }
-        _ => contains(data, wanted),
-    }
-}
-
-fn contains(data: &Value, wanted: &Value) -> bool {
-    match (data, wanted) {
-        (Value::Object(data), Value::Object(wanted)) => {
-            wanted.iter().all(|(name, wanted)| data.get(name).is_some_and(|data| contains(data, wanted)))
-        }
-        (Value::Array(data), Value::Array(wanted)) => {
-            wanted.iter().all(|wanted| data.iter().any(|data| contains(data, wanted)))
-        }
-        (Value::Number(data), Value::Number(wanted)) if data.is_f64() || wanted.is_f64() => {
-            data.as_f64() == wanted.as_f64()
-        }
-        _ => data == wanted,
+    /// Removes the jobs that do not match.
+    fn apply(&self, jobs: &mut Vec<JobView>) -> Result<(), ApiError> {
+        let mut matcher = Containment::default();
+        jobs.retain(|job| {
+            let source = job.row.source.as_ref().map(|source| &source.queue);
+            let has_data =
+                |wanted| serde_json::from_str(&data_of(job)).is_ok_and(|data| matcher.test(&data, wanted));
+            self.key.as_ref().is_none_or(|key| job.row.key.as_ref() == Some(key))
+                && self.source_queue.as_ref().is_none_or(|queue| source == Some(queue))
+                && self.created_before.is_none_or(|before| job.delivery.sent_at < before)
+                && self.data.as_ref().is_none_or(has_data)
+        });
+        matcher.finish()
     }
 }
 
@@ -174,7 +155,7 @@ impl<'a> Pages<'a> {
         let outcome =
             submit(self.app, self.target, JobCommand::Find(self.queue.into(), find.clone())).await?;
         let JobOutcome::Found(mut jobs, mut next) = outcome else { return Err(unexpected(&outcome)) };
-        jobs.retain(|job| self.filter.matches(job));
+        self.filter.apply(&mut jobs)?;
         if jobs.len() > limit {
             jobs.truncate(limit);
             next = jobs.last().map(|last| last.delivery.entered);
@@ -191,29 +172,5 @@ impl<'a> Pages<'a> {
         let JobOutcome::Affected(ids, next) = outcome else { return Err(unexpected(&outcome)) };
         self.advance(find, next);
         Ok(Some(ids.len()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn containment_follows_postgresql() {
-        let data = json!({ "a": 1, "b": { "c": [1, [2], { "d": 3, "e": 4 }] } });
-        for wanted in [json!({}), json!({ "a": 1.0 }), json!({ "b": { "c": [{ "d": 3 }, [2], 1, 1] } })] {
-            assert!(contains_at_top(&data, &wanted), "{wanted}");
-        }
-        for wanted in [
-            json!({ "a": "1" }),
-            json!({ "c": [1] }),
-            json!({ "b": { "c": [2] } }),
-            json!({ "b": { "c": 1 } }),
-        ] {
-            assert!(!contains_at_top(&data, &wanted), "{wanted}");
-        }
-        assert!(contains_at_top(&json!(["x"]), &json!("x")));
     }
 }

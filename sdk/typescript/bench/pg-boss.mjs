@@ -1,0 +1,84 @@
+// Runs one program on pg-boss and on millpond/pg-boss, in turns on one database, and prints a Markdown table.
+
+import { performance } from 'node:perf_hooks'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { PgBoss as Reference } from 'pg-boss'
+
+import { PgBoss as Ours } from '../dist/pg-boss/index.js'
+import { startPostgres } from '../test/support/postgres.mjs'
+import { median, rounds, spread } from './measure.mjs'
+
+const SECONDS = Number(process.env.SECONDS_EACH ?? 3)
+const data = { text: 'x'.repeat(100) }
+const batch = (size) => Array.from({ length: size }, () => ({ data }))
+
+/** Returns the jobs per second of `loops` loops. `step` returns how many jobs it handled, and 0 ends its loop. */
+async function rate(loops, step) {
+  const start = performance.now()
+  let jobs = 0
+  const loop = async () => {
+    for (let count = 1; count > 0 && performance.now() - start < SECONDS * 1000; jobs += count) count = await step()
+  }
+  await Promise.all(Array.from({ length: loops }, loop))
+  return (jobs * 1000) / (performance.now() - start)
+}
+
+const sends = (loops) => (boss, queue) => rate(loops, () => boss.send(queue, data).then(() => 1))
+
+const works = (loops, batchSize, backlog) => async (boss, queue) => {
+  for (let sent = 0; sent < backlog; sent += 1000) await boss.insert(queue, batch(1000))
+  return rate(loops, async () => {
+    const jobs = await boss.fetch(queue, { batchSize })
+    if (jobs.length > 0) await boss.complete(queue, jobs)
+    return jobs.length
+  })
+}
+
+/** Returns the median time from calling `send` to the start of an idle worker's handler. */
+async function latency(boss, queue) {
+  const times = []
+  let started
+  await boss.work(queue, async () => started(performance.now()))
+  for (let sent = 0; sent < 100; sent++) {
+    await sleep(20)
+    const handled = new Promise((resolve) => (started = resolve))
+    const start = performance.now()
+    await boss.send(queue, data)
+    times.push((await handled) - start)
+  }
+  await boss.offWork(queue)
+  return median(times)
+}
+
+const SCENARIOS = {
+  '`send`, one at a time': sends(1),
+  '`send`, 20 in flight': sends(20),
+  '`fetch` and `complete` 1 job, one at a time': works(1, 1, 5000),
+  '`fetch` and `complete` 1 job, 20 in flight': works(20, 1, 15000),
+  '`insert` 1,000 jobs': (boss, queue) => rate(1, () => boss.insert(queue, batch(1000)).then(() => 1000)),
+  '`fetch` and `complete` 100 jobs': works(1, 100, 20000),
+  'Send to an idle worker, p50 in ms': latency
+}
+
+const postgres = await startPostgres({ fsync: 'on', synchronous_commit: 'on', full_page_writes: 'on' })
+console.log('| Scenario | pg-boss | Millpond | Ratio |\n| --- | ---: | ---: | ---: |')
+try {
+  for (const [name, scenario] of Object.entries(SCENARIOS)) {
+    if (!name.includes(process.env.ONLY ?? '')) continue
+    const connectionString = await postgres.createDatabase()
+    const run = (PgBoss) => async (round) => {
+      const boss = new PgBoss({ connectionString, useListenNotify: true, openTelemetry: { enabled: false } })
+      boss.on('error', console.error)
+      await boss.start()
+      await boss.createQueue(`q${round}`, { notify: scenario === latency })
+      const result = await scenario(boss, `q${round}`)
+      await boss.stop()
+      return result
+    }
+    const [reference, ours] = await rounds([run(Reference), run(Ours)])
+    const ratios = ours.map((own, round) => own / reference[round])
+    console.log(`| ${name} | ${spread(reference)} | ${spread(ours)} | ${spread(ratios)} |`)
+  }
+} finally {
+  await postgres.stop()
+}
