@@ -69,6 +69,8 @@ try {
     const run = (PgBoss) => async (round) => {
       const boss = new PgBoss({ connectionString, useListenNotify: true, openTelemetry: { enabled: false } })
       boss.on('error', console.error)
+      // Millpond warns about the jobs in pg-boss's tables.
+      boss.on('warning', () => {})
       await boss.start()
       await boss.createQueue(`q${round}`, { notify: scenario === latency })
       const result = await scenario(boss, `q${round}`)
