@@ -118,12 +118,8 @@ mod tests {
     }
 
     /// Codes of calls that this document does not describe.
-    const OF_OTHERS: [ErrorCode; 4] = [
-        ErrorCode::MessageDelayed,
-        ErrorCode::MessageSettled,
-        ErrorCode::RunLimit,
-        ErrorCode::UnsuitedResource,
-    ];
+    const OF_OTHERS: [ErrorCode; 3] =
+        [ErrorCode::MessageDelayed, ErrorCode::MessageSettled, ErrorCode::RunLimit];
 
     #[test]
     fn every_code_is_documented_somewhere() {

@@ -65,8 +65,9 @@ fn completions_are_made_for_each_shell() {
         }
     }
     let script = Ran::of(run(millpond().args(["completions", "bash"]))).done();
-    let mut bash = std::process::Command::new("bash");
-    let checked = bash.args(["-n", "-c", &script]).output().expect("bash runs");
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, script).expect("it is written");
+    let checked = std::process::Command::new("bash").arg("-n").arg(file.path()).output().expect("bash runs");
     assert!(checked.status.success(), "{checked:?}");
 }
 

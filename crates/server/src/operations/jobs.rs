@@ -69,7 +69,7 @@ fn sending() -> Vec<Operation> {
             .returns("JobsSent")
             .codes(SEND_ERRORS),
         on_queue("jobQueues/{job_queue}:update", "update_jobs", Consumes, handler!(send::update))
-            .named(JOBS, "jobQueues.update", "Update or upsert queued jobs")
+            .named(JOBS, "jobQueues.updateJobs", "Update or upsert queued jobs")
             .body("JobUpdateInput")
             .returns("JobsUpdated")
             .codes(SEND_ERRORS),
