@@ -49,7 +49,10 @@ async fn submit(app: &App, target: &Target<'_>, command: JobCommand) -> Result<J
 }
 
 /// Returns `page_token` and `page_size`. In these lists a token is the last name of the previous page.
-fn paging(query: &Query<'_>) -> Result<(Option<Box<str>>, usize), ApiError> {
+fn paging(query: &Query<'_>, token_bytes_max: usize) -> Result<(Option<Box<str>>, usize), ApiError> {
+    if let Some(token) = query.text("page_token").filter(|token| token.len() > token_bytes_max) {
+        return Err(page::refuse(token).into());
+    }
     let size = page::read_size(query.text("page_size"), JOBS_MAX as u32)?;
     Ok((query.text("page_token").map(Into::into), size as usize))
 }

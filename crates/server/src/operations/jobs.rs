@@ -3,6 +3,7 @@
 use millpond_api::ErrorCode::{self, *};
 use millpond_api::job::LIMIT_MAX;
 use millpond_api::schema::{boolean, integer, job_queue_id, text, time, words};
+use millpond_core::job::limits::KEY_BYTES_MAX;
 use serde_json::json;
 
 use super::Mount::Environment;
@@ -52,7 +53,7 @@ fn job_queues() -> Vec<Operation> {
             .query("force", boolean(), "Delete it even if it is another queue's dead-letter queue.")
             .returns("Empty").codes(QUEUE_ERRORS).codes(&[InvalidState]),
         read("jobQueues/{job_queue}/blockedKeys", "list_blocked_keys", handler!(queues::blocked_keys))
-            .named(QUEUES, "jobQueues.blockedKeys", "List the keys that failed jobs block in a FIFO queue").paged("1,000").returns("BlockedKeyList"),
+            .named(QUEUES, "jobQueues.blockedKeys", "List the keys that failed jobs block in a FIFO queue").query("page_size", json!({ "type": "integer", "minimum": 0 }), "Default 50, at most 1,000.").query("page_token", text(0..=KEY_BYTES_MAX), "The last key of the previous page.").codes(&[PageTokenInvalid]).returns("BlockedKeyList"),
         on_queue("jobs:supervise", "supervise_jobs", Consumes, handler!(queues::supervise))
             .named(QUEUES, "jobs.supervise", "Wait for due work")
             .description("Returns when the expiry, retention and schedules that are due have been handled, or after 10 s.")

@@ -5,8 +5,10 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
 use millpond_api::job as request;
+use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
 use millpond_core::command::DeleteQueue;
+use millpond_core::job::limits::KEY_BYTES_MAX;
 use millpond_core::job::{Policy, Supervise};
 use millpond_core::{Command, JobCommand, JobOutcome};
 
@@ -57,7 +59,7 @@ pub(crate) async fn list(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?)?;
+    let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, PAGE_TOKEN_BYTES_MAX)?;
     let mut views = match submit(app, target, JobCommand::ListQueues(after, size + 1)).await? {
         JobOutcome::Queues(views) => views,
         other => return Err(unexpected(&other)),
@@ -116,7 +118,7 @@ pub(crate) async fn blocked_keys(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?)?;
+    let (after, size) = paging(&Query::of(&parts.uri, &["page_size", "page_token"])?, KEY_BYTES_MAX)?;
     let mut keys =
         match submit(app, target, JobCommand::BlockedKeys(queue_of(target)?, after, size + 1)).await? {
             JobOutcome::Keys(keys) => keys,

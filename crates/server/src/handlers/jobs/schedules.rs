@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::job as request;
+use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
 use millpond_core::{JobCommand, JobOutcome};
 
@@ -50,7 +51,7 @@ pub(crate) async fn list(
     _: Body,
 ) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, &["page_size", "page_token", "queue"])?;
-    let ((after, size), queue) = (paging(&query)?, query.text("queue"));
+    let ((after, size), queue) = (paging(&query, PAGE_TOKEN_BYTES_MAX)?, query.text("queue"));
     queue.map_or(Ok(()), |name| check_job_queue_id(name).map_err(|fault| fault.at("queue", name)))?;
     let mut rows =
         match submit(app, target, JobCommand::ListSchedules(queue.map(Into::into), after, size + 1)).await? {
