@@ -863,7 +863,7 @@ begin
     foreach granted in array public_functions() loop
         execute format('grant execute on function %I.%s to %I', 'millpond', granted, role);
     end loop;
-    execute format('grant select on queues, messages, deliveries, dead_letters, stats, refused, job_queues, jobs, job_schedules, queue_statistics to %I', role);
+    execute format('grant select on queues, messages, deliveries, dead_letters, stats, refused, job_queues, jobs, job_schedules, queue_statistics, batches to %I', role);
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.is_granted(role name, environment integer)
@@ -2094,6 +2094,25 @@ create view millpond.queue_statistics with (security_barrier=true) as
                   WHERE t.environment = q.environment AND t.key = 'sample_retention'::text), '168:00:00'::interval))
          OFFSET 0) s;
 
+create view millpond.batches with (security_barrier=true) as
+ SELECT q.environment_name AS environment, q.name AS queue, b.batch, b.version, b.started_at,
+    b.ended_at, b.outcome, b.reason, b.delivered, b.acked, b.retried, b.dead
+   FROM millpond.allowed_queues q
+     CROSS JOIN LATERAL ( SELECT (r.stored ->> 'number'::text)::bigint AS batch,
+            (r.stored ->> 'version'::text)::bigint AS version,
+            millpond.at((r.stored ->> 'started_at'::text)::bigint) AS started_at,
+            millpond.at((r.stored ->> 'ended_at'::text)::bigint) AS ended_at,
+            r.stored ->> 'outcome'::text AS outcome, r.stored ->> 'reason'::text AS reason,
+            (r.stored ->> 'delivered'::text)::integer AS delivered,
+            (r.stored ->> 'acked'::text)::integer AS acked,
+            (r.stored ->> 'retried'::text)::integer AS retried,
+            (r.stored ->> 'dead'::text)::integer AS dead
+           FROM ( SELECT millpond.record_json(t.value) -> 'batch'::text AS stored
+                   FROM millpond.record t
+                  WHERE t.environment = q.environment AND t.key >= (('batch/'::text || lpad(to_hex(q.number), 8, '0'::text)) || '/'::text) AND t.key < (('batch/'::text || lpad(to_hex(q.number), 8, '0'::text)) || '0'::text)
+                 OFFSET 0) r
+         OFFSET 0) b;
+
 comment on function millpond.allow_sql_settle(text,jsonb) is 'Lets complete and fail end leases of a queue or group (topics/T/groups/G), from when the server has taken this in, for good. From then on the server asks before it gives up a lease of this queue, which costs it a statement.';
 comment on function millpond.cancel(text,text,jsonb) is 'Ends a message of a queue before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has called complete or fail for it.';
 comment on function millpond.cancel_job(text,uuid,jsonb) is 'Cancels a queued or active job when this transaction commits. Does nothing if the job is missing or finished, or while an open transaction is settling it. options: environment.';
@@ -2127,6 +2146,7 @@ comment on table millpond.low_water is 'Nothing that is of use sorts before thes
 comment on table millpond.migration is 'Steps of the schema that were applied, in order. There is no way back.';
 comment on table millpond.record is 'Subscriptions, fan-outs, job queues and schedules, which the server loads in full, and job entries (keys under job/), which it reads by range.';
 comment on table millpond.server is 'The server that serves this schema. It renews its row each second; five seconds without that and another may take its place.';
+comment on view millpond.batches is 'The running and the last 100 ended batches of each queue that an app consumes.';
 comment on view millpond.dead_letters is 'Messages that are out of attempts, and why.';
 comment on view millpond.deliveries is 'How far each queue or group is with each message. Of a topic''s messages only those that a group has taken and not yet settled are here for that group.';
 comment on view millpond.job_queues is 'Job queues with their defaults and exact counts.';

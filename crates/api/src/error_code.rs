@@ -84,6 +84,7 @@ error_codes! {
     QueueAlreadyExists "queue_already_exists" 409 final "queue already exists",
     QueueLimit "queue_limit" 429 final "too many queues, topics, groups or partitions",
     QueueNotFound "queue_not_found" 404 final "queue does not exist",
+    QueueOpsCap "queue_ops_cap" 429 final "daily cap on operations reached",
     RangeNotSatisfiable "range_not_satisfiable" 416 final "range not satisfiable",
     RateLimited "rate_limited" 429 retry "rate limit exceeded",
     RequestTimeout "request_timeout" 408 retry "request timed out",
@@ -108,6 +109,7 @@ error_codes! {
     UnsupportedMediaType "unsupported_media_type" 415 final "content type is not supported",
     UploadLimit "upload_limit" 429 retry "upload limit reached",
     ValueNotFound "value_not_found" 404 final "cache key does not exist",
+    VersionNotFound "version_not_found" 404 final "version of the app does not exist",
 }
 
 impl ErrorCode {

@@ -94,7 +94,7 @@ impl InputError {
     }
 
     /// Something has too many bytes. An empty field means the body.
-    pub(crate) fn too_large(field: String, bytes: usize, limit: usize) -> InputError {
+    pub fn too_large(field: String, bytes: usize, limit: usize) -> InputError {
         let subject = if field.is_empty() { "body" } else { &field };
         InputError {
             code: ErrorCode::PayloadTooLarge,

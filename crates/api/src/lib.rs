@@ -28,6 +28,8 @@
 #![warn(missing_docs)]
 
 pub mod access;
+pub mod alert;
+pub mod app;
 pub mod backup;
 pub mod dead_letters;
 pub mod deployment;

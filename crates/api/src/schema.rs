@@ -6,6 +6,7 @@
 //! bytes, not characters, and enforce duration ranges that a schema only describes.
 
 mod access;
+mod app;
 mod backups;
 mod calls;
 mod events;
@@ -32,7 +33,14 @@ pub use triggers::deployment_id;
 pub fn components() -> Map<String, Value> {
     let all = [calls::all(), events::all(), messages::all(), problem::all(), queues::all(), topics::all()];
     all.into_iter()
-        .chain([access::all(), backups::all(), jobs::all(), subscriptions::all(), triggers::all()])
+        .chain([
+            access::all(),
+            app::all(),
+            backups::all(),
+            jobs::all(),
+            subscriptions::all(),
+            triggers::all(),
+        ])
         .flatten()
         .map(|(name, schema)| (name.to_owned(), schema))
         .collect()

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use crate::event::portable;
 use crate::input_error::{Fault, InputError};
-use crate::name::check_job_queue_id;
+use crate::name::{check_id, check_job_queue_id};
 use crate::reader::Node;
 use crate::schema::{self, about};
 
@@ -29,6 +29,8 @@ pub enum Shape {
     Map(&'static Shape, usize),
     /// An object with the fields of these tables.
     Object(&'static [&'static [Field]]),
+    /// The id of a plain queue.
+    PlainQueueId,
     /// The name of a job queue.
     QueueId,
     /// A 32-bit signed integer.
@@ -198,9 +200,9 @@ impl Shape {
                 Parsed::Map(node.map(most)?.rest().map(read).collect::<Result<_, InputError>>()?)
             }
             Self::Object(tables) => read_object(tables, node)?,
-            Self::QueueId => {
-                let id = node.string()?;
-                check_job_queue_id(&id).map_err(refuse)?;
+            Self::PlainQueueId | Self::QueueId => {
+                let (id, is_plain) = (node.string()?, matches!(self, Self::PlainQueueId));
+                if is_plain { check_id(&id) } else { check_job_queue_id(&id) }.map_err(refuse)?;
                 Parsed::Text(id.into_owned())
             }
             Self::Signed => Parsed::Number(node.signed()?.into()),
@@ -229,6 +231,7 @@ impl Shape {
                 json!({ "type": "object", "additionalProperties": member.schema(), "maxProperties": most })
             }
             Self::Object(tables) => object_schema(tables),
+            Self::PlainQueueId => schema::id(),
             Self::QueueId => schema::job_queue_id(),
             Self::Signed => schema::integer(i32::MIN..=i32::MAX),
             Self::Text(least, most) => schema::text(least..=most),

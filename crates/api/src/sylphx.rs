@@ -22,7 +22,9 @@ fn codes(code: ErrorCode) -> (&'static str, &'static str) {
         CredentialScope | CrossOrigin | HostNotAllowed => ("PERMISSION_DENIED", "PERMISSION_DENIED"),
         DeploymentNotFound | EnvironmentNotFound | EventNotFound | GroupNotFound | JobNotFound
         | KeyNotFound | MessageNotFound | PartitionNotFound | QueueNotFound | SubscriptionNotFound
-        | TopicNotFound | TriggerNotFound | ValueNotFound => ("RESOURCE_NOT_FOUND", "NOT_FOUND"),
+        | TopicNotFound | TriggerNotFound | ValueNotFound | VersionNotFound => {
+            ("RESOURCE_NOT_FOUND", "NOT_FOUND")
+        }
         NotFound => ("NOT_FOUND", "NOT_FOUND"),
         MethodNotAllowed => ("UNIMPLEMENTED", "UNIMPLEMENTED"),
         EventConflict
@@ -41,7 +43,7 @@ fn codes(code: ErrorCode) -> (&'static str, &'static str) {
         ConcurrencyLimit | RateLimited | ServerOverloaded | UploadLimit => {
             ("RATE_LIMITED", "RESOURCE_EXHAUSTED")
         }
-        DedupLimit | KeyLimit | QueueLimit | RunLimit | SubscriptionLimit | TriggerLimit => {
+        DedupLimit | KeyLimit | QueueLimit | QueueOpsCap | RunLimit | SubscriptionLimit | TriggerLimit => {
             ("PLAN_LIMIT_REACHED", "RESOURCE_EXHAUSTED")
         }
         ByteLimit | MessageLimit => ("SPEND_LIMIT_REACHED", "RESOURCE_EXHAUSTED"),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow};
 use clap::{ArgMatches, Args};
 use millpond_engine::{Engine, EngineSettings};
+use millpond_push::alerter::Alerter;
 use millpond_push::{PushSettings, Pusher};
 use millpond_server::{
     AccessControl, AllowedHosts, App, DRAIN_MAX, Listener, OidcSettings, Settings, SettingsError, Shutdown,
@@ -117,6 +118,8 @@ async fn serve_until_stopped(
     let tls = settings.access.tls.clone().map(Tls::load).transpose().map_err(SettingsError::Access)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let (engine, location) = start_engine(&settings).await?;
+    let push = push_settings(&settings)?;
+    let _alerter = Alerter::start(engine.clone(), push.call.clone(), settings.mailer.clone());
     let access = load_access(&engine, &settings).await?;
     let (listener, address) = if let Some(attachment) = attachment {
         (Listener::from(attachment.listen()?), settings.listen)
@@ -129,10 +132,11 @@ async fn serve_until_stopped(
 
     let shutdown = Shutdown::default();
     let hosts = AllowedHosts::new(address, settings.allow_hosts.clone());
-    let pusher = Pusher::start(engine.clone(), push_settings(&settings)?);
+    let pusher = Pusher::start(engine.clone(), push);
     let mut served = App::new(engine.clone(), hosts, settings.default_environment, shutdown.watch())
         .with_access(access)
         .with_pushes(Arc::new(pusher.clone()))
+        .with_mail(settings.mailer.is_some())
         .with_backups(settings.backup_dir.clone())
         .with_metrics_queues(settings.metrics_queues)
         .with_data_bytes(settings.max_data_bytes)

@@ -6,6 +6,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, ValueEnum};
 use millpond_server::config::{
     ALLOWED_DEFAULT, DEFAULT_DATA_DIR, DEFAULT_ENVIRONMENT, DEFAULT_LISTEN, DEFAULT_SCHEMA, Database, PUSHES,
+    Secret,
 };
 use millpond_server::{AUDIT_TARGET, CONNECTIONS, DATA_BYTES, METRICS_QUEUES, QUEUES, Quotas, RawSettings};
 use tracing_subscriber::EnvFilter;
@@ -92,13 +93,27 @@ pub(crate) struct ServeArguments {
     #[arg(long, env = "MILLPOND_VERCEL_REGION", value_delimiter = ',', value_name = "REGION=ENVIRONMENT")]
     vercel_region: Vec<String>,
 
-    /// IP address or CIDR network that triggers may push to; replaces the loopback default; can be repeated
+    /// IP address or CIDR network that pushes and webhooks may go to; replaces the loopback default; can be repeated
     #[arg(long, env = "MILLPOND_PUSH_ALLOW", value_delimiter = ',', default_values = ALLOWED_DEFAULT, value_name = "NETWORK")]
     push_allow: Vec<String>,
 
     /// Maximum pushes in flight across all environments, up to 100000
     #[arg(long, env = "MILLPOND_PUSH_CONCURRENCY", default_value_t = PUSHES, value_name = "COUNT")]
     push_concurrency: usize,
+
+    /// SMTP server for alerts, as smtps://USER:PASSWORD@HOST:PORT or smtp://HOST:PORT
+    #[arg(
+        long,
+        env = "MILLPOND_SMTP_URL",
+        value_name = "URL",
+        hide_env_values = true,
+        requires = "mail_from"
+    )]
+    smtp_url: Option<String>,
+
+    /// Sender of alert mail
+    #[arg(long, env = "MILLPOND_MAIL_FROM", value_name = "ADDRESS", requires = "smtp_url")]
+    mail_from: Option<String>,
 
     #[command(flatten)]
     access: AccessArguments,
@@ -210,6 +225,7 @@ impl ServeArguments {
             vercel_regions: self.vercel_region,
             push_allow: self.push_allow,
             push_concurrency: self.push_concurrency,
+            mail: self.smtp_url.map(Secret).zip(self.mail_from),
         }
     }
 }

@@ -226,6 +226,7 @@ error_codes! {
     QueueAlreadyExists "queue_already_exists",
     QueueLimit "queue_limit",
     QueueNotFound "queue_not_found",
+    QueueOpsCap "queue_ops_cap",
     RangeNotSatisfiable "range_not_satisfiable",
     RateLimited "rate_limited",
     RequestTimeout "request_timeout",
@@ -250,6 +251,7 @@ error_codes! {
     UnsupportedMediaType "unsupported_media_type",
     UploadLimit "upload_limit",
     ValueNotFound "value_not_found",
+    VersionNotFound "version_not_found",
 }
 
 impl fmt::Display for ErrorCode {

@@ -4,6 +4,8 @@
 //! first, in the order that each module documents; the changes that follow cannot fail. Due work on the
 //! source queue may be processed before validation, since it would have happened without the command.
 
+mod alerts;
+mod app;
 mod append_upload;
 mod begin_upload;
 mod browse;

@@ -60,6 +60,8 @@ pub struct ChangeSet {
     pub secret: Option<SecretRow>,
     /// Records written.
     pub records_put: Vec<Record>,
+    /// The number of records at the end of `records_put` that the store does not have yet.
+    pub records_new: usize,
     /// Records removed, before any is written.
     pub records_removed: Vec<RecordKey>,
     /// Commands that were taken in: what they caused is in this commit.

@@ -15,6 +15,8 @@
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
+pub mod alert;
+pub mod app;
 mod apply;
 pub mod change;
 pub mod command;

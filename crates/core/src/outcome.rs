@@ -401,7 +401,7 @@ pub enum Rejection {
     },
     /// The queue is another queue's dead-letter queue, or the topic has subscriptions.
     QueueInUse {
-        /// The queue, `triggers/{id}` or `subscriptions/{id}` that refers to it.
+        /// The queue, `triggers/{id}`, `subscriptions/{id}` or `app/versions/{number}` that refers to it.
         by: Box<str>,
     },
     /// A resource with this name already exists.
@@ -409,9 +409,9 @@ pub enum Rejection {
         /// The name.
         name: Box<str>,
     },
-    /// The limit on queues or topics, or on one topic's groups or partitions, is reached.
+    /// The limit on queues or topics, on one topic's groups or partitions, or on the app's operations is reached.
     QueueLimit {
-        /// `queues`, `topics`, `groups` or `partitions`.
+        /// `queues`, `topics`, `groups`, `partitions` or [`crate::app::limits::DAILY_OPERATIONS`].
         what: &'static str,
         /// The limit.
         limit: usize,

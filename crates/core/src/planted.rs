@@ -42,12 +42,22 @@ mod faults {
     pub enum PlantedFault {
         /// A lease is settled whatever generation its holder names.
         AckWithoutGeneration,
+        /// An alert is raised again on the same day.
+        AlertRepeated,
         /// Answers leave before their commit is durable.
         AnswerBeforeCommit,
+        /// More batches run than the consumer allows.
+        BatchConcurrencyIgnored,
+        /// A partial batch does not wait for its timeout.
+        BatchLeavesEarly,
         /// Those who look at messages see expired and purged ones.
         BrowseShowsGone,
         /// A call is done and not remembered.
         CallRowLost,
+        /// A batch that its host reports as lost spends a retry.
+        CrashSpendsRetry,
+        /// The app's operations are counted only in memory.
+        OperationsNotStored,
         /// A message with chunks leaves, and nobody is told to remove them.
         ChunksForgotten,
         /// A queue's ready count is zero after opening.
@@ -182,6 +192,15 @@ mod faults {
             Self::RetryFreesKey,
             Self::ScheduleProgressLost,
             Self::SingletonRunsTwice,
+        ];
+
+        /// Those that only show in the simulation of apps. They are not in [`Self::ALL`].
+        pub const APPS: [Self; 5] = [
+            Self::AlertRepeated,
+            Self::BatchConcurrencyIgnored,
+            Self::BatchLeavesEarly,
+            Self::CrashSpendsRetry,
+            Self::OperationsNotStored,
         ];
 
         /// Breaks this rule on this thread, or none.

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use crate::alert::{AlertRow, AlertSettings};
+use crate::app::{AppRow, BatchRow, VersionRow};
 use crate::event::SubscriptionSpec;
 use crate::id::{QueueNumber, Sequence, Uid};
 use crate::job::{JobEntry, JobKey, JobQueueRow, ScheduleRow, Span};
@@ -12,6 +14,14 @@ use crate::time::Timestamp;
 /// A stored record. This is a storage type: later versions add variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Record {
+    /// An alert.
+    Alert(Arc<AlertRow>),
+    /// The recipients and thresholds of alerts.
+    AlertSettings(Arc<AlertSettings>),
+    /// The app's current version and usage.
+    App(AppRow),
+    /// An open or recent batch.
+    Batch(Box<BatchRow>),
     /// A deleted queue whose job entries have yet to be deleted.
     DeletedQueue(QueueNumber),
     /// Copies of a message that have yet to be made.
@@ -26,11 +36,21 @@ pub enum Record {
     Schedule(Arc<ScheduleRow>),
     /// A subscription.
     Subscription(Arc<SubscriptionRow>),
+    /// A version of the app.
+    Version(Arc<VersionRow>),
 }
 
 /// The key of a [`Record`]. Variants are alphabetical, so keys sort as their stored text does.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum RecordKey {
+    /// [`AlertRow::number`].
+    Alert(u64),
+    /// There is one per environment.
+    AlertSettings,
+    /// There is one per environment.
+    App,
+    /// [`BatchRow::queue`] and [`BatchRow::number`].
+    Batch(QueueNumber, u64),
     /// The deleted queue.
     DeletedQueue(QueueNumber),
     /// [`FanOutRow::entered`].
@@ -45,6 +65,8 @@ pub enum RecordKey {
     Schedule(Box<str>),
     /// [`SubscriptionRow::id`].
     Subscription(Box<str>),
+    /// [`VersionRow::number`].
+    Version(u64),
 }
 
 impl Record {
@@ -52,6 +74,10 @@ impl Record {
     #[must_use]
     pub fn key(&self) -> RecordKey {
         match self {
+            Self::Alert(row) => RecordKey::Alert(row.number),
+            Self::AlertSettings(_) => RecordKey::AlertSettings,
+            Self::App(_) => RecordKey::App,
+            Self::Batch(row) => RecordKey::Batch(row.queue, row.number),
             Self::DeletedQueue(queue) => RecordKey::DeletedQueue(*queue),
             Self::FanOut(row) => RecordKey::FanOut(row.entered),
             Self::Job(entry) => RecordKey::Job(entry.key.clone()),
@@ -59,6 +85,7 @@ impl Record {
             Self::SampleRetention(_) => RecordKey::SampleRetention,
             Self::Schedule(row) => RecordKey::Schedule(row.id()),
             Self::Subscription(row) => RecordKey::Subscription(row.id.clone()),
+            Self::Version(row) => RecordKey::Version(row.number),
         }
     }
 }

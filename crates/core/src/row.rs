@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::change::ProgressKey;
+use crate::command::LeaseRef;
 use crate::id::{Incarnation, LeaseGeneration, LogNumber, MessageId, QueueNumber, Sequence, Uid};
 use crate::remembered::Remembered;
 use crate::spec::{QueueSpec, TriggerSpec};
@@ -438,6 +439,12 @@ impl DeliveryRow {
     #[must_use]
     pub fn message_id(&self) -> MessageId {
         MessageId { sent_at: self.sent_at, sequence: self.message, nonce: self.nonce }
+    }
+
+    /// Returns its current or last lease.
+    #[must_use]
+    pub fn lease(&self) -> LeaseRef {
+        LeaseRef { delivery: self.sequence, message: self.message_id(), generation: self.lease_generation }
     }
 
     /// Whether it is a group's progress with a message that has a delivery of its own.

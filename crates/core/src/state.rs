@@ -3,6 +3,8 @@
 //! `apply/` makes the decisions and this module does the bookkeeping. Every change to a delivery goes through
 //! [`Core::write_row`] or [`Core::erase_row`], so no command can forget an index or counter.
 
+mod alerts;
+mod app;
 mod browsing;
 mod check;
 mod claims;
@@ -29,6 +31,7 @@ mod triggers;
 mod uploads;
 mod waiters;
 mod window;
+mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -42,13 +45,17 @@ use crate::outcome::Effect;
 use crate::planted;
 use crate::record::RecordKey;
 use crate::row::{
-    ChunkRow, CountersRow, DedupKey, DedupRow, DeliveryRow, DeliveryState, EnvironmentRow, Hold,
-    MessageContent, QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow,
+    ChunkRow, CountersRow, DedupKey, DedupRow, DeliveryRow, EnvironmentRow, MessageContent, QueueRow, RunRow,
+    SecretRow, SegmentRow, TriggerRow,
 };
 use crate::stamp::Stamp;
 use crate::time::Timestamp;
 
 use crate::apply::Retirement;
+use alerts::Alerts;
+pub(crate) use alerts::DeliveryKey;
+use app::App;
+pub(crate) use app::Fate;
 pub(crate) use browsing::Browsing;
 pub use check::Violation;
 pub(crate) use claims::Beside;
@@ -115,6 +122,8 @@ pub struct Core {
     pub(crate) subscriptions: Subscriptions,
     pub(crate) fan_outs: FanOuts,
     pub(crate) jobs: Jobs,
+    pub(crate) app: App,
+    pub(crate) alerts: Alerts,
     /// Whether the store supports records.
     pub(crate) keeps_records: bool,
     pub(crate) rows: Rows,
@@ -232,6 +241,8 @@ impl Core {
             subscriptions: Subscriptions::default(),
             fan_outs: FanOuts::default(),
             jobs: Jobs::default(),
+            app: App::default(),
+            alerts: Alerts::default(),
             keeps_records: false,
             rows: Rows::settled_at(open.commit),
             totals: Totals::default(),
@@ -359,127 +370,6 @@ impl Core {
         queue.counters_touched = true;
     }
 
-    /// Writes a delivery: takes it out of the order it was in and puts it into that of its new state and queue.
-    pub(crate) fn write_row(&mut self, mut row: DeliveryRow) {
-        self.number_in_log(&mut row);
-        self.hold_for_adoption(&mut row);
-        self.put_row(row);
-    }
-
-    /// The same for a delivery that is to be stored exactly as given.
-    pub(crate) fn put_row(&mut self, mut row: DeliveryRow) {
-        if row.state != DeliveryState::Leased {
-            row.hold = Hold::Granted;
-        }
-        let next = self.next_commit();
-        let sequence = row.sequence;
-        let resident = self.rows.map.entry(sequence).or_insert_with(|| Resident {
-            row: None,
-            changed_in: next,
-            stored: false,
-            touched: false,
-            cached: false,
-            progress: None,
-        });
-        if !resident.touched {
-            resident.touched = true;
-            self.batch.rows.push(sequence);
-        }
-        resident.changed_in = next;
-        if row.expires_at < Timestamp::NEVER {
-            self.sweeps.note_expiry(row.expires_at, next);
-        }
-        let number = row.queue;
-        resident.progress = row.progress_key();
-        if let Some(key) = resident.progress {
-            self.rows.by_message.insert(key, sequence);
-        }
-        let old = resident.row.replace(row);
-        self.note_lease_end(old.as_ref(), sequence);
-        if let Some(old) = &old
-            && let Some(queue) = self.queues.get_mut(&old.queue)
-        {
-            queue.unlink(old);
-            self.totals.remove(Totals::of_row(old));
-            Self::touch_counters(queue, &mut self.batch);
-            if old.state == DeliveryState::Leased {
-                // A lease that ended leaves room under a limit.
-                self.batch.stirred.push(old.queue);
-            }
-        }
-        let (Some(row), Some(queue)) = (self.rows.live(sequence), self.queues.get_mut(&number)) else {
-            return;
-        };
-        let due = queue.link(row);
-        self.totals.add(Totals::of_row(row));
-        Self::touch_counters(queue, &mut self.batch);
-        if row.state == DeliveryState::Ready && self.batch.stirred.last() != Some(&number) {
-            self.batch.stirred.push(number);
-        }
-        if let Some(due) = due {
-            self.note_wake(number, due);
-        }
-    }
-
-    /// A message that becomes visible gets its place at the end of its log, and keeps it.
-    fn number_in_log(&mut self, row: &mut DeliveryRow) {
-        let Some(queue) = self.queues.get_mut(&row.queue).filter(|queue| queue.row.role.is_log()) else {
-            return;
-        };
-        let old = self.rows.live(row.sequence).map(|old| (old.state, old.order_at));
-        match old {
-            Some((DeliveryState::Ready, place)) => row.order_at = place,
-            Some((_, place)) if planted!(PositionPastDelayed) => row.order_at = place,
-            _ if row.state == DeliveryState::Ready || planted!(PositionPastDelayed) => {
-                queue.counters.position = queue.counters.position.next();
-                let number = i64::try_from(queue.counters.position.0).unwrap_or(i64::MAX);
-                row.order_at = Timestamp::from_millis(number);
-            }
-            _ => {}
-        }
-    }
-
-    /// Removes a delivery and its message; chunks are owed to be removed. `counted`: it is in its queue's counters.
-    pub(crate) fn erase_row(&mut self, sequence: Sequence, counted: bool) {
-        if !self.fan_outs.is_empty() {
-            self.finish_fan_out_of(sequence);
-        }
-        let next = self.next_commit();
-        let Some(resident) = self.rows.map.get_mut(&sequence) else { return };
-        if !resident.touched {
-            resident.touched = true;
-            self.batch.rows.push(sequence);
-        }
-        resident.changed_in = next;
-        let Some(old) = resident.row.take() else { return };
-        self.sweeps.note_message_left(self.wide_mark_pace());
-        self.note_lease_end(Some(&old), sequence);
-        let Some(resident) = self.rows.map.get(&sequence) else { return };
-        // Data that came and went within the batch, other than by an upload, is never written.
-        let chunks_stored = resident.stored || self.uploads.knows(sequence);
-        if old.chunks > 0 && chunks_stored && !old.is_progress() && !planted!(ChunksForgotten) {
-            self.owe_chunks(sequence, old.chunks);
-        }
-        if counted && let Some(queue) = self.queues.get_mut(&old.queue) {
-            queue.unlink(&old);
-            self.totals.remove(Totals::of_row(&old));
-            Self::touch_counters(queue, &mut self.batch);
-            if old.state == DeliveryState::Leased {
-                self.batch.stirred.push(old.queue);
-            }
-        }
-    }
-
-    /// A delivery was written or removed that was `old` before. If its lease ended, so did the claims on it.
-    fn note_lease_end(&mut self, old: Option<&DeliveryRow>, sequence: Sequence) {
-        let Some(old) = old.filter(|old| old.state == DeliveryState::Leased) else { return };
-        let key = LeaseKey::of(old);
-        let goes_on = |row: &DeliveryRow| row.state == DeliveryState::Leased && LeaseKey::of(row) == key;
-        if self.is_settled_by_sql(old.queue) && !self.rows.live(sequence).is_some_and(goes_on) {
-            self.end_claim(key);
-        }
-    }
-
     /// Whether leases end by time. They do not before everything is taken in that was written beside the owner before it came.
     pub fn set_leases_wait(&mut self, wait: bool) {
         if self.leases_wait == wait {
@@ -534,10 +424,19 @@ impl Core {
         let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
         let left = (self.more_due || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
         let retirement = (!self.topics.is_empty()).then_some(self.retirement.due_at);
-        [wake, deadline, sweep, left, retirement, self.uploads.next_due(), self.jobs.next_due()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            wake,
+            deadline,
+            sweep,
+            left,
+            retirement,
+            self.uploads.next_due(),
+            self.jobs.next_due(),
+            self.alerts.next_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// When a closed environment has to be opened again by itself: as [`Self::next_due`], without what only
@@ -548,10 +447,17 @@ impl Core {
         // Pushes go on by themselves: whoever makes them waits in an environment that is open.
         let at_once = (self.has_fed_topics() || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
         let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
-        [wake, at_once, sweep, self.uploads.next_due(), self.jobs.next_due_when_closed()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            wake,
+            at_once,
+            sweep,
+            self.uploads.next_due(),
+            self.jobs.next_due_when_closed(),
+            self.alerts.next_due(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Commands wait, or do not: how much of what is due the next batches may work off.

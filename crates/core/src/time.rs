@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+const DAY_MILLIS: i64 = 86_400_000;
+
 /// Milliseconds since 1970-01-01T00:00:00Z.
 #[derive(
     Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, serde::Serialize, serde::Deserialize,
@@ -20,6 +22,18 @@ impl Timestamp {
     #[must_use]
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis)
+    }
+
+    /// Returns the number of the UTC day since the epoch.
+    #[must_use]
+    pub const fn day(self) -> i64 {
+        self.0.div_euclid(DAY_MILLIS)
+    }
+
+    /// Returns the next 00:00 UTC.
+    #[must_use]
+    pub const fn next_midnight(self) -> Self {
+        Self((self.day() + 1) * DAY_MILLIS)
     }
 
     /// As milliseconds since the epoch.

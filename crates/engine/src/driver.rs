@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use crossbeam_channel::Sender;
+use millpond_core::alert::AlertDispatch;
 use millpond_store::{StoreError, StoreErrorKind, StoreFactory};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
@@ -46,6 +47,7 @@ pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Whoever pushes, and is told of an environment.
 type Pusher = UnboundedSender<(Box<str>, PushNotice)>;
+type Alerter = UnboundedSender<(Box<str>, AlertDispatch)>;
 
 pub(crate) struct Shared {
     pub(crate) settings: EngineSettings,
@@ -62,6 +64,7 @@ pub(crate) struct Shared {
     claimer: Sender<ReadJob>,
     timer: Timer,
     pushers: Mutex<Vec<Pusher>>,
+    alerter: Mutex<Option<Alerter>>,
     closing: AtomicBool,
 }
 
@@ -86,6 +89,7 @@ impl Shared {
             claimer: pools.claimer.0.clone(),
             timer: Timer::default(),
             pushers: Mutex::default(),
+            alerter: Mutex::default(),
             closing: AtomicBool::new(false),
         });
         pools.spawn(&settings);
@@ -151,6 +155,19 @@ impl Shared {
             let _ = sender.send((name, PushNotice::Triggers));
         }
         receiver
+    }
+
+    pub(crate) fn watch_alerts(&self) -> UnboundedReceiver<(Box<str>, AlertDispatch)> {
+        let (sender, receiver) = unbounded_channel();
+        *lock(&self.alerter) = Some(sender);
+        receiver
+    }
+
+    /// Without a receiver the attempt is dropped, and the core dispatches it again when its lease ends.
+    pub(crate) fn dispatch_alert(&self, environment: &str, dispatch: AlertDispatch) {
+        if let Some(alerter) = &*lock(&self.alerter) {
+            let _ = alerter.send((environment.into(), dispatch));
+        }
     }
 
     pub(crate) fn notify_pushers(&self, environment: &str, notice: PushNotice) {

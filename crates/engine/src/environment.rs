@@ -19,14 +19,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_core::alert::AlertDispatch;
 use millpond_core::command::WaiterId;
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::record::Record;
 use millpond_core::row::MessageContent;
 use millpond_core::time::Timestamp;
 use millpond_core::{
-    ChangeSet, Command, Core, CoreSettings, EventCommand, EventOutcome, JobCommand, JobOutcome, OpenState,
-    Page, QueueReading, RowKey, Scan, ScanTicket, planted,
+    ChangeSet, Command, Core, CoreSettings, EventCommand, EventOutcome, JobOutcome, OpenState, Page,
+    QueueReading, RowKey, Scan, ScanTicket, planted,
 };
 use millpond_store::{Lineage, Opened};
 
@@ -114,6 +115,8 @@ pub enum Action {
     JobAnswer(Ticket, JobOutcome),
     /// Notify push delivery of a change.
     Push(PushNotice),
+    /// Try to deliver an alert. Result: [`millpond_core::alert::AlertCommand::Report`].
+    Alert(AlertDispatch),
 }
 
 /// A command that waits to be applied.
@@ -142,8 +145,7 @@ impl Mail {
             self.request.command(),
             Some(Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_))
         );
-        let fetches =
-            matches!(&self.request, Request::Job(command) if matches!(**command, JobCommand::Fetch(..)));
+        let fetches = matches!(&self.request, Request::Job(command) if command.waits_on().is_some());
         (waits || fetches) && self.ticket == Some(by)
     }
 
@@ -163,7 +165,8 @@ struct InFlight {
     commands: usize,
     answers: Vec<Held>,
     event_answers: Vec<(Ticket, EventOutcome)>,
-    notices: Vec<PushNotice>,
+    /// The pushes and alerts that wait for this commit.
+    notices: Vec<Action>,
 }
 
 /// The state machine of one open environment.
@@ -186,7 +189,7 @@ pub struct Environment {
     next_read: ReadId,
     content_reads: BTreeMap<ReadId, ContentRead>,
     /// What the round has for those who push.
-    push_notices: Vec<PushNotice>,
+    notices: Vec<Action>,
     /// The outcomes of the round's event commands.
     event_answers: Vec<(Ticket, EventOutcome)>,
     pages: VecDeque<(ReadId, ScanTicket, Page)>,
@@ -237,7 +240,7 @@ impl Environment {
             reads: BTreeMap::new(),
             next_read: 0,
             content_reads: BTreeMap::new(),
-            push_notices: Vec::new(),
+            notices: Vec::new(),
             event_answers: Vec::new(),
             pages: VecDeque::new(),
             sweep_pages: VecDeque::new(),
@@ -404,7 +407,7 @@ impl Environment {
         self.begin_claim_reads(actions);
         self.release(done.answers, actions);
         actions.extend(done.event_answers.into_iter().map(event_answer));
-        actions.extend(done.notices.into_iter().map(Action::Push));
+        actions.extend(done.notices);
     }
 
     /// Lets memory go of what is durable and visible to every read under way.

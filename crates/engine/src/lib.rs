@@ -24,6 +24,7 @@ mod settings;
 use std::path::Path;
 use std::sync::Arc;
 
+use millpond_core::alert::AlertDispatch;
 use millpond_core::command::Idempotency;
 use millpond_core::row::MessageContent;
 use millpond_core::time::Timestamp;
@@ -305,6 +306,12 @@ impl Engine {
     #[must_use]
     pub fn watch_pushes(&self) -> UnboundedReceiver<(Box<str>, PushNotice)> {
         self.shared.watch_pushes()
+    }
+
+    /// Returns the alerts to deliver, tagged with their environment. It replaces any earlier receiver.
+    #[must_use]
+    pub fn watch_alerts(&self) -> UnboundedReceiver<(Box<str>, AlertDispatch)> {
+        self.shared.watch_alerts()
     }
 
     /// Writes an online backup to `to`, which must not exist. An empty `environments` selects all.

@@ -2,6 +2,7 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
+//! | [`alerter`], [`mail`] | Delivery of alerts by webhook and SMTP |
 //! | [`call`] | One HTTP request and its outcome |
 //! | [`form`] | The request format |
 //! | [`signature`] | Webhook signatures |
@@ -11,9 +12,10 @@
 //!
 //! The core owns triggers and leases, and decides which message is delivered when.
 //!
-//! Invariant: connections are only opened to addresses on the allow-list.
+//! Invariant: connections are only opened to addresses on the allow-list, and to the operator's mail server.
 #![warn(missing_docs)]
 
+pub mod alerter;
 pub mod call;
 mod circuit;
 mod connect;
@@ -21,6 +23,7 @@ mod delivery;
 mod feed;
 pub mod form;
 mod lane;
+pub mod mail;
 mod patience;
 mod pusher;
 pub mod record;

@@ -44,6 +44,8 @@ pub struct App {
     pub(crate) pushes: Option<Arc<dyn Pushes>>,
     /// Of the default environment; none: it is off.
     pub(crate) runtime_cache: Option<Arc<RuntimeCache>>,
+    /// Whether alerts can have mail recipients.
+    pub(crate) sends_mail: bool,
     pub(crate) shutdown: ShutdownWatch,
     /// Environments of regions, on Vercel's wire.
     pub(crate) vercel_regions: Regions,
@@ -72,6 +74,7 @@ impl App {
             observer,
             pushes: None,
             runtime_cache: None,
+            sends_mail: false,
             shutdown,
             vercel_regions: Regions::new(),
         }
@@ -119,6 +122,13 @@ impl App {
     #[must_use]
     pub fn with_pushes(mut self, pushes: Arc<dyn Pushes>) -> Self {
         self.pushes = Some(pushes);
+        self
+    }
+
+    /// Sets whether alerts accept mail recipients. By default they do not, since nothing would deliver to them.
+    #[must_use]
+    pub fn with_mail(mut self, sends_mail: bool) -> Self {
+        self.sends_mail = sends_mail;
         self
     }
 

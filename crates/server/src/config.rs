@@ -11,6 +11,7 @@ use millpond_api::{Fault, InputError};
 use millpond_core::limits::CHUNK_BYTES;
 use millpond_engine::EngineSettings;
 use millpond_push::AllowList;
+use millpond_push::mail::{MailSettingsError, Mailer};
 pub use millpond_push::target::ALLOWED_DEFAULT;
 
 use crate::connections::{CONNECTIONS, CONNECTIONS_MAX};
@@ -73,6 +74,8 @@ pub struct RawSettings {
     pub push_allow: Vec<String>,
     /// Pushes under way at once.
     pub push_concurrency: usize,
+    /// The URL of the SMTP server for alerts, and the sender's address.
+    pub mail: Option<(Secret, String)>,
     /// Authentication and TLS.
     pub access: RawAccess,
 }
@@ -142,6 +145,7 @@ impl Default for RawSettings {
             vercel_regions: Vec::new(),
             push_allow: ALLOWED_DEFAULT.iter().map(ToString::to_string).collect(),
             push_concurrency: PUSHES,
+            mail: None,
             access: RawAccess::default(),
         }
     }
@@ -202,6 +206,8 @@ pub struct Settings {
     pub push_allow: AllowList,
     /// Pushes under way at once: 1 to [`PUSHES_MAX`].
     pub push_concurrency: usize,
+    /// The SMTP server for alerts.
+    pub mailer: Option<Mailer>,
     /// Authentication and TLS.
     pub access: Access,
 }
@@ -221,6 +227,9 @@ pub enum SettingsError {
     /// Not an address.
     #[error("listen is {0:?}, expected an address and a port like {DEFAULT_LISTEN}")]
     Listen(String),
+    /// A setting for mail.
+    #[error(transparent)]
+    Mail(#[from] MailSettingsError),
     /// An address that others can reach.
     #[error(
         "listen is {0}, which is not a loopback address; without an access key the server only \
@@ -290,6 +299,7 @@ impl RawSettings {
             vercel_regions: check_regions(self.vercel_regions)?,
             push_allow: check_allowed(&self.push_allow)?,
             push_concurrency: check_range("push-concurrency", self.push_concurrency, 1, PUSHES_MAX)?,
+            mailer: self.mail.map(|(url, from)| Mailer::new(&url.0, &from)).transpose()?,
             access,
         })
     }

@@ -1,5 +1,8 @@
 //! Conversion between wire types and core types. It contains no queue logic.
 
+pub(crate) mod alert;
+pub(crate) mod app;
+pub(crate) mod app_input;
 pub(crate) mod job;
 pub(crate) mod job_input;
 pub(crate) mod message;

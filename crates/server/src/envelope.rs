@@ -39,6 +39,7 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Resp
     let mut work = pin!(PHASES.scope(Phases::default(), dispatched));
     let result = work.as_mut().instrument(span.clone()).await;
     let _inside = span.enter();
+    let result = result.map_err(|error| error.with_reset(app.engine.now()));
     let held = result.and_then(|response| app.answers.hold(response, parts.extensions.get()));
     finish(&mut observed, protocol, held.into_response(), work.take_value())
 }

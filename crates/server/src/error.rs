@@ -9,6 +9,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millpond_api::{ErrorCode, InputError, Problem};
+use millpond_core::time::Timestamp;
 use millpond_engine::EngineError;
 
 /// How long a client should wait before it tries an overloaded server again.
@@ -175,6 +176,14 @@ impl ApiError {
         let mut problem = *self.problem;
         problem.instance = request_id.to_owned();
         problem
+    }
+
+    /// Adds the time until the daily cap resets, if that is the error.
+    pub(crate) fn with_reset(self, now: Timestamp) -> Self {
+        if self.code() != ErrorCode::QueueOpsCap {
+            return self;
+        }
+        self.retry_after_ms(now.next_midnight().as_millis().abs_diff(now.as_millis()))
     }
 
     fn retry_after_ms(mut self, milliseconds: u64) -> Self {

@@ -1,5 +1,7 @@
 //! Handlers of the native API, one module per resource or verb. `operations` maps routes to them.
 
+pub(crate) mod alerts;
+pub(crate) mod app;
 pub(crate) mod backups;
 pub(crate) mod cache;
 pub(crate) mod data;
@@ -27,12 +29,17 @@ pub(crate) mod update_queue;
 use axum::body::Body;
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
 use axum::response::Response;
+use bytes::Bytes;
+use millpond_api::job::BODY_BYTES_MAX;
 use millpond_api::limits::QUEUES_PAGE_MAX;
 use millpond_api::page;
 
+use crate::app::App;
 use crate::error::ApiError;
-use crate::extract::Query;
+use crate::extract::{self, Query};
+use crate::idempotency::Key;
 
 /// The content type of answers.
 const JSON: &str = "application/json";
@@ -42,6 +49,15 @@ fn json(body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     response
+}
+
+/// Reads the body of a request that takes neither query parameters nor an idempotency key.
+async fn read_unkeyed(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    if let Some(key) = Key::of(&parts.headers)?.text() {
+        return Err(ApiError::field("idempotency-key", key, "this operation takes no idempotency-key"));
+    }
+    extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await
 }
 
 /// The core answered something that this command never gets.

@@ -38,6 +38,7 @@ macro_rules! handler {
 }
 
 mod access;
+mod app;
 mod cache;
 mod events;
 mod jobs;
@@ -62,6 +63,7 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         topics::all,
         events::all,
         jobs::all,
+        app::all,
         triggers::all,
         cache::all,
         vercel::all,

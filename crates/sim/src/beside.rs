@@ -226,7 +226,7 @@ impl World {
                 Action::Scan(id, scan) => self.io.ask(id, Question::Scan(scan)),
                 Action::External(id, limit) => self.io.ask(id, Question::External(limit)),
                 Action::Answer(ticket, answer) => self.answered(ticket, &answer)?,
-                Action::Push(_) => {}
+                Action::Alert(_) | Action::Push(_) => {}
                 Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
                     return Err(Breach(format!("#{ticket} was not an event command")));
                 }

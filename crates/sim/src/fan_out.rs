@@ -163,7 +163,7 @@ impl World {
             Action::Contents(id, messages) => io.ask(id, Question::Contents(messages)),
             Action::Scan(id, scan) => io.ask(id, Question::Scan(scan)),
             Action::External(id, limit) => io.ask(id, Question::External(limit)),
-            Action::JobAnswer(..) | Action::Push(_) => {}
+            Action::Alert(_) | Action::JobAnswer(..) | Action::Push(_) => {}
             // A repeat may be rejected as already done. One that had no effect fails the final check.
             Action::Answer(ticket, _) => drop(self.unanswered.remove(&ticket)),
             Action::EventAnswer(ticket, outcome) => match (self.unanswered.remove(&ticket), outcome) {

@@ -231,7 +231,7 @@ impl World {
             Action::External(id, limit) => io.ask(id, Question::External(limit)),
             Action::Answer(ticket, answer) => return self.answered(ticket, &answer.outcome),
             Action::JobAnswer(ticket, outcome) => return self.job_answered(ticket, &outcome),
-            Action::EventAnswer(..) | Action::Push(_) => {
+            Action::Alert(_) | Action::EventAnswer(..) | Action::Push(_) => {
                 return Err(Breach(format!("unexpected {action:?}")));
             }
         }

@@ -40,11 +40,11 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
     BODIES.iter().map(|(name, shape)| (*name, shape.schema())).chain(responses).collect()
 }
 
-fn string() -> Value {
+pub(super) fn string() -> Value {
     json!({ "type": "string" })
 }
 
-fn number() -> Value {
+pub(super) fn number() -> Value {
     json!({ "type": "integer" })
 }
 
@@ -52,7 +52,7 @@ fn seconds() -> Value {
     json!({ "type": ["number", "null"] })
 }
 
-fn array(items: Value) -> Value {
+pub(super) fn array(items: Value) -> Value {
     json!({ "type": "array", "items": items })
 }
 
@@ -60,7 +60,7 @@ fn map(members: Value) -> Value {
     json!({ "type": "object", "additionalProperties": members })
 }
 
-fn each(names: &[&'static str], schema: fn() -> Value) -> Fields {
+pub(super) fn each(names: &[&'static str], schema: fn() -> Value) -> Fields {
     names.iter().map(|name| (*name, schema())).collect()
 }
 

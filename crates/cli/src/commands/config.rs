@@ -131,7 +131,7 @@ fn settings(matches: &ArgMatches) -> Vec<Setting> {
         };
         // It may hold a password.
         let values = match name {
-            "database-url" => values.iter().map(|url| without_password(url)).collect(),
+            "database-url" | "smtp-url" => values.iter().map(|url| without_password(url)).collect(),
             _ => values,
         };
         let of_server = serve.is_some_and(|serve| serve.get_arguments().any(|other| other.get_id() == id));

@@ -219,7 +219,7 @@ fn check_topic_spec(spec: &QueueSpec) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn check_name(name: &str) -> Result<(), Rejection> {
+pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
     let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
     let good = (1..=limits::NAME_BYTES_MAX).contains(&name.len())
         && name.bytes().all(allowed)

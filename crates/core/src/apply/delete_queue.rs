@@ -30,6 +30,8 @@ impl Core {
             names_it(&user.row.spec.at_limit).then(|| user.row.name.clone())
         });
         let user = user.or_else(|| self.job_queue_using(&delete.name));
+        let app = self.app.current().filter(|_| self.is_declared(number));
+        let user = user.or_else(|| app.map(|row| format!("app/versions/{}", row.number).into()));
         let trigger =
             self.triggers.iter().find(|row| row.spec.dead_letter_queue.as_ref() == Some(&delete.name));
         let user = user.or_else(|| trigger.map(|row| format!("triggers/{}", row.id).into()));
@@ -67,6 +69,7 @@ impl Core {
         let Some(row) = self.queues.get(&number).map(|queue| queue.row.clone()) else { return };
         self.leave_name(&row);
         self.forget_jobs_of(number, &row.name);
+        self.forget_batches_of(number);
         let Some(queue) = self.queues.get_mut(&number) else { return };
         self.totals.remove(queue.totals());
         queue.row.deleted = true;

@@ -33,11 +33,13 @@ use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobRejection};
 use crate::outcome::Rejection;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
-use transaction::{Halt, Step, Transaction};
+pub(super) use check::check_span;
+use transaction::Transaction;
+pub(super) use transaction::{Halt, Step};
 
 /// The reason a task has not finished.
 #[derive(Debug)]
-enum Unfinished {
+pub(super) enum Unfinished {
     /// It needs these rows.
     Needs(Vec<RowKey>),
     /// It has done its share of this batch.
@@ -55,6 +57,7 @@ impl Core {
         self.run_job_tasks(stamp);
         self.jobs.tasks.resume_watching();
         self.run_job_tasks(stamp);
+        self.run_alerts(stamp);
     }
 
     fn add_timed_job_tasks(&mut self, stamp: &Stamp) {
@@ -103,10 +106,17 @@ impl Core {
             Task::Intake => Ok(()),
             Task::Sample => self.sample_changed(stamp),
             Task::Schedules => self.fire_schedules(stamp),
+            Task::Serve(queue) if self.awaits_batch(queue) => self.serve_batches(queue, stamp),
             Task::Serve(queue) => self.serve_fetches(queue, stamp),
             Task::Sweep => self.sweep_job_entries(stamp),
             Task::Undo => self.undo_job_leases(stamp),
         }
+    }
+
+    /// Returns whether the calls that wait on a queue want batches. Those on one queue are all of one kind.
+    fn awaits_batch(&self, queue: QueueNumber) -> bool {
+        let mut calls = self.jobs.fetches_on(queue).filter_map(|(id, _)| self.jobs.calls.get(&id));
+        calls.next().is_some_and(|(command, _)| command.batch_lease().is_some())
     }
 
     fn run_job_call(&mut self, id: WaiterId, stamp: &Stamp) -> Result<(), Unfinished> {
@@ -133,6 +143,10 @@ impl Core {
             return Err(Halt::Rejected(JobRejection::Unsupported));
         }
         let outcome = match command {
+            JobCommand::Alert(command) => self.dispatch_alert(command, stamp).map(JobOutcome::Alert),
+            JobCommand::App(command) => {
+                return Ok(self.dispatch_app(id, command, stamp)?.map(JobOutcome::App));
+            }
             JobCommand::BlockedKeys(queue, after, limit) => {
                 self.transact(stamp, |own| own.blocked_keys(queue, after.as_deref(), *limit))
             }
@@ -200,7 +214,7 @@ impl Core {
             .ok_or_else(|| Rejection::Unsuited { name: name.into(), wanted: "a job queue" })
     }
 
-    fn name_of(&self, queue: QueueNumber) -> Box<str> {
+    pub(super) fn name_of(&self, queue: QueueNumber) -> Box<str> {
         self.queues.get(&queue).map(|queue| queue.row.name.clone()).unwrap_or_default()
     }
 

@@ -266,7 +266,7 @@ impl Core {
 
     /// Grants what the call asks for, or nothing if that is less than it wants. Expired messages on the way are
     /// removed; when they are more than a batch may do, the queue is looked at again in the next.
-    fn try_grant(&mut self, number: QueueNumber, waiter: &Waiter, stamp: &Stamp) -> Vec<Grant> {
+    pub(super) fn try_grant(&mut self, number: QueueNumber, waiter: &Waiter, stamp: &Stamp) -> Vec<Grant> {
         if self.queues.get(&number).is_some_and(|queue| queue.group().is_some()) {
             return self.try_grant_group(number, waiter, stamp);
         }

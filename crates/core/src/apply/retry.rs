@@ -87,8 +87,11 @@ impl Core {
         let at_limit = queue.row.spec.at_limit.clone();
         let reader = self.reader_of(row.queue);
         let name = self.queues.get(&reader).map(|queue| queue.row.name.clone()).unwrap_or_default();
+        // An app's handler never judged a message that only crashes interrupted, so it is not deleted.
+        let is_unjudged = reason == DeadReason::LeasesLost && self.app.consumer(&name).is_some();
         row.dead_letter = Some(Box::new(DeadLetter { at: stamp.now, reason, queue: name }));
         let rest = match &at_limit {
+            AtLimit::Drop if is_unjudged => Gone::DeadLetterSet,
             AtLimit::Drop => Gone::Drop,
             AtLimit::DeadLetterSet => Gone::DeadLetterSet,
             AtLimit::MoveTo { queue, otherwise } => {

@@ -1,7 +1,7 @@
 //! Sends a batch of messages atomically.
 //!
 //! Validation order: queue, free space, message count, each message, idempotency key, key reuse, key count,
-//! fan-out backlog, quotas.
+//! daily cap, fan-out backlog, quotas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -54,7 +54,7 @@ impl Core {
         held.remove(freed);
         held.add(self.fan_outs.pending());
         let mut more = Totals::default();
-        let mut copies = 0;
+        let (mut copies, mut operations) = (0, 0);
         let mut keys = BTreeSet::new();
         for plan in plans {
             let SendPlan::Fresh { queue, send } = plan else { continue };
@@ -62,6 +62,7 @@ impl Core {
             if send.idempotency.as_ref().is_some_and(|own| !keys.insert((*queue, &own.key))) {
                 continue;
             }
+            operations += if self.is_declared(*queue) { send.messages.len() as u64 } else { 0 };
             for message in &send.messages {
                 let routed = self.subscribed_queues(*queue, &message.content).len() as u64;
                 let bytes = Totals::of_content(&message.content).bytes;
@@ -69,6 +70,7 @@ impl Core {
                 copies += routed;
             }
         }
+        self.check_daily_cap(operations)?;
         self.check_fan_out_backlog(copies)?;
         self.check_room(held, more)
     }

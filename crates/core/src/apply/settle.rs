@@ -22,7 +22,7 @@ use crate::outcome::{Outcome, Rejection, Stale, WhyStale, show_duration};
 use crate::planted;
 use crate::row::{DeliveryRow, DeliveryState, Hold, Role};
 use crate::stamp::Stamp;
-use crate::state::{Beside, Core, Named, QueueState, Totals};
+use crate::state::{Beside, Core, Fate, Named, QueueState, Totals};
 use crate::time::Timestamp;
 
 impl Core {
@@ -292,7 +292,7 @@ impl Core {
 
     /// Leases that ran out a moment ago may be held by an open transaction, which is not known until it is asked for. To claim them is no
     /// loss: nothing else becomes of them.
-    fn know_who_holds<'a>(
+    pub(super) fn know_who_holds<'a>(
         &self,
         leases: impl Iterator<Item = &'a LeaseRef>,
         now: Timestamp,
@@ -324,6 +324,7 @@ impl Core {
     pub(super) fn ack(&mut self, sequence: Sequence, now: Timestamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         self.note_finished(&row, row.order_at, now);
+        self.release_from_batch(sequence, Fate::Acked);
         let reader = self.reader_of(row.queue);
         if let Some(group) = self.queues.get_mut(&reader).and_then(QueueState::group_mut) {
             group.note_ack(&row, now, self.settings.remembered_acks);

@@ -34,6 +34,7 @@ impl Core {
                 self.jobs.tasks.add(Task::Undo);
                 continue;
             }
+            self.note_batch_undone(lease.delivery);
             if self.return_lease(lease.delivery, stamp.now) {
                 undone += 1;
                 if let Some(queue) = self.queues.get_mut(&number) {

@@ -60,7 +60,7 @@ impl Core {
         self.create_queue(&create, stamp)
     }
 
-    fn put_queue(&mut self, number: QueueNumber, row: QueueRow) {
+    pub(super) fn put_queue(&mut self, number: QueueNumber, row: QueueRow) {
         if let Some(queue) = self.queue_mut(number) {
             queue.row = row;
         }
@@ -84,7 +84,7 @@ fn check_job_queue_update(row: &QueueRow, update: &UpdateQueue) -> Result<(), Re
 }
 
 /// The row as it will be, or `None` if it stays as it is.
-fn updated(row: &QueueRow, spec: QueueSpec, annotations: &str, stamp: &Stamp) -> Option<QueueRow> {
+pub(super) fn updated(row: &QueueRow, spec: QueueSpec, annotations: &str, stamp: &Stamp) -> Option<QueueRow> {
     let same_spec = row.spec == spec;
     if same_spec && *row.annotations == *annotations {
         return None;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{JobGroup, JobId, JobOptions, JobState, Policy, Span};
+use crate::alert::AlertCommand;
+use crate::app::{AppCommand, LeaseBatch};
 use crate::id::{LeaseGeneration, Sequence};
 use crate::time::Timestamp;
 
@@ -13,6 +15,10 @@ use crate::time::Timestamp;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum JobCommand {
+    /// A command about alerts. Like apps, they share the tasks that let job commands wait for rows.
+    Alert(AlertCommand),
+    /// A command about the app.
+    App(AppCommand),
     /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
     BlockedKeys(Box<str>, Option<Box<str>>, usize),
     /// Creates a job queue with a policy.
@@ -55,6 +61,21 @@ pub enum JobCommand {
     Update(Box<str>, Box<UpdateJobs>),
     /// Changes a queue's defaults. Existing jobs keep their settings.
     UpdateQueue(Box<str>, JobQueueChange),
+}
+
+impl JobCommand {
+    /// Returns the queue on which it waits, if it leases jobs or a batch.
+    #[must_use]
+    pub fn waits_on(&self) -> Option<&str> {
+        match self {
+            Self::Fetch(queue, _) => Some(queue),
+            _ => self.batch_lease().map(|lease| &*lease.queue),
+        }
+    }
+
+    pub(crate) fn batch_lease(&self) -> Option<&LeaseBatch> {
+        if let Self::App(AppCommand::Lease(lease)) = self { Some(lease) } else { None }
+    }
 }
 
 /// A job command that an application committed from SQL. Jobs that are refused are stored as cancelled.

@@ -17,6 +17,7 @@
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
 //! | `active`, `blocked` | group; none | count | a group's active jobs; the queue's blocked jobs |
 //! | `sample` | time, newest first | sample | statistics |
+//! | `bundle`, `vars` | version | text | the app's versions, under [`QueueNumber::NONE`] |
 
 use std::borrow::Borrow;
 use std::fmt::Display;

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use super::statistics::Sample;
 use super::{JobId, JobQueueRow, JobRow, JobState, Policy, ScheduleRow};
+use crate::alert::AlertOutcome;
+use crate::app::{AppOutcome, BatchMessage};
 use crate::command::LeaseRef;
 use crate::id::Sequence;
 use crate::outcome::{QueueView, Rejection};
@@ -17,6 +19,10 @@ use crate::time::Timestamp;
 pub enum JobOutcome {
     /// The jobs that were changed or deleted, and the cursor of a purge that has more to examine.
     Affected(Vec<JobId>, Option<Sequence>),
+    /// The result of an alert command.
+    Alert(AlertOutcome),
+    /// The result of an app command.
+    App(AppOutcome),
     /// The command has no result.
     Done,
     /// Leased jobs.
@@ -50,10 +56,19 @@ impl JobOutcome {
         if let Self::Fetched(jobs) | Self::Found(jobs, _) = self { jobs } else { &[] }
     }
 
+    /// Returns the messages of the batch that it grants.
+    #[must_use]
+    pub fn batch_messages(&self) -> &[BatchMessage] {
+        if let Self::App(AppOutcome::Leased(_, Some(batch))) = self { &batch.messages } else { &[] }
+    }
+
     /// Returns the leases that it grants.
     #[must_use]
     pub fn leases(&self) -> Vec<LeaseRef> {
-        if let Self::Fetched(jobs) = self { jobs.iter().map(JobView::lease).collect() } else { Vec::new() }
+        match self {
+            Self::Fetched(jobs) => jobs.iter().map(JobView::lease).collect(),
+            _ => self.batch_messages().iter().map(BatchMessage::lease).collect(),
+        }
     }
 }
 
@@ -97,8 +112,7 @@ impl JobView {
     /// Returns its current or last lease.
     #[must_use]
     pub fn lease(&self) -> LeaseRef {
-        let row = &self.delivery;
-        LeaseRef { delivery: row.sequence, message: row.message_id(), generation: row.lease_generation }
+        self.delivery.lease()
     }
 }
 
@@ -222,12 +236,20 @@ pub enum JobWhy {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum JobRejection {
+    /// The batch with this number does not exist or has ended otherwise.
+    BatchStale(u64),
     /// A reason that queue commands share.
     Common(Rejection),
     /// This job conflicts with another.
     Conflict(JobId, Refusal),
+    /// No alert can be raised: none has a recipient, or the day's limit is reached.
+    NoAlert,
+    /// The environment's app has this other name.
+    OtherApp(Box<str>),
     /// The store cannot keep jobs.
     Unsupported,
+    /// No stored version has this number.
+    VersionNotFound(u64),
 }
 
 impl From<Rejection> for JobRejection {

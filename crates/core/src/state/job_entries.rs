@@ -167,12 +167,13 @@ impl JobEntries {
 
     /// Adds the batch's changes to its commit. Returns whether there were any, even if they cancel out.
     pub(crate) fn seal(&mut self, changes: &mut ChangeSet) -> bool {
-        let any = !self.touched.is_empty();
+        let (any, mut new) = (!self.touched.is_empty(), Vec::new());
         for key in std::mem::take(&mut self.touched) {
             let Some(slot) = self.slots.get_mut(&key) else { continue };
             let was_stored = std::mem::replace(&mut slot.stored, slot.value.is_some());
             if let Some(value) = slot.value.clone() {
-                changes.records_put.push(Record::Job(JobEntry { key, value }));
+                let list = if was_stored { &mut changes.records_put } else { &mut new };
+                list.push(Record::Job(JobEntry { key, value }));
                 continue;
             }
             if was_stored {
@@ -180,6 +181,8 @@ impl JobEntries {
             }
             self.deleted.push_back((changes.commit, key));
         }
+        changes.records_new = new.len();
+        changes.records_put.append(&mut new);
         any
     }
 

@@ -133,7 +133,7 @@ impl Core {
 
     pub(crate) fn cancel_fetch(&mut self, id: WaiterId) {
         let Some((command, _)) = self.jobs.calls.get(&id) else { return };
-        let JobCommand::Fetch(name, _) = &**command else { return };
+        let Some(name) = command.waits_on() else { return };
         if let Some(queue) = self.number_of(name) {
             self.jobs.end_fetch(queue, id);
         }

@@ -15,6 +15,10 @@ impl Core {
         self.keeps_records = true;
         for record in records {
             match record {
+                Record::Alert(row) => self.alerts.set(row.number, Some(row)),
+                Record::AlertSettings(settings) => self.alerts.settings = settings,
+                Record::App(row) => self.app.row = row,
+                Record::Batch(row) => self.app.admit_batch(*row),
                 Record::FanOut(_) if planted!(FanOutForgotten) => {}
                 Record::FanOut(row) => self.fan_outs.put(row),
                 Record::DeletedQueue(queue) => {
@@ -26,13 +30,23 @@ impl Core {
                 Record::SampleRetention(span) => self.jobs.statistics.retention = Some(span),
                 Record::Schedule(row) => self.jobs.set_schedule(row.id(), Some(row)),
                 Record::Subscription(row) => self.subscriptions.put(row),
+                Record::Version(row) => _ = self.app.versions.insert(row.number, row),
             }
         }
+        self.app.index_declaration();
+        self.check_all_backlogs();
     }
 
     pub(super) fn seal_records(&self, touched: BTreeSet<RecordKey>, changes: &mut ChangeSet) {
         for key in touched {
             let record = match &key {
+                RecordKey::Alert(number) => self.alerts.rows.get(number).cloned().map(Record::Alert),
+                RecordKey::AlertSettings => Some(Record::AlertSettings(Arc::clone(&self.alerts.settings))),
+                RecordKey::App => Some(Record::App(self.app.row.clone())),
+                RecordKey::Batch(queue, number) => {
+                    self.app.batches.get(&(*queue, *number)).cloned().map(Box::new).map(Record::Batch)
+                }
+                RecordKey::Version(number) => self.app.versions.get(number).cloned().map(Record::Version),
                 RecordKey::FanOut(entered) => self.fan_outs.get(*entered).cloned().map(Record::FanOut),
                 RecordKey::DeletedQueue(queue) => {
                     self.jobs.deleted_queues.get(queue).copied().map(Record::DeletedQueue)

@@ -117,6 +117,7 @@ impl Core {
             if std::mem::take(&mut queue.counters_touched) {
                 changes.counters.push(queue.counters);
                 self.jobs.statistics.note_changed(number, self.environment.stamp);
+                self.alerts.note_changed(number, self.environment.stamp);
             }
             changes.low_water.extend(queue.moved_marks(pace));
             if let Some(log) = queue.log_mut() {

@@ -226,6 +226,7 @@ impl Slot {
                     shared.write(self, WriteJob { slot, opening, work });
                 }
                 Action::Push(notice) => shared.notify_pushers(&self.name, notice),
+                Action::Alert(dispatch) => shared.dispatch_alert(&self.name, dispatch),
                 Action::Contents(id, messages) => read(ReadWork::Contents(id, messages)),
                 Action::Rows(id, keys) => read(ReadWork::Rows(id, keys)),
                 Action::External(id, limit) => read(ReadWork::External(id, limit)),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millpond_core::app::{AppOutcome, BatchMessage};
 use millpond_core::id::Sequence;
 use millpond_core::outcome::Rejection;
 use millpond_core::row::MessageContent;
@@ -47,7 +48,10 @@ pub(crate) struct Held {
 fn carried(reply: &Reply) -> Vec<Sequence> {
     let outcome = match reply {
         Reply::Queue(outcome) => outcome,
-        Reply::Job(outcome) => return outcome.jobs().iter().map(|job| job.delivery.message).collect(),
+        Reply::Job(outcome) => {
+            let batch = outcome.batch_messages().iter().map(|own| own.delivery.message);
+            return outcome.jobs().iter().map(|job| job.delivery.message).chain(batch).collect();
+        }
     };
     match outcome {
         Outcome::Browsed(page) if page.contents => page.deliveries.iter().map(|row| row.sequence).collect(),
@@ -141,22 +145,31 @@ impl Environment {
         actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents }));
     }
 
-    /// Adds contents to jobs. A fetched job without one is returned to its queue: it is a copy whose commit the read
-    /// preceded, or it has been deleted.
+    /// Adds contents to jobs and batches. One that is leased without its content is returned to its queue: it is a
+    /// copy whose commit the read preceded, or it has been deleted.
     fn fill_jobs(
         &mut self,
         mut outcome: JobOutcome,
         contents: Vec<Option<Arc<MessageContent>>>,
     ) -> JobOutcome {
+        let mut lost = Vec::new();
         if let JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _) = &mut outcome {
             jobs.iter_mut().zip(contents).for_each(|(job, content)| job.content = content);
+        } else if let JobOutcome::App(AppOutcome::Leased(_, leased)) = &mut outcome
+            && let Some(batch) = leased
+        {
+            batch.messages.iter_mut().zip(contents).for_each(|(own, content)| own.content = content);
+            if let Some(batch) =
+                leased.take_if(|batch| batch.messages.iter().any(|own| own.content.is_none()))
+            {
+                lost.extend(batch.messages.iter().map(BatchMessage::lease));
+            }
         }
         if let JobOutcome::Fetched(jobs) = &mut outcome {
-            let lost: Vec<_> =
-                jobs.extract_if(.., |job| job.content.is_none()).map(|job| job.lease()).collect();
-            if !lost.is_empty() {
-                self.notify(Command::Undo(lost));
-            }
+            lost.extend(jobs.extract_if(.., |job| job.content.is_none()).map(|job| job.lease()));
+        }
+        if !lost.is_empty() {
+            self.notify(Command::Undo(lost));
         }
         outcome
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millpond_core::app::AppCommand;
 use millpond_core::command::WaiterId;
 use millpond_core::job::{JobAction, JobTarget, NewJob, Span};
 use millpond_core::{JobCommand, JobOutcome, RowKey, Stamp};
@@ -37,6 +38,7 @@ impl Environment {
 
     pub(super) fn run_jobs(&mut self, stamp: &Stamp, answers: &mut Vec<Wanted>, actions: &mut Vec<Action>) {
         self.core.run_jobs(stamp);
+        self.notices.extend(self.core.take_alert_dispatches().into_iter().map(Action::Alert));
         for (WaiterId(ticket), outcome) in self.core.take_job_outcomes() {
             let Some(mail) = self.job_calls.remove(&ticket) else { continue };
             if !may_miss(&mail, &outcome) || self.intake.look_for(mail, stamp.now).is_some() {
@@ -70,7 +72,8 @@ pub(super) fn follows_intake(command: &JobCommand) -> bool {
         JobCommand::Settle(_, settle) => {
             settle.action != JobAction::Complete && !settle.jobs.iter().all(JobTarget::is_fenced)
         }
-        JobCommand::CreateQueue(..) | JobCommand::Fetch(..) => false,
+        JobCommand::App(command) => *command == AppCommand::Get,
+        JobCommand::Alert(_) | JobCommand::CreateQueue(..) | JobCommand::Fetch(..) => false,
         _ => true,
     }
 }
@@ -80,6 +83,7 @@ pub(super) fn job_command_bytes(command: &JobCommand) -> usize {
     let text = |text: &Option<Box<str>>| text.as_deref().map_or(0, str::len);
     let job = |job: &NewJob| JOB_BYTES + text(&job.data);
     match command {
+        JobCommand::App(AppCommand::Deploy(deploy)) => deploy.bundle.len(),
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
         JobCommand::Publish(_, new) => job(new),
         JobCommand::Send(_, jobs) => jobs.iter().map(job).sum(),

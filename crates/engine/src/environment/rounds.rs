@@ -191,11 +191,11 @@ impl Environment {
             let (waiter, outcome) = match effect {
                 Effect::Answered { waiter, outcome } => (waiter, outcome),
                 Effect::TriggersChanged => {
-                    self.push_notices.push(PushNotice::Triggers);
+                    self.notices.push(Action::Push(PushNotice::Triggers));
                     continue;
                 }
                 Effect::TopicMade { topic } => {
-                    self.push_notices.push(PushNotice::Topic(topic));
+                    self.notices.push(Action::Push(PushNotice::Topic(topic)));
                     continue;
                 }
             };
@@ -231,7 +231,7 @@ impl Environment {
             self.keep_contents(changes);
         }
         let answers = self.attach_contents(answers, actions);
-        let notices = std::mem::take(&mut self.push_notices);
+        let notices = std::mem::take(&mut self.notices);
         let event_answers = std::mem::take(&mut self.event_answers);
         match changes {
             Some(changes) if planted!(AnswerBeforeCommit) => {
@@ -266,7 +266,7 @@ impl Environment {
                 None => {
                     self.release(answers, actions);
                     actions.extend(event_answers.into_iter().map(event_answer));
-                    actions.extend(notices.into_iter().map(Action::Push));
+                    actions.extend(notices);
                 }
             },
         }

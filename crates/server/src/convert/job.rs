@@ -30,11 +30,11 @@ impl Object {
         self.raw(name, &value.into().to_string())
     }
 
-    fn some(self, name: &str, value: Option<impl Into<Value>>) -> Self {
+    pub(super) fn some(self, name: &str, value: Option<impl Into<Value>>) -> Self {
         if let Some(value) = value { self.put(name, value) } else { self }
     }
 
-    fn some_raw(self, name: &str, json: Option<&str>) -> Self {
+    pub(super) fn some_raw(self, name: &str, json: Option<&str>) -> Self {
         if let Some(json) = json { self.raw(name, json) } else { self }
     }
 
@@ -53,11 +53,11 @@ impl Object {
     }
 }
 
-fn at(time: Timestamp) -> String {
+pub(super) fn at(time: Timestamp) -> String {
     time::render(time.as_millis())
 }
 
-fn span(span: Span) -> String {
+pub(super) fn span(span: Span) -> String {
     duration::render(span.duration())
 }
 

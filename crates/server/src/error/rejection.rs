@@ -4,6 +4,7 @@
 
 use millpond_api::name::{Kind, check_id};
 use millpond_api::{ErrorCode, time};
+use millpond_core::app::limits::DAILY_OPERATIONS;
 use millpond_core::command::TriggersOf;
 use millpond_core::outcome::DeadLetterProblem;
 use millpond_core::time::Timestamp;
@@ -124,6 +125,21 @@ impl From<JobRejection> for ApiError {
                     format!("job {id} conflicts with job {} ({})", refusal.existing, refusal.reason.word());
                 Self::new(ErrorCode::JobConflict, detail)
             }
+            JobRejection::BatchStale(number) => {
+                Self::new(ErrorCode::LeaseStale, format!("batch {number} is no longer held"))
+            }
+            JobRejection::NoAlert => {
+                let detail = "alerts have no recipient or webhook, or today's limit of 1,000 is reached";
+                Self::new(ErrorCode::InvalidState, detail)
+            }
+            JobRejection::OtherApp(name) => {
+                let detail =
+                    format!("the environment runs the app {name:?}; use another environment, or replace it");
+                Self::new(ErrorCode::InvalidState, detail).about("name")
+            }
+            JobRejection::VersionNotFound(number) => {
+                Self::new(ErrorCode::VersionNotFound, format!("version {number} does not exist"))
+            }
             other => Self::internal(format!("job command rejected: {other:?}")),
         }
     }
@@ -177,8 +193,11 @@ fn dead_letter_queue_invalid(name: &str, problem: DeadLetterProblem) -> ApiError
     ApiError::field(field, name, format!("{field} is {name}, {why}"))
 }
 
-/// Whose dead letters go to a queue: another queue's, or a trigger's.
+/// Describes what still refers to a queue or topic.
 fn in_use(by: &str) -> String {
+    if let Some(version) = by.strip_prefix("app/versions/") {
+        return format!("version {version} of the app declares it; use force to delete it anyway");
+    }
     if let Some(id) = by.strip_prefix("subscriptions/") {
         return format!("the topic has subscriptions, such as {id}; use force to delete them with it");
     }
@@ -214,6 +233,12 @@ fn out_of_range(field: &'static str, value: String, limit: String) -> ApiError {
 }
 
 fn queue_limit(what: &str, limit: usize) -> ApiError {
+    if what == DAILY_OPERATIONS {
+        let detail = format!(
+            "this send would exceed the cap of {limit} operations per day, which resets at 00:00 UTC"
+        );
+        return ApiError::limited(ErrorCode::QueueOpsCap, detail, limit);
+    }
     let of = if matches!(what, "groups" | "partitions") { "topic" } else { "environment" };
     let detail = format!("the {of} has {limit} {what}, which is the limit");
     ApiError::limited(ErrorCode::QueueLimit, detail, limit)

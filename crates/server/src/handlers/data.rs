@@ -33,6 +33,8 @@ use crate::stream::DataStream;
 
 /// Names the reader's lease.
 const LEASE_GENERATION: &str = "millpond-lease-generation";
+/// The same, in the `data_url` of a batch's message.
+const IN_QUERY: &str = "lease_generation";
 
 pub(crate) async fn get(
     app: &App,
@@ -40,8 +42,13 @@ pub(crate) async fn get(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    Query::of(&parts.uri, &[])?;
-    let generation = lease_generation(&parts.headers)?;
+    let query = Query::of(&parts.uri, if path.kind == Kind::Queue { &[IN_QUERY] } else { &[] })?;
+    let in_query = query.text(IN_QUERY).map(|text| {
+        let invalid =
+            |_| ApiError::field(IN_QUERY, text, format!("{IN_QUERY} is {text}, expected an integer"));
+        text.parse().map(LeaseGeneration).map_err(invalid)
+    });
+    let generation = lease_generation(&parts.headers)?.or(in_query.transpose()?);
     // A topic's message is there for every group, whoever else holds it.
     let generation = generation.filter(|_| path.kind == Kind::Queue);
     if generation.is_none() && path.kind == Kind::Queue {

@@ -171,7 +171,7 @@ pub(super) async fn changed(app: &App, environment: &Environment) {
     }
 }
 
-fn check_target(app: &App, target: &str) -> Result<(), TargetRefusal> {
+pub(super) fn check_target(app: &App, target: &str) -> Result<(), TargetRefusal> {
     pushes::check_form(target)?;
     app.pushes.as_ref().map_or(Ok(()), |pushes| pushes.check_target(target))
 }
@@ -183,7 +183,10 @@ fn path_of(put: &PutTriggers, at: usize, field: &str) -> String {
 
 fn target_refused(put: &PutTriggers, at: usize, refusal: TargetRefusal) -> ApiError {
     let target = put.triggers.get(at).map(|trigger| &*trigger.target).unwrap_or_default();
-    let field = path_of(put, at, "target");
+    url_refused(&path_of(put, at, "target"), target, refusal)
+}
+
+pub(super) fn url_refused(field: &str, target: &str, refusal: TargetRefusal) -> ApiError {
     let (code, detail) = match refusal {
         TargetRefusal::Malformed(expected) => (ErrorCode::InvalidField, format!("expected {expected}")),
         TargetRefusal::NotAllowed(why) => (ErrorCode::TargetNotAllowed, why),

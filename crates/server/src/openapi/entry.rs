@@ -205,6 +205,7 @@ fn path_parameters(path: &str) -> Vec<Value> {
             | "trigger" => topic_id(),
             "key" => text(1..=VERCEL_CACHE_KEY_BYTES_MAX),
             "message" => text(1..=MESSAGE_ID_BYTES_MAX),
+            "batch" | "version" => json!({ "type": "integer", "minimum": 1 }),
             "job" => millpond_api::schema::uuid(),
             "job_queue" | "queue" => millpond_api::schema::job_queue_id(),
             _ => id(),
@@ -224,7 +225,7 @@ fn by_status(codes: &BTreeSet<ErrorCode>) -> BTreeMap<u16, Vec<ErrorCode>> {
 
 fn error_response(codes: &[ErrorCode]) -> Value {
     let mut headers = vec!["Millpond-Request-Id"];
-    if codes.iter().any(|code| code.retryable()) {
+    if codes.iter().any(|code| code.retryable() || *code == ErrorCode::QueueOpsCap) {
         headers.push("Retry-After");
     }
     if codes.contains(&ErrorCode::MethodNotAllowed) {

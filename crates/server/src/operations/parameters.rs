@@ -104,6 +104,6 @@ impl Operation {
             .header("ce-source", attribute(), "The event source, in binary mode.")
             .header("ce-type", attribute(), "The event type. Other attributes are also `ce-` headers.")
             .bodies(&bodies, true)
-            .codes(&[ByteLimit, MessageLimit, MissingField])
+            .codes(&[ByteLimit, MessageLimit, MissingField, QueueOpsCap])
     }
 }

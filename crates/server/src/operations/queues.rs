@@ -200,7 +200,7 @@ fn settlement() -> Vec<Operation> {
         .keyed()
         .body("SettleInput")
         .returns("Settled")
-        .codes(&[ByteLimit, LeaseStale, MessageLimit])
+        .codes(&[ByteLimit, LeaseStale, MessageLimit, QueueOpsCap])
         // From sends to topics.
         .codes(&[PartitionNotFound, QueueLimit, TopicNotFound]),
     ]
@@ -260,6 +260,11 @@ fn inspection() -> Vec<Operation> {
             "Millpond-Lease-Generation",
             json!({ "type": "integer", "minimum": 0 }),
             "The generation of the caller's lease. Required while the message is leased.",
+        )
+        .query(
+            "lease_generation",
+            json!({ "type": "integer", "minimum": 0 }),
+            "An alternative to the header.",
         )
         .returns_bytes()
         .codes(&[InvalidState, LeaseStale, MessageNotFound]),

@@ -299,7 +299,15 @@ fn settlement() -> Vec<Operation> {
         .keyed()
         .body("GroupSettleInput")
         .returns("GroupSettled")
-        .codes(&[BeyondExpiry, ByteLimit, LeaseStale, MessageLimit, PartitionNotFound, QueueLimit])
+        .codes(&[
+            BeyondExpiry,
+            ByteLimit,
+            LeaseStale,
+            MessageLimit,
+            PartitionNotFound,
+            QueueLimit,
+            QueueOpsCap,
+        ])
         .codes(&[GroupNotFound, QueueNotFound, TopicNotFound]),
     ]
 }

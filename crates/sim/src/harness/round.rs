@@ -32,6 +32,7 @@ impl World {
                 Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
                     return Err(crate::auditor::Breach(format!("#{ticket} was not an event command")));
                 }
+                Action::Alert(alert) => return Err(crate::auditor::Breach(format!("unexpected {alert:?}"))),
                 Action::Push(notice) => {
                     self.trace.note(|| format!("push: {notice:?}"));
                     self.coverage.notice(&notice);

@@ -219,6 +219,9 @@ impl Environment {
         for key in &changes.records_removed {
             self.records.remove(key);
         }
+        for new in changes.records_put.iter().rev().take(changes.records_new).map(|record| record.key()) {
+            assert!(!self.records.contains_key(&new), "the new record {new:?} is already stored");
+        }
         self.records.extend(changes.records_put.iter().map(|record| (record.key(), record.clone())));
         self.low_water.extend(changes.low_water.iter().map(|mark| (mark.order, mark.after)));
         for copy in &changes.copies {

@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use millpond_core::alert::{AlertRow, AlertSettings};
+use millpond_core::app::{AppRow, BatchRow, VersionRow};
 use millpond_core::event::{SubscriptionSpec, SubscriptionView};
 use millpond_core::id::{QueueNumber, Sequence, Uid};
 use millpond_core::job::statistics::Sample;
@@ -20,6 +22,10 @@ use super::adapters::{Always, Hex, Millis, StoredQueueNumber, StoredSequence};
 #[must_use]
 pub fn record_key_to_text(key: &RecordKey) -> String {
     match key {
+        RecordKey::Alert(number) => format!("alert/{number:016x}"),
+        RecordKey::AlertSettings => "alert_settings".to_owned(),
+        RecordKey::App => "app".to_owned(),
+        RecordKey::Batch(queue, number) => format!("batch/{:08x}/{number:016x}", queue.0),
         RecordKey::DeletedQueue(queue) => format!("deleted_queue/{:08x}", queue.0),
         RecordKey::FanOut(entered) => format!("fan_out/{:020}", entered.0),
         RecordKey::Job(key) => ["job/", &key.0].concat(),
@@ -27,6 +33,7 @@ pub fn record_key_to_text(key: &RecordKey) -> String {
         RecordKey::SampleRetention => "sample_retention".to_owned(),
         RecordKey::Schedule(id) => format!("schedule/{id}"),
         RecordKey::Subscription(id) => format!("subscription/{id}"),
+        RecordKey::Version(number) => format!("version/{number:016x}"),
     }
 }
 
@@ -41,6 +48,10 @@ pub fn job_range_to_text(range: &JobRange) -> (String, String, i64) {
 #[must_use]
 pub fn record_to_text(record: &Record) -> String {
     let stored = match record {
+        Record::Alert(row) => StoredRecord::Alert(Cow::Borrowed(row)),
+        Record::AlertSettings(row) => StoredRecord::AlertSettings(Cow::Borrowed(row)),
+        Record::App(row) => StoredRecord::App(Cow::Borrowed(row)),
+        Record::Batch(row) => StoredRecord::Batch(Cow::Borrowed(row)),
         Record::DeletedQueue(queue) => StoredRecord::DeletedQueue(*queue),
         Record::FanOut(row) => StoredRecord::FanOut(row.clone()),
         Record::Job(JobEntry { key, value }) => {
@@ -50,6 +61,7 @@ pub fn record_to_text(record: &Record) -> String {
         Record::SampleRetention(span) => StoredRecord::SampleRetention(*span),
         Record::Schedule(row) => StoredRecord::Schedule(Box::new(ScheduleRow::clone(row))),
         Record::Subscription(row) => StoredRecord::Subscription(Arc::clone(row)),
+        Record::Version(row) => StoredRecord::Version(Cow::Borrowed(row)),
     };
     serde_json::to_string(&stored).expect("all keys are strings")
 }
@@ -58,6 +70,10 @@ pub fn record_to_text(record: &Record) -> String {
 #[must_use]
 pub fn record_from_text(text: &str) -> Option<Record> {
     Some(match serde_json::from_str(text).ok()? {
+        StoredRecord::Alert(row) => Record::Alert(Arc::new(row.into_owned())),
+        StoredRecord::AlertSettings(row) => Record::AlertSettings(Arc::new(row.into_owned())),
+        StoredRecord::App(row) => Record::App(row.into_owned()),
+        StoredRecord::Batch(row) => Record::Batch(Box::new(row.into_owned())),
         StoredRecord::DeletedQueue(queue) => Record::DeletedQueue(queue),
         StoredRecord::FanOut(row) => Record::FanOut(row),
         StoredRecord::Job(key, value) => {
@@ -67,6 +83,7 @@ pub fn record_from_text(text: &str) -> Option<Record> {
         StoredRecord::SampleRetention(span) => Record::SampleRetention(span),
         StoredRecord::Schedule(row) => Record::Schedule(row.into()),
         StoredRecord::Subscription(row) => Record::Subscription(row),
+        StoredRecord::Version(row) => Record::Version(Arc::new(row.into_owned())),
     })
 }
 
@@ -85,6 +102,10 @@ pub fn external_job_from_json(json: &[u8]) -> Option<millpond_core::job::Externa
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum StoredRecord<'a> {
+    Alert(Cow<'a, AlertRow>),
+    AlertSettings(Cow<'a, AlertSettings>),
+    App(Cow<'a, AppRow>),
+    Batch(Cow<'a, BatchRow>),
     DeletedQueue(QueueNumber),
     FanOut(#[serde(with = "StoredFanOut")] FanOutRow),
     Job(Cow<'a, str>, StoredValue<'a>),
@@ -92,6 +113,7 @@ enum StoredRecord<'a> {
     SampleRetention(Span),
     Schedule(Box<ScheduleRow>),
     Subscription(#[serde(with = "StoredSubscription")] Arc<SubscriptionRow>),
+    Version(Cow<'a, VersionRow>),
 }
 
 #[derive(Serialize, Deserialize)]

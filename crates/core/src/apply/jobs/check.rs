@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 
 const SECOND: Span = Span::seconds(1);
 
-pub(super) fn check_span(
+pub(in crate::apply) fn check_span(
     field: &'static str,
     value: Option<Span>,
     low: Span,

@@ -80,7 +80,7 @@ impl Core {
     }
 
     /// Returns the queues and groups whose counts include those of a part.
-    fn sampled_with(&self, part: QueueNumber) -> Vec<QueueNumber> {
+    pub(in crate::apply) fn sampled_with(&self, part: QueueNumber) -> Vec<QueueNumber> {
         let topic = match self.queues.get(&part).map(|queue| queue.row.role) {
             Some(Role::Topic) => part,
             Some(Role::Partition { topic }) => topic,
@@ -91,7 +91,7 @@ impl Core {
     }
 
     /// Waits until the head of each queue's ready index is cached, which gives the age of its oldest message.
-    pub(super) fn await_ready_heads(&mut self, queues: &[QueueNumber]) -> Step<()> {
+    pub(in crate::apply) fn await_ready_heads(&mut self, queues: &[QueueNumber]) -> Step<()> {
         let is_unread = |queue: &QueueState| queue.ready.len() == 0 && !queue.ready.is_complete();
         let unread: Vec<_> =
             queues.iter().filter(|queue| self.queues.get(queue).is_some_and(is_unread)).collect();

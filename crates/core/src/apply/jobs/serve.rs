@@ -21,16 +21,27 @@ impl Core {
     pub(super) fn begin_fetch(&mut self, id: WaiterId, name: &str, fetch: &Fetch, stamp: &Stamp) -> Step<()> {
         let queue = self.job_queue(name)?.queue;
         check_fetch(fetch)?;
-        let limit = self.settings.waiters;
-        if fetch.wait > Span::ZERO && self.polls_waiting() + self.jobs.fetches.len() >= limit {
-            return Err(Rejection::WaiterLimit { limit }.into());
-        }
+        self.join_fetches(id, queue, fetch.wait, stamp)?;
         if fetch.settled_by_sql {
             self.allow_settle(name, stamp.now);
         }
+        Ok(())
+    }
+
+    pub(in crate::apply) fn join_fetches(
+        &mut self,
+        id: WaiterId,
+        queue: QueueNumber,
+        wait: Span,
+        stamp: &Stamp,
+    ) -> Step<()> {
+        let limit = self.settings.waiters;
+        if wait > Span::ZERO && self.polls_waiting() + self.jobs.fetches.len() >= limit {
+            return Err(Rejection::WaiterLimit { limit }.into());
+        }
         self.seen(queue, stamp);
         self.polled(queue, stamp.now);
-        let deadline = stamp.now.plus(fetch.wait.duration());
+        let deadline = stamp.now.plus(wait.duration());
         self.jobs.fetches.insert((queue, id), deadline);
         self.jobs.deadlines.insert((deadline, queue, id));
         self.jobs.stir(queue);
@@ -73,13 +84,13 @@ impl Core {
         Ok(())
     }
 
-    fn answer_fetch(&mut self, queue: QueueNumber, id: WaiterId, outcome: JobOutcome) {
+    pub(in crate::apply) fn answer_fetch(&mut self, queue: QueueNumber, id: WaiterId, outcome: JobOutcome) {
         self.jobs.end_fetch(queue, id);
         self.jobs.answer(id, outcome);
     }
 
     /// Returns whether timed work that is already due may still change the queue. Finishing it stirs the queue.
-    pub(super) fn has_due_jobs(&mut self, number: QueueNumber, now: Timestamp) -> bool {
+    pub(in crate::apply) fn has_due_jobs(&mut self, number: QueueNumber, now: Timestamp) -> bool {
         self.refill_due(number);
         let Some(queue) = self.queues.get(&number) else { return false };
         let unread =

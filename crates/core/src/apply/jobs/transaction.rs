@@ -5,6 +5,7 @@ use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
 use super::Unfinished;
+use crate::apply::Stop;
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::id::{QueueNumber, Sequence};
 use crate::job::{JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRejection, JobRow, JobState, JobValue};
@@ -16,7 +17,7 @@ use crate::time::Timestamp;
 
 /// The reason a transaction stopped.
 #[derive(Debug)]
-pub(super) enum Halt {
+pub(in crate::apply) enum Halt {
     Rejected(JobRejection),
     Unfinished(Unfinished),
 }
@@ -30,7 +31,16 @@ impl From<Rejection> for Halt {
     }
 }
 
-pub(super) type Step<T> = Result<T, Halt>;
+impl From<Stop> for Halt {
+    fn from(stop: Stop) -> Self {
+        match stop {
+            Stop::Needs(rows) => Self::Unfinished(Unfinished::Needs(rows)),
+            Stop::Rejected(rejection) => rejection.into(),
+        }
+    }
+}
+
+pub(in crate::apply) type Step<T> = Result<T, Halt>;
 
 /// The fewest entries that a read of a range asks for.
 const READ_AHEAD: usize = 32;

@@ -1,0 +1,15 @@
+//! Apps: Workers-style projects whose code and queues are deployed together, and whose consumers receive batches.
+//!
+//! An environment has at most one app. Its queues are plain queues. These types can all grow: start from
+//! `default()`, then set the public fields. The JSON of the rows is stored.
+
+mod batch;
+mod command;
+pub mod limits;
+mod version;
+
+pub use batch::{BatchMessage, BatchOutcome, BatchRow, BatchView, LeasedBatch};
+pub use command::{
+    AppCommand, AppOutcome, AppQueueView, AppView, AppWhy, Deploy, LeaseBatch, SettleBatch, VersionView,
+};
+pub use version::{AppRow, Consumer, Declaration, Producer, VersionRow};
