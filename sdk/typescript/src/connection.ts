@@ -39,7 +39,7 @@ export interface DatabaseConfig {
 }
 
 export interface ConnectOptions {
-  /** Address of a running server. Default: `MILLPOND_URL`. Takes precedence over `database` and `dataDir`. */
+  /** A running server's URL or `unix:PATH`. Default: `MILLPOND_URL`. Takes precedence over `database` and `dataDir`. */
   url?: string
   /** Access key. Default: `MILLPOND_API_KEY`. */
   apiKey?: string
@@ -69,6 +69,10 @@ export interface RequestOptions {
   /** Whether to repeat the call when its outcome is unknown. Default: only for GET or with `idempotencyKey`. */
   idempotent?: boolean
   idempotencyKey?: string
+  /** Whether to retry transient failures. Default: true. */
+  retry?: boolean
+  /** Resolves with the response body as a `Buffer`, unparsed. */
+  raw?: boolean
 }
 
 /** An idle connection does not keep the process alive. */
@@ -78,14 +82,19 @@ export interface Connection {
   readonly attached: boolean
   /** Sends a request to a path below the environment. Retries transient failures for 30 s. */
   request<T>(method: Method, path: string, options?: RequestOptions): Promise<T>
+  /** Returns the payload at a message's `data_url`. */
+  download(dataUrl: string, signal?: AbortSignal): Promise<Buffer>
   /** Creates the environment unless it exists. */
   ensureEnvironment(): Promise<void>
   /** Fails the calls in flight, and stops the attached server if this process runs it and no longer uses it. */
   close(): Promise<void>
 }
 
-/** Connects to the server that the options select. A failure never selects another server. */
-export async function connect(options: ConnectOptions = {}): Promise<Connection> {
+/**
+ * Connects to the server that the options select. A failure never selects another server. `ca` holds further
+ * certificate authorities to trust, as PEM.
+ */
+export async function connect(options: ConnectOptions = {}, ca?: string): Promise<Connection> {
   const { environment } = options
   if (environment !== undefined && !ENVIRONMENT.test(environment)) {
     throw invalidField('environment', environment, 'orgs/ORG/projects/PROJECT/envs/ENV')
@@ -111,9 +120,11 @@ export async function connect(options: ConnectOptions = {}): Promise<Connection>
       attachment
     )
   }
-  const { origin, pathname } = parseUrl(url ?? DEFAULT_URL)
+  const socketPath = /^unix:(.+)$/s.exec(url ?? '')?.[1]
+  const { origin, pathname } = parseUrl(socketPath ? 'http://localhost' : (url ?? DEFAULT_URL))
   const base = pathname.replace(/\/+$/, '')
-  const transport = new Transport(origin)
+  const socket = socketPath ? { socketPath, failure: undefined, recheck() {} } : undefined
+  const transport = new Transport(origin, socket, ca)
   try {
     await transport.send({ method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined })
   } catch (cause) {
@@ -128,7 +139,7 @@ function parseUrl(text: string): URL {
   const url = URL.canParse(text) ? new URL(text) : undefined
   if (url && /^https?:$/.test(url.protocol) && !url.username && !url.password && !url.search) return url
   // The value is left out because a connection string passed by mistake contains a password.
-  const message = 'url must be an http:// or https:// address without credentials or a query'
+  const message = 'url must be an http:// or https:// address without credentials or a query, or unix:PATH'
   throw new MillpondError('invalid_field', message, { field: 'url' })
 }
 
@@ -137,6 +148,7 @@ class HttpConnection implements Connection {
   readonly attached: boolean
   readonly #attachment: Attachment | undefined
   readonly #transport: Transport
+  readonly #base: string
   readonly #root: string
   readonly #prefix: string
   readonly #headers: Record<string, string>
@@ -154,6 +166,7 @@ class HttpConnection implements Connection {
     this.attached = attachment !== undefined
     this.#attachment = attachment
     this.#transport = transport
+    this.#base = base
     this.#root = `${base}/v1`
     this.#prefix = environment === undefined ? this.#root : `${this.#root}/${environment}`
     this.#headers = apiKey === undefined ? {} : { authorization: `Bearer ${apiKey}` }
@@ -162,6 +175,10 @@ class HttpConnection implements Connection {
 
   request<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
     return this.#call(method, this.#prefix + path, options)
+  }
+
+  download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {
+    return this.#call('GET', this.#base + dataUrl, { raw: true, signal })
   }
 
   async ensureEnvironment(): Promise<void> {
@@ -194,14 +211,15 @@ class HttpConnection implements Connection {
       signal?.throwIfAborted()
       if (this.#closing) throw closed(uncertain)
       try {
-        return decode(await this.#transport.send(request, signal)) as T
+        const response = await this.#transport.send(request, signal)
+        return (options.raw && response.status < 300 ? response.body : decode(response)) as T
       } catch (error) {
         signal?.throwIfAborted()
         if (!(error instanceof MillpondError)) throw error
         uncertain ||= error.effect === 'unknown'
         if (this.#closing) throw closed(uncertain)
         deadline ??= performance.now() + RETRY_FOR_MS
-        const transient = error.retryable && TRANSIENT.has(error.code)
+        const transient = options.retry !== false && error.retryable && TRANSIENT.has(error.code)
         if (!transient || (uncertain && !idempotent) || performance.now() >= deadline) {
           // An earlier attempt may have been applied even if the last one was not.
           throw uncertain ? Object.assign(error, { effect: 'unknown' }) : error
@@ -228,7 +246,9 @@ function queryString(query: RequestOptions['query']): string {
 }
 
 /** Returns the body of a successful response, and throws the error of any other. */
-function decode({ status, text }: Response): unknown {
+function decode(response: Response): unknown {
+  const { status } = response
+  const text = response.body.toString()
   let body: unknown
   try {
     body = status === 204 ? {} : JSON.parse(text)

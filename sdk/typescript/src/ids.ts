@@ -1,4 +1,4 @@
-/** Job IDs. Ascending IDs keep the server's index inserts at the end of the index. */
+/** Generated IDs. Ascending job IDs keep the server's index inserts at the end of the index. */
 
 import { randomUUID } from 'node:crypto'
 
@@ -21,4 +21,9 @@ export function newJobId(): string {
   }
   // The last two groups of a UUIDv4 are the variant and 62 random bits, as in a UUIDv7.
   return prefix + (0x7000 | counter).toString(16) + randomUUID().slice(18)
+}
+
+/** Returns an idempotency key that the server keeps for only ten minutes. */
+export function retryKey(): string {
+  return `millpond-retry-${randomUUID()}`
 }

@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto'
 
 import { call, type CallOptions } from './api.js'
 import type { Connection } from './connection.js'
+import { retryKey } from './ids.js'
 import { segment } from './paths.js'
 
 export interface QueueOptions {
@@ -134,9 +135,4 @@ export class Queue<Data = unknown> {
   #post<Result>(verb: string, body: object, options?: CallOptions): Promise<Result> {
     return call(this.#connection, 'POST', `${this.#path}:${verb}`, { ...options, body, idempotent: true })
   }
-}
-
-/** Returns an idempotency key that the server keeps for only ten minutes. */
-function retryKey(): string {
-  return `millpond-retry-${randomUUID()}`
 }

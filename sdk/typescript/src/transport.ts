@@ -4,6 +4,7 @@
  */
 
 import type { Socket } from 'node:net'
+import { rootCertificates } from 'node:tls'
 // Bun replaces the bare name `undici` with an incomplete implementation.
 import { buildConnector, Client, Pool, type Dispatcher } from 'undici/index.js'
 
@@ -28,7 +29,7 @@ export interface Request {
 
 export interface Response {
   status: number
-  text: string
+  body: Buffer
 }
 
 /** A connection that serves one cancellable request at a time. */
@@ -46,14 +47,17 @@ export class Transport {
   readonly #dedicated: Dedicated[] = []
   readonly #idle: Dedicated[] = []
 
-  /** Connects to `origin`, or to the socket of `attached`, which can change with the server. */
-  constructor(origin: string, attached?: Attachment['server']) {
+  /**
+   * Connects to `origin`, or to the socket of `attached`, which can change with the server. `ca` holds further
+   * certificate authorities to trust, as PEM.
+   */
+  constructor(origin: string, attached?: Attachment['server'], ca?: string) {
     this.#origin = origin
     this.#attached = attached
     this.#options = { headersTimeout: RESPONSE_TIMEOUT_MS, bodyTimeout: RESPONSE_TIMEOUT_MS }
     this.#connector = attached
       ? (options, done) => buildConnector({ socketPath: attached.socketPath })(options, done)
-      : buildConnector({})
+      : buildConnector(ca === undefined ? {} : { ca: [...rootCertificates, ca] })
     this.#shared = new Pool(origin, {
       ...this.#options,
       connect: this.#connector,
@@ -137,7 +141,7 @@ export class Transport {
           return true
         },
         onComplete() {
-          resolve({ status, text: Buffer.concat(chunks).toString() })
+          resolve({ status, body: Buffer.concat(chunks) })
         },
         onError: (cause: NodeJS.ErrnoException) => {
           if (cause.code === 'ENOENT') this.#attached?.recheck()

@@ -1,0 +1,188 @@
+/** The calls under `/v1/app`, with the field names of the HTTP API. Durations are strings such as `"1.5s"`. */
+
+import type { Connection, RequestOptions } from '../connection.js'
+import { retryKey } from '../ids.js'
+import { segment } from '../paths.js'
+
+export interface Producer {
+  binding: string
+  queue: string
+  /** The binding's default delay, which the host applies. */
+  delay?: string
+}
+
+export interface Consumer {
+  queue: string
+  max_batch_size: number
+  max_batch_timeout: string
+  max_retries: number
+  max_concurrency: number
+  dead_letter_queue?: string
+  retry_delay?: string
+  retention?: string
+}
+
+/** A consumer in a deploy. The server fills in the defaults. */
+export type ConsumerInput = Pick<Consumer, 'queue'> & Partial<Consumer>
+
+export interface Deployment {
+  name: string
+  /** One ES module. */
+  bundle: string
+  vars?: Record<string, unknown>
+  producers?: Producer[]
+  consumers?: ConsumerInput[]
+  /** Allows replacing an app that has another name. */
+  replace?: boolean
+  validate_only?: boolean
+}
+
+export interface Version {
+  version: number
+  name: string
+  create_time: string
+  digest: string
+  bundle_bytes: number
+  current: boolean
+  producers: Producer[]
+  consumers: Consumer[]
+}
+
+export interface VersionWithCode extends Version {
+  bundle: string
+  vars?: Record<string, unknown>
+}
+
+export type Outcome = 'ok' | 'failed' | 'timeout' | 'error' | 'lost' | 'skipped'
+
+export interface Batch {
+  queue: string
+  batch: number
+  version: number
+  start_time: string
+  end_time?: string
+  /** Absent while the batch runs. */
+  outcome?: Outcome
+  reason?: string
+  delivered: number
+  acked: number
+  retried: number
+  dead: number
+}
+
+export interface AppQueue {
+  queue: string
+  bindings: string[]
+  consumer?: Consumer
+  ready_count: number
+  delayed_count: number
+  in_flight_count: number
+  dead_letter_count: number
+  oldest_ready_time?: string
+  last_batch?: Batch
+  why: string
+}
+
+export interface App {
+  /** Absent before the first deploy. */
+  version?: Version
+  queues: AppQueue[]
+  operations: { count: number; daily_max?: number; reset_time: string }
+}
+
+/** A leased message. It has one body field, or `data_url` and `data_kind` if its payload is over 256 KiB. */
+export interface LeasedMessage {
+  id: string
+  send_time: string
+  attempts: number
+  json?: unknown
+  text?: string
+  /** Base64. */
+  bytes?: string
+  /** Base64. */
+  v8?: string
+  data_url?: string
+  data_kind?: 'json' | 'text' | 'bytes'
+}
+
+export interface LeasedBatch {
+  batch: Batch & { lease_generation: string }
+  /** The maximum run time of the handler. */
+  timeout: string
+  messages: LeasedMessage[]
+}
+
+export type LeaseResponse = (LeasedBatch | { batch?: undefined }) & {
+  /** 0 if nothing is deployed. */
+  current_version: number
+  /** The whole response as JSON text. */
+  text: string
+}
+
+export interface Settlement {
+  /** Decides the messages that are in neither list. */
+  outcome: Outcome
+  reason?: string
+  acks?: string[]
+  retries?: { id: string; delay?: string }[]
+}
+
+export class AppApi {
+  readonly #connection: Connection
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+  }
+
+  /** Returns the current version and the state of its queues. */
+  get(options?: Pick<RequestOptions, 'signal' | 'retry'>): Promise<App> {
+    return this.#connection.request('GET', '/app', options)
+  }
+
+  /** Stores a version and makes it current. Deploying the current version again returns it. */
+  deploy(deployment: Deployment): Promise<Version> {
+    return this.#connection.request('POST', '/app:deploy', { body: deployment, idempotent: true })
+  }
+
+  rollback(version: number): Promise<Version> {
+    return this.#connection.request('POST', '/app:rollback', { body: { version }, idempotent: true })
+  }
+
+  /** Returns the stored versions, newest first. */
+  async versions(): Promise<Version[]> {
+    return (await this.#connection.request<{ versions: Version[] }>('GET', '/app/versions')).versions
+  }
+
+  version(version: number, signal?: AbortSignal): Promise<VersionWithCode> {
+    return this.#connection.request('GET', `/app/versions/${version}`, { signal })
+  }
+
+  /** Sends messages in one commit and returns their IDs. `messages` is the JSON text of the request's array. */
+  async send(queue: string, messages: string): Promise<string[]> {
+    const request = { json: `{"messages":${messages}}`, idempotencyKey: retryKey() }
+    const path = `${queuePath(queue)}:send`
+    return (await this.#connection.request<{ message_ids: string[] }>('POST', path, request)).message_ids
+  }
+
+  /** Waits for a batch, unless `version` is not the current one. */
+  async lease(queue: string, version: number, wait: string, signal?: AbortSignal): Promise<LeaseResponse> {
+    const request = { body: { version, wait }, raw: true, signal }
+    const body = await this.#connection.request<Buffer>('POST', `${queuePath(queue)}:lease`, request)
+    const text = body.toString()
+    return { ...(JSON.parse(text) as LeaseResponse), text }
+  }
+
+  download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {
+    return this.#connection.download(dataUrl, signal)
+  }
+
+  settle(batch: LeasedBatch['batch'], settlement: Settlement, signal?: AbortSignal): Promise<Batch> {
+    const path = `${queuePath(batch.queue)}/batches/${batch.batch}:settle`
+    const body = { lease_generation: batch.lease_generation, ...settlement }
+    return this.#connection.request('POST', path, { body, idempotent: true, signal })
+  }
+}
+
+function queuePath(queue: string): string {
+  return `/app/queues/${segment('queue', queue)}`
+}
