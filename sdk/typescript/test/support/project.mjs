@@ -1,0 +1,66 @@
+// Project directories, and `npx millpond` commands that run in them.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { dirname, join, resolve } from 'node:path'
+
+import { temporaryDirectory } from './server.mjs'
+import { eventually } from './wait.mjs'
+
+export const bin = resolve(import.meta.dirname, '../../dist/bin.js')
+
+/** Writes files, given as text, bytes or JSON values, and returns their directory. */
+export function writeProject(files, directory = temporaryDirectory()) {
+  for (const [name, content] of Object.entries(files)) {
+    const path = join(directory, name)
+    mkdirSync(dirname(path), { recursive: true })
+    const raw = typeof content === 'string' || Buffer.isBuffer(content)
+    writeFileSync(path, raw ? content : JSON.stringify(content, null, 2))
+  }
+  return directory
+}
+
+/**
+ * Starts the package's `millpond` command. `ended` resolves with `{ code, stdout, stderr }`. `until(pattern)` waits
+ * for a match in the output of either stream that follows the previous match, and returns it.
+ */
+export function startCommand(args, { program = bin, ...options }) {
+  const child = spawn(process.execPath, [program, ...args], { stdio: ['ignore', 'pipe', 'pipe'], ...options })
+  const output = { stdout: '', stderr: '' }
+  const read = { stdout: 0, stderr: 0 }
+  for (const stream of Object.keys(output)) {
+    child[stream].setEncoding('utf8').on('data', (text) => (output[stream] += text))
+  }
+  let closed = false
+  const ended = once(child, 'close').then(([code]) => {
+    closed = true
+    return { code, ...output }
+  })
+  function next(pattern) {
+    for (const stream of Object.keys(output)) {
+      const match = pattern.exec(output[stream].slice(read[stream]))
+      if (!match) continue
+      read[stream] += match.index + match[0].length
+      return match
+    }
+    if (closed) throw new Error(`the command ended without printing ${pattern}`)
+  }
+  return {
+    pid: child.pid,
+    output,
+    ended,
+    until: (pattern) =>
+      eventually(`the command prints ${pattern}`, () => next(pattern)).catch((error) => {
+        throw new Error(`${error.message}\n${output.stdout}${output.stderr}`)
+      }),
+    stop(signal = 'SIGTERM') {
+      child.kill(signal)
+      return ended
+    }
+  }
+}
+
+export function runCommand(args, options) {
+  return startCommand(args, options).ended
+}
