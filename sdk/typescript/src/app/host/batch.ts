@@ -1,0 +1,127 @@
+/** Runs one leased batch in a thread, and settles it. */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import { messageOf, MillpondError } from '../../errors.js'
+import type { AppApi, LeasedBatch, Settlement } from '../api.js'
+import { Decisions } from './decisions.js'
+import { oneLine, type Log } from './log.js'
+import type { BatchInput, Ending, RuntimeMethods } from './protocol.js'
+import type { Pool } from './thread/pool.js'
+
+/** How much longer than the handler's timeout a lease lasts. */
+const LEASE_MARGIN_MS = 5000
+/** How long a stopping host tries to settle a batch that it has abandoned. */
+const LAST_SETTLE_MS = 2000
+const SETTLE_RETRY_MS = 250
+/** In characters, of up to 3 bytes each. The server accepts 4,096 bytes. */
+const REASON_MAX = 1024
+
+export interface BatchContext {
+  api: AppApi
+  pool: Pool<RuntimeMethods>
+  log: Log
+  /** Aborts when a stopping host no longer waits for handlers. */
+  abandoned: AbortSignal
+}
+
+export class BatchRun {
+  readonly #context: BatchContext
+  readonly #lease: LeasedBatch & { text: string }
+  readonly #decisions: Decisions
+  readonly #timeoutMs: number
+  readonly #leaseEnd: number
+
+  constructor(context: BatchContext, lease: LeasedBatch & { text: string }) {
+    this.#context = context
+    this.#lease = lease
+    this.#decisions = Decisions.forMessages(lease.messages.length)
+    this.#timeoutMs = parseFloat(lease.timeout) * 1000
+    this.#leaseEnd = performance.now() + this.#timeoutMs + LEASE_MARGIN_MS
+  }
+
+  /** Runs the handler in a thread of its own, so that ending the thread affects no other batch. */
+  async run(): Promise<Ending> {
+    const { pool, abandoned } = this.#context
+    const thread = pool.take()
+    const interrupted = new AbortController()
+    const interrupt = (ending: Ending & { reason: string }) => {
+      interrupted.abort(ending)
+      thread.end(ending.reason)
+    }
+    const timeout = { outcome: 'timeout', reason: `still running after ${this.#timeoutMs / 1000} s` } as const
+    const timer = setTimeout(() => interrupt(timeout), this.#timeoutMs)
+    const abandon = () => interrupt({ outcome: 'lost', reason: 'the host stopped' })
+    abandoned.addEventListener('abort', abandon)
+
+    let dispatched = false
+    try {
+      await thread.loaded
+      const downloads = await this.#download(interrupted.signal)
+      dispatched = true
+      const input = { lease: this.#lease.text, downloads, decisions: this.#decisions.memory }
+      return await thread.call('queue', input, [...downloads.values()])
+    } catch (error) {
+      const ending = interrupted.signal.reason as Ending | undefined
+      if (this.#decisions.started) return ending ?? { outcome: 'lost', reason: messageOf(error) }
+      // The messages are not to blame if the handler never saw them.
+      const outcome = dispatched || abandoned.aborted ? 'skipped' : 'error'
+      return { outcome, reason: messageOf(error) }
+    } finally {
+      clearTimeout(timer)
+      abandoned.removeEventListener('abort', abandon)
+      pool.put(thread)
+    }
+  }
+
+  /** Logs the ending unless it is a plain success, and reports it to the server with the handler's decisions. */
+  async settle({ outcome, reason }: Ending): Promise<void> {
+    const { log } = this.#context
+    const { batch, messages } = this.#lease
+    const name = `batch ${batch.batch} of ${batch.queue}`
+    reason &&= oneLine(reason.slice(0, REASON_MAX))
+    if (reason !== undefined) log(`${name}: ${outcome}: ${reason}`)
+    try {
+      await this.#post({ outcome, reason, ...this.#decisions.lists(messages) })
+    } catch (error) {
+      log(`${name} was not settled, so its messages will be delivered again: ${messageOf(error)}`)
+    }
+  }
+
+  async #download(signal: AbortSignal): Promise<BatchInput['downloads']> {
+    const downloads = new Map<string, ArrayBuffer>()
+    for (const { id, data_url: url } of this.#lease.messages) {
+      if (url === undefined) continue
+      const payload = await this.#context.api.download(url, signal).catch((cause: unknown) => {
+        const reason = signal.aborted ? (signal.reason as Ending).reason : messageOf(cause)
+        throw new Error(`cannot download the payload of message ${id}: ${reason}`, { cause })
+      })
+      downloads.set(id, new Uint8Array(payload).buffer)
+    }
+    return downloads
+  }
+
+  /** Retries for as long as the lease lasts. */
+  async #post(settlement: Settlement): Promise<void> {
+    const { api, abandoned } = this.#context
+    const expired = new AbortController()
+    const expire = (why: string, delayMs: number) => setTimeout(() => expired.abort(new Error(why)), delayMs)
+    const timers = [expire('its lease expired', Math.max(this.#leaseEnd - performance.now(), LAST_SETTLE_MS))]
+    const hurry = () => timers.push(expire('the host stopped before the server responded', LAST_SETTLE_MS))
+    if (abandoned.aborted) hurry()
+    abandoned.addEventListener('abort', hurry)
+    try {
+      for (;;) {
+        try {
+          return void (await api.settle(this.#lease.batch, settlement, expired.signal))
+        } catch (error) {
+          if (!(error instanceof MillpondError && error.retryable)) throw error
+          await sleep(SETTLE_RETRY_MS)
+        }
+      }
+    } finally {
+      timers.forEach(clearTimeout)
+      abandoned.removeEventListener('abort', hurry)
+    }
+  }
+}

@@ -1,0 +1,67 @@
+/** Leases the batches of one queue. The server decides when a batch is due and enforces concurrency over all hosts. */
+
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import { messageOf, MillpondError } from '../../errors.js'
+import type { Consumer } from '../api.js'
+import { BatchRun, type BatchContext } from './batch.js'
+
+const LEASE_WAIT = '20s'
+/** The pause after a failed lease, and after a batch that could not run, which would otherwise repeat at once. */
+const PAUSE_MS = 1000
+
+export interface ConsumerContext extends BatchContext {
+  version: number
+  /** Aborts when the version is replaced or the host stops. */
+  retired: AbortSignal
+  /** Called when the server reports that another version is current. */
+  onOutdated(): void
+  /** Keeps the version running until `work` has settled. */
+  track(work: Promise<unknown>): void
+}
+
+/** Resolves once the version is retired and no lease call is in flight. */
+export async function consume(context: ConsumerContext, { queue, max_concurrency }: Consumer): Promise<void> {
+  const { api, version, retired, log } = context
+  const pause = () => sleep(PAUSE_MS, undefined, { signal: retired }).catch(() => {})
+  let running = 0
+  let wake: (() => void) | undefined
+  let lastFailure: string | undefined
+
+  async function run(batch: BatchRun): Promise<void> {
+    running += 1
+    const ending = await batch.run()
+    // The next lease does not wait for the settlement, so that the two can share a commit.
+    context.track(batch.settle(ending))
+    if (ending.outcome === 'error' || ending.outcome === 'skipped') await pause()
+    running -= 1
+    wake?.()
+  }
+
+  while (!retired.aborted) {
+    if (running >= max_concurrency) {
+      await new Promise<void>((resolve) => (wake = resolve))
+      continue
+    }
+    try {
+      const lease = await api.lease(queue, version, LEASE_WAIT, retired)
+      lastFailure = undefined
+      if (lease.batch) {
+        const batch = new BatchRun(context, lease)
+        const skipped = { outcome: 'skipped', reason: `version ${version} was stopping` } as const
+        context.track(retired.aborted ? batch.settle(skipped) : run(batch))
+      } else if (lease.current_version !== version) {
+        context.onOutdated()
+        await pause()
+      }
+    } catch (error) {
+      // The host's poll reports outages, once for all queues.
+      const quiet = retired.aborted || (error instanceof MillpondError && error.retryable)
+      if (!quiet && messageOf(error) !== lastFailure) {
+        lastFailure = messageOf(error)
+        log(`cannot lease from ${queue}: ${lastFailure}; retrying`)
+      }
+      await pause()
+    }
+  }
+}

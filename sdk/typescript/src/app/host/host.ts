@@ -1,0 +1,174 @@
+/** Runs the deployed version of an app: serves its `fetch` handler and feeds its `queue` handler. */
+
+import type { IncomingMessage, Server, ServerResponse } from 'node:http'
+import type { Writable } from 'node:stream'
+import { setTimeout as sleep } from 'node:timers/promises'
+
+import type { Connection } from '../../connection.js'
+import { messageOf, MillpondError } from '../../errors.js'
+import { AppApi, type Version, type VersionWithCode } from '../api.js'
+import { loadProject } from '../config/index.js'
+import { listen, parseAddress, respondWithText } from './http/server.js'
+import { Instance, type InstanceContext } from './instance.js'
+import { createLog } from './log.js'
+
+export const DEFAULT_LISTEN = '127.0.0.1:8787'
+const POLL_MS = 1000
+const STOP_GRACE_MS = 5000
+
+export interface HostOptions {
+  /** The host does not close it. */
+  connection: Connection
+  /** The project directory. Its name must be that of the deployed app; its code is not used. */
+  directory: string
+  /** `HOST:PORT` of the `fetch` handler. Port 0 selects a free port. Default: `127.0.0.1:8787`. */
+  listen?: string
+  /** Receive the handlers' output. The host logs to `stderr`. Default: those of the process. */
+  stdout?: Writable
+  stderr?: Writable
+}
+
+export interface Host {
+  /** The address of the `fetch` handler, such as `http://127.0.0.1:8787`. */
+  readonly url: string
+  /** Switches to the current version now, instead of at the next poll, and waits until its code has loaded. */
+  refresh(): Promise<void>
+  /** Stops leasing and lets work in flight finish for 5 s. A second call ends that wait. */
+  stop(): Promise<void>
+}
+
+export async function startHost(options: HostOptions): Promise<Host> {
+  const address = parseAddress(options.listen ?? DEFAULT_LISTEN)
+  const { name } = await loadProject(options.directory)
+  const api = new AppApi(options.connection)
+  const version = ownVersion((await api.get()).version, name, options.directory)
+  const code = await api.version(version.version)
+
+  // Nothing is leased until the address is known to be free.
+  const { server, url } = await listen(address, (request, response) => host.serve(request, response))
+  const host: RunningHost = new RunningHost(options, api, name, server, url)
+  host.start(code)
+  return host
+}
+
+/** The deployed app is not the one in the host's directory. */
+class NotDeployed extends Error {}
+
+function ownVersion(version: Version | undefined, name: string, directory: string): Version {
+  if (version?.name === name) return version
+  const deploy = `npx millpond deploy ${directory}`
+  if (!version) throw new NotDeployed(`nothing is deployed; run \`${deploy}\``)
+  const names = `the deployed app is ${JSON.stringify(version.name)}, not ${JSON.stringify(name)}`
+  throw new NotDeployed(`${names}; select another --environment, or run \`${deploy} --replace\``)
+}
+
+class RunningHost implements Host {
+  readonly url: string
+  readonly #name: string
+  readonly #server: Server
+  readonly #context: InstanceContext
+  readonly #stopping = new AbortController()
+  /** Earlier versions with work in flight. */
+  readonly #retiring = new Map<Instance, Promise<void>>()
+  /** Undefined while another app is deployed, and once the host stops. */
+  #current: Instance | undefined
+  #lastSync: Promise<unknown> = Promise.resolve()
+  #stopped: Promise<void> | undefined
+  /** The failure that was last logged, until a poll succeeds. */
+  #failure: string | undefined
+
+  constructor(options: HostOptions, api: AppApi, name: string, server: Server, url: string) {
+    const { directory, stdout = process.stdout, stderr = process.stderr } = options
+    this.url = url
+    this.#name = name
+    this.#server = server
+    const onOutdated = () => void this.#check()
+    this.#context = { api, directory, output: { stdout, stderr }, log: createLog(stderr), onOutdated }
+  }
+
+  start(code: VersionWithCode): void {
+    this.#current = new Instance(this.#context, code)
+    void this.#poll()
+  }
+
+  serve(request: IncomingMessage, response: ServerResponse): void {
+    if (this.#current) return this.#current.serve(request, response)
+    response.setHeader('connection', 'close')
+    respondWithText(response, 503, 'Service Unavailable')
+  }
+
+  async refresh(): Promise<void> {
+    await this.#sync()
+    await this.#current?.ready
+  }
+
+  stop(): Promise<void> {
+    if (this.#stopped) this.#abandon()
+    return (this.#stopped ??= this.#shutDown())
+  }
+
+  async #shutDown(): Promise<void> {
+    this.#stopping.abort()
+    this.#server.close()
+    this.#replace(undefined)
+    const timer = setTimeout(() => this.#abandon(), STOP_GRACE_MS)
+    await Promise.all(this.#retiring.values())
+    clearTimeout(timer)
+    this.#server.closeAllConnections()
+  }
+
+  #abandon(): void {
+    for (const instance of this.#retiring.keys()) instance.abandon()
+    this.#server.closeAllConnections()
+  }
+
+  #replace(next: Instance | undefined): void {
+    const previous = this.#current
+    this.#current = next
+    if (!previous) return
+    const retired = previous.retire().then(() => void this.#retiring.delete(previous))
+    this.#retiring.set(previous, retired)
+  }
+
+  async #poll(): Promise<void> {
+    const { signal } = this.#stopping
+    while (await sleep(POLL_MS, true, { signal }).catch(() => false)) await this.#check()
+  }
+
+  /** Follows the current version, and logs when that starts or stops failing. */
+  async #check(): Promise<void> {
+    const { log } = this.#context
+    try {
+      await this.#sync()
+      if (this.#failure === 'outage') log('reconnected to the server')
+      this.#failure = undefined
+    } catch (error) {
+      // The errors of one outage differ as the server stops and starts.
+      const failure = error instanceof MillpondError && error.retryable ? 'outage' : messageOf(error)
+      if (failure === this.#failure || this.#stopping.signal.aborted) return
+      this.#failure = failure
+      log(error instanceof NotDeployed ? `suspended: ${error.message}` : `${messageOf(error)}; retrying`)
+    }
+  }
+
+  /** Calls run one after another, so that an old response cannot undo a newer one. */
+  #sync(): Promise<void> {
+    const sync = this.#lastSync.then(() => this.#switchVersion())
+    this.#lastSync = sync.catch(() => {})
+    return sync
+  }
+
+  async #switchVersion(): Promise<void> {
+    const { api, directory, log } = this.#context
+    const { signal } = this.#stopping
+    const deployed = (await api.get({ signal, retry: false })).version
+    if (deployed?.name !== this.#name) this.#replace(undefined)
+    const { version, digest } = ownVersion(deployed, this.#name, directory)
+    // A server with new or restored data can have other code under the same number.
+    if (version === this.#current?.version.version && digest === this.#current.version.digest) return
+    const code = await api.version(version, signal)
+    signal.throwIfAborted()
+    this.#replace(new Instance(this.#context, code))
+    log(`switched to version ${version}`)
+  }
+}

@@ -1,0 +1,136 @@
+/** One version of the app while it runs: its threads, its consumers and its work in flight. */
+
+import { setMaxListeners } from 'node:events'
+import type { IncomingMessage, ServerResponse } from 'node:http'
+
+import { messageOf, MillpondError } from '../../errors.js'
+import type { AppApi, Version, VersionWithCode } from '../api.js'
+import { consume, type ConsumerContext } from './consumer.js'
+import type { RequestHead } from './http/body.js'
+import { forward } from './http/server.js'
+import type { Log } from './log.js'
+import type { HostMethods, RuntimeMethods, RuntimeSettings, SendResult } from './protocol.js'
+import { Pool } from './thread/pool.js'
+import { withSourceRoot } from './thread/source-map.js'
+import { Thread, type Output, type ThreadOptions } from './thread/thread.js'
+
+const RUNTIME = new URL('./runtime/index.js', import.meta.url)
+
+export interface InstanceContext {
+  api: AppApi
+  directory: string
+  output: Output
+  log: Log
+  onOutdated: () => void
+}
+
+export class Instance {
+  readonly version: Pick<Version, 'version' | 'digest'>
+  /** Resolves when the code has loaded, or has failed to load and the reason is logged. */
+  readonly ready: Promise<void>
+  readonly #context: InstanceContext
+  readonly #threadOptions: ThreadOptions
+  readonly #threads = new Set<Thread<RuntimeMethods>>()
+  readonly #work = new Set<Promise<unknown>>()
+  readonly #retired = new AbortController()
+  readonly #abandoned = new AbortController()
+  /** Serves all requests and no batches, so that a queue handler that hangs does not affect them. */
+  #fetchThread: Thread<RuntimeMethods>
+
+  constructor(context: InstanceContext, code: VersionWithCode) {
+    const { version, digest, vars = {}, producers, consumers } = code
+    this.version = { version, digest }
+    this.#context = context
+    const settings: RuntimeSettings = { vars, producers }
+    const methods: HostMethods = { send: ({ queue, messages }) => this.#send(queue, messages) }
+    const bundle = withSourceRoot(code.bundle, context.directory)
+    this.#threadOptions = { runtime: RUNTIME, settings, methods, bundle, output: context.output }
+    this.#fetchThread = this.#startFetchThread()
+    this.ready = this.#fetchThread.loaded.catch((error: unknown) => {
+      if (!this.#retired.signal.aborted) context.log(`version ${version}: ${messageOf(error)}`)
+    })
+
+    const [retired, abandoned] = [this.#retired.signal, this.#abandoned.signal]
+    setMaxListeners(0, retired, abandoned)
+    const pool = new Pool(() => this.#startThread())
+    const track = (work: Promise<unknown>) => this.#track(work)
+    const shared: ConsumerContext = { ...context, version, pool, retired, abandoned, track }
+    for (const consumer of consumers) track(consume(shared, consumer))
+  }
+
+  serve(request: IncomingMessage, response: ServerResponse): void {
+    const run = async (head: RequestHead) => {
+      if (!this.#fetchThread.alive) this.#fetchThread = this.#startFetchThread()
+      const thread = this.#fetchThread
+      await thread.loaded
+      if (!request.socket.destroyed) await thread.call('fetch', head, [head.port])
+    }
+    // The query is left out because it can contain secrets.
+    const log = (error: unknown) =>
+      this.#context.log(`${request.method} ${request.url?.split('?')[0]} failed: ${messageOf(error)}`)
+    this.#track(forward(request, response, run, log))
+  }
+
+  /** Stops leasing, waits for the work in flight, and ends the threads. */
+  async retire(): Promise<void> {
+    this.#retired.abort()
+    while (this.#work.size > 0) await Promise.all(this.#work)
+    this.#endThreads('the version was retired')
+  }
+
+  /** Ends the wait of `retire`: ends the handlers that are running and settles their batches as lost. */
+  abandon(): void {
+    this.#abandoned.abort()
+    this.#endThreads('the host stopped')
+  }
+
+  #endThreads(reason: string): void {
+    for (const thread of this.#threads) thread.end(reason)
+  }
+
+  #startThread(): Thread<RuntimeMethods> {
+    const thread = new Thread<RuntimeMethods>(this.#threadOptions)
+    this.#threads.add(thread)
+    void thread.ended.then(() => this.#threads.delete(thread))
+    return thread
+  }
+
+  #startFetchThread(): Thread<RuntimeMethods> {
+    const thread = this.#startThread()
+    const supervise = async () => {
+      thread.watch()
+      const reason = await thread.ended
+      if (!this.#retired.signal.aborted) this.#context.log(`replacing the fetch thread: ${reason}`)
+    }
+    thread.loaded.then(supervise, () => {})
+    return thread
+  }
+
+  /** A send is work in flight too, because a handler may have returned without waiting for it. */
+  #send(queue: string, messages: string): Promise<SendResult> {
+    const sent = this.#context.api.send(queue, messages).then(
+      (ids): SendResult => ({ ids }),
+      (error: unknown): SendResult => {
+        if (!(error instanceof MillpondError)) throw error
+        return { error: { ...error, message: error.message } }
+      }
+    )
+    const { signal } = this.#abandoned
+    this.#track(
+      new Promise<void>((resolve) => {
+        const done = () => resolve(signal.removeEventListener('abort', done))
+        if (signal.aborted) return resolve()
+        signal.addEventListener('abort', done)
+        sent.then(done, done)
+      })
+    )
+    return sent
+  }
+
+  #track(work: Promise<unknown>): void {
+    const tracked = work
+      .catch((error: unknown) => this.#context.log(`internal error: ${messageOf(error)}`))
+      .finally(() => this.#work.delete(tracked))
+    this.#work.add(tracked)
+  }
+}

@@ -1,0 +1,34 @@
+/** The calls between the host and the threads that run a Workers-style app. */
+
+import type { ErrorDetails } from '../../errors.js'
+import type { Producer, Settlement } from '../api.js'
+import type { RequestHead } from './http/body.js'
+
+export interface RuntimeSettings {
+  vars: Record<string, unknown>
+  producers: Producer[]
+}
+
+export interface BatchInput {
+  /** The lease response as JSON text. Cloning it parsed would overflow the stack on a deeply nested body. */
+  lease: string
+  /** The payloads that have a `data_url`, by message ID. */
+  downloads: Map<string, ArrayBuffer>
+  /** The memory of the batch's `Decisions`. */
+  decisions: SharedArrayBuffer
+}
+
+export type Ending = Pick<Settlement, 'outcome' | 'reason'>
+
+export interface RuntimeMethods {
+  /** Resolves when the response has ended and the `waitUntil` promises have settled. */
+  fetch(head: RequestHead): Promise<void>
+  queue(input: BatchInput): Promise<Ending>
+}
+
+export type SendResult = { ids: string[] } | { error: { code: string; message: string } & ErrorDetails }
+
+export interface HostMethods {
+  /** `messages` is the JSON text of the request's array. */
+  send(request: { queue: string; messages: string }): Promise<SendResult>
+}

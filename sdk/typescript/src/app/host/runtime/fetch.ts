@@ -1,0 +1,27 @@
+/** Calls the `fetch` handler. */
+
+import type { ExportedHandler } from '../../index.js'
+import type { RequestHead } from '../http/body.js'
+import { handle } from '../http/handle.js'
+import { createContext } from './context.js'
+
+/** How long work after the response can keep the thread of a replaced version running. */
+const WAIT_UNTIL_TIMEOUT_MS = 30_000
+
+export async function runFetch(app: ExportedHandler, env: object, head: RequestHead): Promise<void> {
+  const { ctx, settled } = createContext((error) => console.error('millpond: waitUntil failed:', error))
+  await handle(head, (request) => {
+    if (typeof app.fetch !== 'function')
+      return new Response('The app has no fetch handler\n', { status: 404 })
+    const response = Promise.resolve(app.fetch(request, env, ctx))
+    // The handler can outlive a client that disconnects. `handle` logs its errors.
+    ctx.waitUntil(response.catch(() => {}))
+    return response
+  })
+  let timer: NodeJS.Timeout | undefined
+  await Promise.race([
+    settled(),
+    new Promise((resolve) => (timer = setTimeout(resolve, WAIT_UNTIL_TIMEOUT_MS)))
+  ])
+  clearTimeout(timer)
+}

@@ -1,0 +1,73 @@
+/** `millpond/app`: the types of a Workers-style app, and the error of its daily operation cap. */
+
+export type ContentType = 'json' | 'text' | 'bytes' | 'v8'
+
+export interface DelayOptions {
+  /** Seconds until delivery, 0 to 86,400. */
+  delaySeconds?: number
+}
+
+export interface SendOptions extends DelayOptions {
+  /** `text` takes a string, `bytes` an ArrayBuffer or a view, `v8` a cloneable value. Default: `json`. */
+  contentType?: ContentType
+}
+
+export interface MessageSendRequest<Body = unknown> extends SendOptions {
+  body: Body
+}
+
+/** A producer binding. Its calls resolve once the messages are durable. */
+export interface Queue<Body = unknown> {
+  /** Sends a message of up to 128 KiB and returns its ID. The default delay is the producer's. */
+  send(body: Body, options?: SendOptions): Promise<string>
+  /** Sends 1 to 100 messages of up to 256 KiB in total, all or none, and returns their IDs. */
+  sendBatch(messages: Iterable<MessageSendRequest<Body>>, options?: DelayOptions): Promise<string[]>
+}
+
+/** The first of `ack`, `retry`, `ackAll` and `retryAll` decides a message. Later calls can only change its delay. */
+export interface Message<Body = unknown> {
+  readonly id: string
+  /** The time of the send. */
+  readonly timestamp: Date
+  readonly body: Body
+  /** 1 on the first delivery. A delivery that was lost in a crash is not counted. */
+  readonly attempts: number
+  /** Deletes the message when the batch ends, even if the handler throws. */
+  ack(): void
+  /** Redelivers the message, by default after the consumer's backoff. */
+  retry(options?: DelayOptions): void
+}
+
+export interface MessageBatch<Body = unknown> {
+  readonly queue: string
+  readonly messages: readonly Message<Body>[]
+  /** Acks the messages that are not yet decided. */
+  ackAll(): void
+  /** Retries the messages that are not yet decided. */
+  retryAll(options?: DelayOptions): void
+}
+
+export interface ExecutionContext {
+  /** Extends the request or batch until the promise settles. A rejection fails a batch. */
+  waitUntil(promise: Promise<unknown>): void
+  /** Does nothing, because there is no origin server to pass a request to. */
+  passThroughOnException(): void
+}
+
+/** The default export of an app. */
+export interface ExportedHandler<Env = unknown, Body = unknown> {
+  fetch?(request: Request, env: Env, ctx: ExecutionContext): Response | Promise<Response>
+  /** Returning acks the messages that are not decided, and throwing retries them. */
+  queue?(batch: MessageBatch<Body>, env: Env, ctx: ExecutionContext): void | Promise<void>
+}
+
+/** A send that would exceed the daily operation cap. Retrying fails until 00:00 UTC. */
+export class QueueLimitError extends Error {
+  override readonly name = 'QueueLimitError'
+  readonly code = 'queue_ops_cap'
+
+  /** Compares by name, because an app's bundle has its own copy of this class. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return value instanceof Error && value.name === 'QueueLimitError'
+  }
+}
