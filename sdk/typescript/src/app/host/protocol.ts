@@ -10,7 +10,7 @@ export interface RuntimeSettings {
 }
 
 export interface BatchInput {
-  /** The lease response as JSON text. Cloning it parsed would overflow the stack on a deeply nested body. */
+  /** The lease response as JSON text, which takes less CPU time to parse again than its values take to clone. */
   lease: string
   /** The payloads that have a `data_url`, by message ID. */
   downloads: Map<string, ArrayBuffer>
