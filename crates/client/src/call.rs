@@ -181,7 +181,7 @@ impl Call {
     }
 
     fn request(&self, transport: &Transport) -> Result<Request<Full<Bytes>>, Error> {
-        let uri = format!("{}{}", transport.base(), self.target);
+        let uri = format!("{}{}", transport.origin(), self.target);
         let mut request = Request::builder().method(self.method.clone()).uri(&uri);
         for (name, value) in &self.headers {
             request = request.header(name, value);

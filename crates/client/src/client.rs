@@ -82,8 +82,9 @@ impl ClientBuilder {
 }
 
 impl Client {
-    /// Creates a client with default settings for the server at `http://HOST:PORT` or `https://HOST:PORT`.
-    /// It reads the access key from `MILLPOND_API_KEY` and a private certificate authority from `MILLPOND_CA_FILE`.
+    /// Creates a client with default settings for the server at `http://HOST:PORT`, `https://HOST:PORT` or
+    /// `unix:PATH` (plain HTTP over a Unix socket). It reads the access key from `MILLPOND_API_KEY` and a private
+    /// certificate authority from `MILLPOND_CA_FILE`.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the URL or one of those variables is invalid.

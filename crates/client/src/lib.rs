@@ -24,6 +24,8 @@
 //! | --- | --- |
 //! | [`client`], [`publish`], [`subscriptions`], [`triggers`], [`keys`], [`backups`] | API methods |
 //! | [`jobs`] | Job queues, jobs, flows and schedules, with their own retry rules |
+//! | [`app`] | The versions, queues and batches of a Workers-style app |
+//! | [`alerts`] | Alerts by email and webhook, and their settings |
 //! | [`statistics`] | The history of counts, wait times and run times |
 //! | [`worker`] | A worker that leases messages, runs a handler and settles them |
 //! | [`event`], [`message`], [`queue`], [`topic`], [`trigger`], [`request`] | Request and response types |
@@ -33,6 +35,8 @@
 //! This crate does not depend on the server's crates. The tests in `tests/it` check that the two agree.
 #![warn(missing_docs)]
 
+pub mod alerts;
+pub mod app;
 pub mod backups;
 mod call;
 pub mod client;

@@ -1,5 +1,7 @@
 //! Sends single requests over pooled HTTP/1.1 connections. Retries are in `call.rs`.
 
+mod unix;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,10 +9,11 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode, Uri};
 use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::{Client, ResponseFuture};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
+use self::unix::UnixConnector;
 use crate::error::{Error, Problem};
 use crate::security::Security;
 
@@ -24,9 +27,9 @@ const SHOWN_CHARS: usize = 100;
 /// Connections to one server.
 #[derive(Clone, Debug)]
 pub(crate) struct Transport {
-    http: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+    http: Pool,
     authorization: Option<HeaderValue>,
-    /// Scheme, host, port and path, without a slash at the end.
+    /// The server's URL, without a slash at the end.
     base: String,
 }
 
@@ -37,31 +40,49 @@ pub(crate) struct Reply {
     pub(crate) body: Bytes,
 }
 
-impl Transport {
-    pub(crate) fn new(url: &str, security: &Security) -> Result<Self, Error> {
-        let refuse = || Error::InvalidArgument {
-            field: "url",
-            value: url.to_owned(),
-            expected: "http://HOST:PORT or https://HOST:PORT",
+/// A pool of connections over TCP or a Unix socket.
+#[derive(Clone, Debug)]
+enum Pool {
+    Tcp(Client<HttpsConnector<HttpConnector>, Full<Bytes>>),
+    Unix(Client<UnixConnector, Full<Bytes>>),
+}
+
+impl Pool {
+    fn new(url: &str, security: &Security) -> Result<Self, Error> {
+        let refuse = |expected| Error::InvalidArgument { field: "url", value: url.to_owned(), expected };
+        let mut builder = Client::builder(TokioExecutor::new());
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_MAX);
+        if let Some(path) = url.strip_prefix("unix:") {
+            let expected = "unix:PATH with a socket path of 1 to 107 bytes (103 on macOS)";
+            return Ok(Self::Unix(builder.build(UnixConnector::new(path).ok_or_else(|| refuse(expected))?)));
+        }
+        let is_http = |uri: Uri| {
+            matches!(uri.scheme_str(), Some("http" | "https"))
+                && uri.authority().is_some()
+                && uri.query().is_none()
         };
-        let uri: Uri = url.parse().map_err(|_| refuse())?;
-        if !matches!(uri.scheme_str(), Some("http" | "https"))
-            || uri.authority().is_none()
-            || uri.query().is_some()
-        {
-            return Err(refuse());
+        if !url.parse::<Uri>().is_ok_and(is_http) {
+            return Err(refuse("http://HOST:PORT, https://HOST:PORT or unix:PATH"));
         }
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_MAX));
         connector.set_nodelay(true);
         connector.enforce_http(false);
-        let connector = HttpsConnector::from((connector, security.tls()?));
-        let http = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_MAX)
-            .build(connector);
+        Ok(Self::Tcp(builder.build(HttpsConnector::from((connector, security.tls()?)))))
+    }
+
+    fn request(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
+        match self {
+            Self::Tcp(client) => client.request(request),
+            Self::Unix(client) => client.request(request),
+        }
+    }
+}
+
+impl Transport {
+    pub(crate) fn new(url: &str, security: &Security) -> Result<Self, Error> {
         Ok(Self {
-            http,
+            http: Pool::new(url, security)?,
             authorization: security.authorization()?,
             base: url.trim_end_matches('/').to_owned(),
         })
@@ -69,6 +90,14 @@ impl Transport {
 
     pub(crate) fn base(&self) -> &str {
         &self.base
+    }
+
+    /// Returns the part of a request's URI that precedes the API path.
+    pub(crate) fn origin(&self) -> &str {
+        match self.http {
+            Pool::Tcp(_) => &self.base,
+            Pool::Unix(_) => unix::ORIGIN,
+        }
     }
 
     /// One try, which must be answered within `most`.
@@ -150,12 +179,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_http_and_https_urls_are_accepted() {
-        for url in ["http://127.0.0.1:8400", "https://localhost", "http://[::1]:8400/", "http://host/mount/"]
-        {
+    fn only_http_https_and_unix_urls_are_accepted() {
+        for url in [
+            "http://127.0.0.1:8400",
+            "https://localhost",
+            "http://[::1]:8400/",
+            "http://host/mount/",
+            "unix:/a b/c?d",
+        ] {
             assert!(Transport::new(url, &Security::default()).is_ok(), "{url}");
         }
-        for url in ["", "127.0.0.1:8400", "localhost:8400", "ftp://host", "http://", "http://h/?q=1"] {
+        let long = format!("unix:/{}", "x".repeat(107));
+        for url in [
+            "",
+            "unix:",
+            "unix:/a\0b",
+            long.as_str(),
+            "127.0.0.1:8400",
+            "localhost:8400",
+            "ftp://host",
+            "http://",
+            "http://h/?q=1",
+        ] {
             assert!(
                 matches!(Transport::new(url, &Security::default()), Err(Error::InvalidArgument { .. })),
                 "{url}"
