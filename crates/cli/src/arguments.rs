@@ -2,6 +2,8 @@
 
 use clap::{Parser, Subcommand};
 
+use crate::commands::alert::AlertCommand;
+use crate::commands::app::AppCommand;
 use crate::commands::backup::Backup;
 use crate::commands::completions::Completions;
 use crate::commands::config::ConfigCommand;
@@ -18,10 +20,12 @@ use crate::commands::job_queue::JobQueueCommand;
 use crate::commands::key::KeyCommand;
 use crate::commands::lease::Lease;
 use crate::commands::message::MessageCommand;
+use crate::commands::npm::Referral;
 use crate::commands::peek::Peek;
 use crate::commands::publish::Publish;
-use crate::commands::queue::QueueCommand;
+use crate::commands::queue::Queue;
 use crate::commands::restore::Restore;
+use crate::commands::rollback::Rollback;
 use crate::commands::schedule::ScheduleCommand;
 use crate::commands::send::Send;
 use crate::commands::settle::{Ack, Extend, Nack};
@@ -46,6 +50,12 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Acknowledge leased messages as processed
     Ack(Ack),
+    /// Configure, test and list alerts
+    #[command(subcommand)]
+    Alert(AlertCommand),
+    /// Inspect a Workers app (to deploy and run one, use `npx millpond deploy`, `host` or `dev`)
+    #[command(subcommand)]
+    App(AppCommand),
     /// Back up a running server or an offline data directory
     Backup(Backup),
     /// Benchmark a server's throughput and latency
@@ -63,6 +73,8 @@ pub(crate) enum Command {
     /// Manage deployments (sets of triggers)
     #[command(subcommand)]
     Deployment(DeploymentCommand),
+    #[command(hide = true)]
+    Dev(Referral),
     /// Manage environments
     #[command(subcommand)]
     Environment(EnvironmentCommand),
@@ -76,6 +88,8 @@ pub(crate) enum Command {
     /// Manage a topic's consumer groups
     #[command(subcommand)]
     Group(GroupCommand),
+    #[command(hide = true)]
+    Host(Referral),
     /// Import an export into an empty environment
     Import(Import),
     /// Send, inspect and process jobs
@@ -98,11 +112,12 @@ pub(crate) enum Command {
     Peek(Peek),
     /// Publish an event to a topic and its subscriptions
     Publish(Publish),
-    /// Manage queues
-    #[command(subcommand)]
-    Queue(QueueCommand),
+    /// Manage queues; without a command, show the app's queues, or all queues if there is no app
+    Queue(Queue),
     /// Restore a backup into an offline data directory
     Restore(Restore),
+    /// Restore an earlier version of the app, with its code and queues
+    Rollback(Rollback),
     /// Manage schedules, which send recurring jobs
     #[command(subcommand)]
     Schedule(ScheduleCommand),

@@ -1,5 +1,7 @@
 //! Client and offline commands, one module per command or family of commands.
 
+pub(crate) mod alert;
+pub(crate) mod app;
 pub(crate) mod backup;
 pub(crate) mod completions;
 pub(crate) mod config;
@@ -17,6 +19,7 @@ pub(crate) mod key;
 pub(crate) mod lease;
 pub(crate) mod message;
 mod moved;
+pub(crate) mod npm;
 pub(crate) mod offline;
 pub(crate) mod peek;
 pub(crate) mod policies;
@@ -24,6 +27,7 @@ pub(crate) mod publish;
 pub(crate) mod queue;
 pub(crate) mod reader;
 pub(crate) mod restore;
+pub(crate) mod rollback;
 pub(crate) mod schedule;
 pub(crate) mod send;
 pub(crate) mod settle;

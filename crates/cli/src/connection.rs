@@ -13,8 +13,8 @@ pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8400";
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// Server URL; its access key is read from MILLPOND_API_KEY
-    #[arg(long, env = "MILLPOND_URL", default_value = DEFAULT_URL, value_name = "URL")]
+    /// Server URL (http://, https:// or unix:PATH); its access key is read from MILLPOND_API_KEY
+    #[arg(long, visible_alias = "url", env = "MILLPOND_URL", default_value = DEFAULT_URL, value_name = "URL")]
     server: String,
 
     /// Environment in which IDs are resolved, as orgs/ORG/projects/PROJECT/envs/ENV [default: that of

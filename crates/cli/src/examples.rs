@@ -12,6 +12,16 @@ millpond work mail --exec cat --drain
 
 /// One example per line. Each appears in the help of its command and of that command's family.
 const EXAMPLES: &str = r#"millpond ack mail msg_…@1048577
+millpond alert set --email ops@example.com --webhook https://example.com/alerts
+millpond alert watch --queue mail --backlog 10000 --retry-depth 5
+millpond alert unwatch --queue mail
+millpond alert show
+millpond alert test
+millpond alert list
+millpond app show
+millpond app versions
+millpond app cap 1000000
+millpond app cap none
 millpond backup
 millpond backup --data-dir ./data --to ./backup
 millpond bench --own --seconds 5 --rounds 3 sends latency
@@ -72,9 +82,12 @@ millpond message delete mail msg_…
 millpond nack mail msg_…@1048577 --delay 5m
 millpond peek mail --state delayed
 millpond publish '{"order": 7}' --type order.paid --source /checkout --id order-7
+millpond queue
 millpond queue create mail --set max_deliveries=5 --set backoff.initial=1s
 millpond queue list --filter 'paused = true'
 millpond queue show mail
+millpond queue peek jobs --limit 10
+millpond queue batches jobs
 millpond queue update mail --set visibility_timeout=5m
 millpond queue pause mail
 millpond queue resume mail
@@ -83,6 +96,8 @@ millpond queue redrive mail-dead --to mail
 millpond queue purge mail --target dead-letters
 millpond queue delete mail
 millpond restore --from ./backup --data-dir ./data
+millpond rollback
+millpond rollback 3 --yes
 millpond schedule set reports '0 6 * * MON' '{"kind": "weekly"}' --key weekly --time-zone Europe/Berlin
 millpond schedule list
 millpond schedule remove reports --key weekly

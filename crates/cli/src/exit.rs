@@ -7,6 +7,8 @@ use millpond_client::{Error, ErrorCode};
 
 use crate::output::safe;
 
+pub(crate) const LIST_VERSIONS: &str = "list the stored versions with `millpond app versions`";
+
 /// The exit codes, as `docs/reference/cli.md` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
@@ -214,6 +216,8 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
             "list triggers with `millpond trigger list`, or create one with `millpond trigger create`"
         }
         ErrorCode::TriggerOverlaps => "use another group, or topics that do not overlap",
+        ErrorCode::VersionNotFound => LIST_VERSIONS,
+        ErrorCode::QueueOpsCap => "wait until 00:00 UTC, or raise the cap with `millpond app cap COUNT`",
         ErrorCode::StorageFull => "free some disk space; acks and leases still work",
         _ => "",
     }

@@ -26,7 +26,7 @@ use millpond_server::SettingsError;
 
 use arguments::{Arguments, Command};
 use commands::offline::CHECK_DATABASE;
-use commands::{run, run_to_end};
+use commands::{npm, run, run_to_end};
 use exit::Exit;
 use serve::DatabaseFailed;
 use serve_arguments::ArgumentError;
@@ -38,17 +38,21 @@ fn main() -> ExitCode {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
         Command::Serve(command) => return finish(command.run(&matches)),
         Command::Ack(command) => run(command.run()),
+        Command::Alert(command) => run(command.run()),
+        Command::App(command) => run(command.run()),
         Command::Backup(command) => run(command.run()),
         Command::Completions(command) => command.run(),
         Command::Config(command) => command.run(&matches),
         Command::Dead(command) => run(command.run()),
         Command::Deploy(command) => run(command.run()),
         Command::Deployment(command) => run(command.run()),
+        Command::Dev(_) => Err(npm::refer("dev")),
         Command::Environment(command) => run(command.run()),
         Command::Event(command) => run(command.run()),
         Command::Export(command) => command.run(),
         Command::Extend(command) => run(command.run()),
         Command::Group(command) => run(command.run()),
+        Command::Host(_) => Err(npm::refer("host")),
         Command::Import(command) => command.run(),
         Command::Job(command) => command.run(),
         Command::JobQueue(command) => run(command.run()),
@@ -60,6 +64,7 @@ fn main() -> ExitCode {
         Command::Publish(command) => run(command.run()),
         Command::Queue(command) => run(command.run()),
         Command::Restore(command) => run(command.run()),
+        Command::Rollback(command) => run(command.run()),
         Command::Schedule(command) => run(command.run()),
         Command::Send(command) => run_to_end(command.run()),
         Command::SigningSecret(command) => run(command.run()),

@@ -143,11 +143,15 @@ pub(crate) fn count_of(count: u64, noun: &str) -> String {
 /// A time, and how far away it is.
 pub(crate) fn when(time: SystemTime) -> String {
     let absolute = humantime::format_rfc3339_seconds(time);
-    let now = SystemTime::now();
-    match time.duration_since(now) {
+    match time.duration_since(SystemTime::now()) {
         Ok(ahead) => format!("{absolute} (in {})", roughly(ahead)),
-        Err(_) => format!("{absolute} ({} ago)", roughly(now.duration_since(time).unwrap_or_default())),
+        Err(_) => format!("{absolute} ({})", ago(time)),
     }
+}
+
+/// Returns the age of a past time, such as `5m 3s ago`.
+pub(crate) fn ago(time: SystemTime) -> String {
+    format!("{} ago", roughly(time.elapsed().unwrap_or_default()))
 }
 
 /// The two largest units of a duration.

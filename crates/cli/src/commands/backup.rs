@@ -35,7 +35,7 @@ pub(crate) struct Backup {
     to: Option<PathBuf>,
 
     /// Server URL
-    #[arg(long, env = "MILLPOND_URL", default_value = DEFAULT_URL, value_name = "URL")]
+    #[arg(long, visible_alias = "url", env = "MILLPOND_URL", default_value = DEFAULT_URL, value_name = "URL")]
     server: String,
 
     /// Back up this environment, as orgs/ORG/projects/PROJECT/envs/ENV; can be repeated [default: all]

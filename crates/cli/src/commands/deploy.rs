@@ -23,7 +23,7 @@ use millpond_client::ErrorCode;
 use self::app::App;
 use self::plan::{Plan, Trigger};
 use self::project::{Found, Project};
-use super::Common;
+use super::{Common, npm};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, print, tell};
@@ -40,8 +40,8 @@ pub(crate) struct Deploy {
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 
-    /// Base URL of the app, or SERVICE=URL for one service in vercel.json; can be repeated
-    #[arg(long = "app", required = true, value_name = "[SERVICE=]URL", value_parser = app::app)]
+    /// Base URL of the app, or SERVICE=URL for one service in vercel.json; required, and can be repeated
+    #[arg(long = "app", value_name = "[SERVICE=]URL", value_parser = app::app)]
     apps: Vec<App>,
 
     /// Deployment ID: 1 to 250 characters from A-Z, a-z, 0-9, _ and -
@@ -78,6 +78,12 @@ pub(crate) struct Deploy {
 impl Deploy {
     pub(crate) async fn run(&self) -> Outcome {
         let what = format!("deploy {}", self.directory.display());
+        if self.apps.is_empty() {
+            return Err(npm::refer_deploy(&what, &self.directory).unwrap_or_else(|| {
+                Failure::usage(format!("cannot {what}"), "--app is missing")
+                    .advise("add --app with the base URL of the app, such as http://127.0.0.1:3000")
+            }));
+        }
         if !self.dry_run {
             self.confirm.check(&what)?;
         }

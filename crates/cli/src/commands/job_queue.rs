@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::job::failed;
 use super::job::options::{Options, word};
+use super::queue::DeleteFlags;
 use super::{Common, why};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
@@ -122,13 +123,8 @@ pub(crate) struct Delete {
     /// ID or full name of the job queue
     queue: String,
 
-    /// Succeed if the queue does not exist
-    #[arg(long)]
-    allow_missing: bool,
-
-    /// Delete even if other queues use it as their dead-letter queue
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    flags: DeleteFlags,
 
     #[command(flatten)]
     confirm: Confirm,
@@ -140,7 +136,7 @@ pub(crate) struct Delete {
 impl Delete {
     async fn run(&self) -> Outcome {
         let what = format!("delete job queue {}", self.queue);
-        if !self.allow_missing {
+        if !self.flags.allow_missing {
             self.confirm.check(&what)?;
         }
         let jobs = self.common.client()?.jobs();
@@ -152,14 +148,14 @@ impl Delete {
                     let question = format!("Delete job queue {} with {held} and its schedules?", queue.id);
                     self.confirm.ask(&what, &question).await?;
                 }
-                Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::QueueNotFound) => {
+                Err(error) if self.flags.allow_missing && error.code() == Some(&ErrorCode::QueueNotFound) => {
                     return self.report();
                 }
                 Err(error) => return Err(failed(&what, &error)),
             }
         }
         let mut how = DeleteJobQueue::default();
-        (how.allow_missing, how.force) = (self.allow_missing, self.force);
+        (how.allow_missing, how.force) = (self.flags.allow_missing, self.flags.force);
         jobs.delete_queue(&self.queue, how).await.map_err(|error| match error.code() {
             Some(ErrorCode::InvalidState) => {
                 Failure::call(&what, &error).advise("unset dead_letter on the other queue, or add --force")

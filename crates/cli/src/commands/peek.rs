@@ -43,7 +43,7 @@ pub(crate) struct Peek {
     state: State,
 
     /// Maximum number of messages, 1 to 100
-    #[arg(long, default_value_t = 10, value_name = "COUNT")]
+    #[arg(long, visible_alias = "limit", default_value_t = 10, value_name = "COUNT")]
     max: u32,
 
     #[command(flatten)]

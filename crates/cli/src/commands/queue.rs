@@ -2,18 +2,45 @@
 
 mod bulk;
 mod create;
+mod overview;
 mod show;
 mod update;
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
+use super::Common;
+use super::peek::Peek;
 use crate::exit::Outcome;
 
 /// Queues, topics or groups asked for at once.
 pub(super) const PAGE: u32 = 1_000;
 
+/// The flags that `queue delete` and `job-queue delete` share.
+#[derive(Debug, Args)]
+pub(super) struct DeleteFlags {
+    /// Succeed if the queue does not exist
+    #[arg(long)]
+    pub(super) allow_missing: bool,
+
+    /// Delete even if other queues use it as their dead-letter queue
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct Queue {
+    #[command(subcommand)]
+    command: Option<QueueCommand>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
 #[derive(Debug, Subcommand)]
-pub(crate) enum QueueCommand {
+enum QueueCommand {
+    /// List the recent batches of the app's queues
+    Batches(overview::Batches),
     /// Create a queue
     Create(create::Create),
     /// Delete a queue and all its messages
@@ -22,6 +49,8 @@ pub(crate) enum QueueCommand {
     List(show::List),
     /// Pause delivery
     Pause(show::Pause),
+    /// List messages without leasing them
+    Peek(Peek),
     /// Remove waiting messages, dead letters or both; leased messages are kept
     Purge(bulk::Purge),
     /// Move dead letters to another queue, or back to their source queues
@@ -36,13 +65,16 @@ pub(crate) enum QueueCommand {
     Update(update::Update),
 }
 
-impl QueueCommand {
+impl Queue {
     pub(crate) async fn run(&self) -> Outcome {
-        match self {
+        let Some(command) = &self.command else { return overview::run(&self.common).await };
+        match command {
+            QueueCommand::Batches(command) => command.run().await,
             QueueCommand::Create(command) => command.run().await,
             QueueCommand::Delete(command) => command.run().await,
             QueueCommand::List(command) => command.run().await,
             QueueCommand::Pause(command) => command.run().await,
+            QueueCommand::Peek(command) => command.run().await,
             QueueCommand::Purge(command) => command.run().await,
             QueueCommand::Redrive(command) => command.run().await,
             QueueCommand::Replay(command) => command.run().await,

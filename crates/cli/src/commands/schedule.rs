@@ -51,9 +51,8 @@ pub(crate) struct Set {
     /// Cron expression of five or six fields, or an RFC 5545 recurrence rule
     expression: String,
 
-    /// Payload of each job, as JSON if it parses and as a JSON string otherwise; - reads it from stdin
-    #[arg(allow_negative_numbers = true)]
-    data: Option<String>,
+    #[command(flatten)]
+    payload: input::Payload,
 
     /// Name that distinguishes the schedules of one queue
     #[arg(long, default_value = "", value_name = "KEY")]
@@ -81,10 +80,10 @@ pub(crate) struct Set {
 impl Set {
     async fn run(&self) -> Outcome {
         let (jobs, called) = (self.common.client()?.jobs(), called(&self.queue, &self.key));
-        let job = self.template.job(input::payload(self.data.as_deref()).await?);
+        let job = self.template.job(self.payload.read().await?);
         if job.start_at.is_some() {
             let why = "--start-at would defer every job to the same time".to_owned();
-            return Err(crate::exit::Failure::usage(format!("cannot set {called}"), why)
+            return Err(Failure::usage(format!("cannot set {called}"), why)
                 .advise("use --delay, or a rule with DTSTART"));
         }
         let mut new = NewSchedule::new(&self.expression, job);

@@ -1,6 +1,9 @@
 //! `millpond why`: explains why a queue or group is not delivering, suggests a fix and reports dead letters.
 
+mod app;
+
 use clap::Args;
+use millpond_client::app::AppQueue;
 use millpond_client::jobs::JobQueue;
 use millpond_client::{Client, Error, Queue, Why as Reason};
 use serde::Serialize;
@@ -34,6 +37,8 @@ struct Answer<'a> {
     #[serde(flatten)]
     why: &'a Reason,
     advice: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    app: Option<&'a AppQueue>,
 }
 
 impl Why {
@@ -55,13 +60,23 @@ impl Why {
             Reader::Group { topic, group, .. } => (None, Some(topic.as_str()), Some(group.as_str())),
             Reader::Queue(queue) => (Some(queue.as_str()), None, None),
         };
-        let answer = Answer { queue, topic, group, why: &why, advice: advice(&reader, &why.reason) };
-        let mut lines = vec![sentence(&reader, &why)];
+        let declared = match queue {
+            // The diagnosis stands without the app, which an older server or a restricted key cannot read.
+            Some(queue) => client.app().queue(queue).await.unwrap_or_default(),
+            None => None,
+        };
+        let app = declared.as_ref();
+        let answer = Answer { queue, topic, group, why: &why, advice: advice(&reader, &why.reason), app };
+        let mut lines = vec![match app.and_then(app::reason) {
+            Some(reason) => format!("{}: {reason}", reader.called()),
+            None => sentence(&reader, &why),
+        }];
         if let (false, Reader::Queue(queue)) = (self.common.format.json, &reader) {
             let found = client.get_queue(queue).await;
             let found = found.map_err(|error| Failure::call(&format!("read queue {queue}"), &error))?;
-            let notes = notes(&client, queue, &found, &why).await;
-            lines.extend(notes.iter().map(|note| format!("{}: {note}", reader.called())));
+            let mut all = app.map(|declared| app::notes(queue, declared)).unwrap_or_default();
+            all.extend(notes(&client, queue, &found, &why).await);
+            lines.extend(all.iter().map(|note| format!("{}: {}", reader.called(), safe(note))));
         }
         self.common.format.show(&answer, || lines.join("\n"))?;
         Ok(Exit::Done)
@@ -75,7 +90,7 @@ impl Why {
             let count = count_of(failed, "failed job");
             lines.push(format!("{queue}: {count}: `millpond job list {queue} --state failed`"));
         }
-        let answer = Answer { queue: Some(queue), topic: None, group: None, why, advice };
+        let answer = Answer { queue: Some(queue), topic: None, group: None, why, advice, app: None };
         self.common.format.show(&answer, || lines.join("\n"))?;
         Ok(Exit::Done)
     }

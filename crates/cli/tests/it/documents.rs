@@ -22,7 +22,8 @@ fn commands() -> Vec<(String, String)> {
                 lines.filter_map(|line| line.split_whitespace().next()).map(str::to_owned).collect()
             }
         };
-        if below.is_empty() {
+        // A family of commands that has options of its own also runs without a subcommand.
+        if below.is_empty() || help.lines().any(|line| line.trim_start().starts_with("--json")) {
             found.push((words.join(" "), help));
         }
         for name in below.into_iter().filter(|name| name != "help") {

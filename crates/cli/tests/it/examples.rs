@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::process::Server;
 use crate::triggers::deploy;
+use crate::{apps, mock};
 
 #[test]
 fn the_examples_of_the_document_work() {
@@ -121,6 +122,17 @@ fn fill_in(server: &Server, line: &str) -> String {
     }
     if line.starts_with("millpond job") || line.starts_with("millpond schedule") {
         return fill_in_job(server, line);
+    }
+    if line.starts_with("millpond alert set") {
+        return line.replace("https://example.com", &mock::serve(|_| (200, "")));
+    }
+    if line.starts_with("millpond rollback") || line.starts_with("millpond queue batches") {
+        apps::deploy(server, "pages");
+        apps::deploy(server, "jobs");
+        return line.to_owned();
+    }
+    if line.starts_with("millpond app ") {
+        return line.to_owned();
     }
     if ["trigger", "deployment", "signing-secret"]
         .iter()

@@ -1,6 +1,8 @@
 //! Tests of the binary itself.
 
 mod access;
+mod alerts;
+mod apps;
 mod connecting;
 mod database;
 mod deploys;
@@ -12,6 +14,7 @@ mod job_workers;
 mod jobs;
 mod json;
 mod lists;
+mod mock;
 mod moving;
 mod process;
 mod quick_starts;

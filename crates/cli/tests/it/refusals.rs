@@ -159,7 +159,15 @@ fn wrong_usage_is_told_before_anything_is_sent() {
         (&["work", "mail", "--exec", "true", "--concurrency", "0"], "1..=1000"),
         (&["message", "show", "mail", "msg_1", "--lease-generation", "1"], "--data"),
         (&["completions", "tcsh"], "possible values"),
-        (&["queue"], "Usage"),
+        (&["topic"], "Usage"),
+        (&["queue", "--json", "list"], "cannot be used with"),
+        (&["queue", "--server", "unix:"], "expected unix:PATH"),
+        (&["queue", "batches", "--limit", "0"], "1..=1000"),
+        (&["app", "cap", "0"], "expected 1 to 4294967295, or none"),
+        (&["rollback", "v2", "--yes"], "expected a version number"),
+        (&["alert", "set"], "required"),
+        (&["alert", "set", "--email", "ops@example.com", "--no-email"], "cannot be used with"),
+        (&["alert", "watch", "--queue", "mail"], "required"),
         (&["serve", "--json"], "unexpected argument"),
     ] {
         let stderr = refused(arguments);

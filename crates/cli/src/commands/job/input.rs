@@ -3,6 +3,7 @@
 use std::io::Read as _;
 use std::path::Path;
 
+use clap::Args;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::exit::{Failure, Outcome};
@@ -10,6 +11,19 @@ use crate::output::tell;
 
 /// The most input that a command reads. It is validated in memory before anything is sent.
 const INPUT_MIB_MAX: u64 = 256;
+
+#[derive(Debug, Args)]
+pub(crate) struct Payload {
+    /// Payload, sent as JSON if it parses and as a JSON string otherwise; - reads it from stdin
+    #[arg(allow_negative_numbers = true)]
+    data: Option<String>,
+}
+
+impl Payload {
+    pub(crate) async fn read(&self) -> Outcome<Option<Box<RawValue>>> {
+        payload(self.data.as_deref()).await
+    }
+}
 
 /// Returns `text` if it is JSON, and otherwise a JSON string that contains it.
 pub(super) fn json_or_text(text: &str) -> Box<RawValue> {

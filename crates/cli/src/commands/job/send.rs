@@ -24,9 +24,8 @@ pub(crate) struct Send {
     /// ID or full name of the job queue
     queue: String,
 
-    /// Payload, sent as JSON if it parses and as a JSON string otherwise; - reads it from stdin
-    #[arg(allow_negative_numbers = true)]
-    data: Option<String>,
+    #[command(flatten)]
+    payload: input::Payload,
 
     /// JSON Lines file with one payload per line; - is stdin
     #[arg(long, value_name = "FILE", conflicts_with_all = ["data", "id"])]
@@ -48,7 +47,7 @@ impl Send {
         let (jobs, what) = (self.common.client()?.jobs(), format!("send to job queue {}", self.queue));
         let payloads = match &self.file {
             Some(path) => input::lines(path, |line| serde_json::from_str(line).map(Some)).await?,
-            None => vec![input::payload(self.data.as_deref()).await?],
+            None => vec![self.payload.read().await?],
         };
         let (mut rest, mut results) = (payloads.as_slice(), Vec::new());
         while !rest.is_empty() {
@@ -112,9 +111,8 @@ pub(crate) struct Publish {
     /// Name of the event
     event: String,
 
-    /// Payload, sent as JSON if it parses and as a JSON string otherwise; - reads it from stdin
-    #[arg(allow_negative_numbers = true)]
-    data: Option<String>,
+    #[command(flatten)]
+    payload: input::Payload,
 
     /// Job ID in every queue, a UUID; publishing it again stores nothing [default: generated]
     #[arg(long, value_name = "UUID")]
@@ -130,7 +128,7 @@ pub(crate) struct Publish {
 impl Publish {
     pub(super) async fn run(&self) -> Outcome {
         let (jobs, what) = (self.common.client()?.jobs(), format!("publish {}", self.event));
-        let mut job = self.template.job(input::payload(self.data.as_deref()).await?);
+        let mut job = self.template.job(self.payload.read().await?);
         job.id.clone_from(&self.id);
         let results = jobs.publish(&self.event, &job).await.map_err(|error| failed(&what, &error))?;
         show(self.common.format, &results, |job| format!("{} {}", job.queue, job.id))?;

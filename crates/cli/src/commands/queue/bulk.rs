@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use millpond_client::{Client, DeleteQueue, ErrorCode, PurgeTarget, Queue, QueueStatus, Selection};
 use serde_json::json;
 
+use super::DeleteFlags;
 use crate::commands::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
@@ -21,13 +22,8 @@ pub(crate) struct Delete {
     #[arg(long, value_name = "ETAG")]
     etag: Option<String>,
 
-    /// Succeed if the queue does not exist
-    #[arg(long)]
-    allow_missing: bool,
-
-    /// Delete even if other queues use it as their dead-letter queue
-    #[arg(long)]
-    force: bool,
+    #[command(flatten)]
+    flags: DeleteFlags,
 
     #[command(flatten)]
     confirm: Confirm,
@@ -39,7 +35,7 @@ pub(crate) struct Delete {
 impl Delete {
     pub(super) async fn run(&self) -> Outcome {
         let what = format!("delete queue {}", self.queue);
-        if !self.allow_missing {
+        if !self.flags.allow_missing {
             self.confirm.check(&what)?;
         }
         let client = self.common.client()?;
@@ -52,7 +48,7 @@ impl Delete {
                     self.confirm.ask(&what, &format!("Delete queue {} with {held}?", self.queue)).await?;
                 }
                 // Nothing is lost, so there is nothing to ask.
-                Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::QueueNotFound) => {
+                Err(error) if self.flags.allow_missing && error.code() == Some(&ErrorCode::QueueNotFound) => {
                     return self.tell();
                 }
                 Err(error) => return Err(failed(error)),
@@ -60,8 +56,8 @@ impl Delete {
         }
         let how = DeleteQueue {
             etag: self.etag.clone(),
-            allow_missing: self.allow_missing,
-            force: self.force,
+            allow_missing: self.flags.allow_missing,
+            force: self.flags.force,
             validate_only: false,
         };
         client.delete_queue(&self.queue, &how).await.map_err(failed)?;

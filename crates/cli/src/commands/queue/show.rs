@@ -27,45 +27,49 @@ pub(crate) struct List {
 
 impl List {
     pub(super) async fn run(&self) -> Outcome {
-        let client = self.common.client()?;
-        let mut query = QueueQuery {
-            page_size: Some(PAGE),
-            filter: self.filter.clone(),
-            order_by: self.order_by.clone(),
-            ..QueueQuery::default()
-        };
-        let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
-        let mut count = 0;
-        let failed = |error| Failure::call("list queues", &error);
-        // Only the job API reports the keys, groups and flows that hold jobs back.
-        let job_queues = why::unless_refused(client.jobs().list_queues().await).map_err(failed)?;
-        let mut reasons: HashMap<_, _> =
-            job_queues.into_iter().flatten().map(|queue| (queue.uid, queue.status.why)).collect();
-        loop {
-            let mut page = client.list_queues(&query).await.map_err(failed)?;
-            count += page.queues.len();
-            for queue in &mut page.queues {
-                queue.status.why = reasons.remove(&queue.uid).or(queue.status.why.take());
-                if self.common.format.json {
-                    print_json(queue)?;
-                } else {
-                    table.row(row(queue));
-                }
-            }
-            if page.next_page_token.is_empty() {
-                break;
-            }
-            query.page_token = page.next_page_token;
-        }
-        if !self.common.format.json {
-            if count > 0 {
-                print(&table.render())?;
-            } else {
-                tell("no queues; create one with `millpond queue create QUEUE`");
-            }
-        }
-        Ok(Exit::Done)
+        list(&self.common, &self.filter, &self.order_by).await
     }
+}
+
+pub(super) async fn list(common: &Common, filter: &str, order_by: &str) -> Outcome {
+    let client = common.client()?;
+    let mut query = QueueQuery {
+        page_size: Some(PAGE),
+        filter: filter.to_owned(),
+        order_by: order_by.to_owned(),
+        ..QueueQuery::default()
+    };
+    let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
+    let mut count = 0;
+    let failed = |error| Failure::call("list queues", &error);
+    // Only the job API reports the keys, groups and flows that hold jobs back.
+    let job_queues = why::unless_refused(client.jobs().list_queues().await).map_err(failed)?;
+    let mut reasons: HashMap<_, _> =
+        job_queues.into_iter().flatten().map(|queue| (queue.uid, queue.status.why)).collect();
+    loop {
+        let mut page = client.list_queues(&query).await.map_err(failed)?;
+        count += page.queues.len();
+        for queue in &mut page.queues {
+            queue.status.why = reasons.remove(&queue.uid).or(queue.status.why.take());
+            if common.format.json {
+                print_json(queue)?;
+            } else {
+                table.row(row(queue));
+            }
+        }
+        if page.next_page_token.is_empty() {
+            break;
+        }
+        query.page_token = page.next_page_token;
+    }
+    if !common.format.json {
+        if count > 0 {
+            print(&table.render())?;
+        } else {
+            tell("no queues; create one with `millpond queue create QUEUE`");
+        }
+    }
+    Ok(Exit::Done)
 }
 
 fn row(queue: &Queue) -> [String; 6] {

@@ -1,0 +1,85 @@
+//! `millpond queue` without a subcommand, and `queue batches`: an app's queues and their recent batches.
+
+use clap::Args;
+use millpond_client::app::{AppQueue, AppWhy, Batch};
+
+use super::show;
+use crate::commands::{Common, why};
+use crate::exit::{Failure, Outcome};
+use crate::output::{Table, abbreviated, ago, when};
+
+/// Lists the app's queues, or all queues if the server reports no app.
+pub(super) async fn run(common: &Common) -> Outcome {
+    let app = why::unless_refused(common.client()?.app().get().await);
+    let app = app.map_err(|error| Failure::call("list queues", &error))?;
+    let Some(app) = app.filter(|app| app.version.is_some()) else { return show::list(common, "", "").await };
+    let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "IN FLIGHT", "DEAD", "LAST BATCH", "WHY"]);
+    app.queues.iter().for_each(|queue| table.row(row(queue)));
+    let empty = "the app declares no queues; list the others with `millpond queue list`";
+    common.format.list(&app.queues, &table, empty)
+}
+
+fn row(queue: &AppQueue) -> [String; 7] {
+    let ended =
+        |batch: &Batch| format!("{}, {}", outcome(batch), ago(batch.end_time.unwrap_or(batch.start_time)));
+    let why = match &queue.why {
+        AppWhy::NoConsumer => "no consumer declared".to_owned(),
+        AppWhy::NoHost => "no host running".to_owned(),
+        AppWhy::Filling => "batch filling".to_owned(),
+        other => other.as_str().replace('_', " "),
+    };
+    [
+        queue.queue.clone(),
+        queue.ready_count.to_string(),
+        queue.delayed_count.to_string(),
+        queue.in_flight_count.to_string(),
+        queue.dead_letter_count.to_string(),
+        queue.last_batch.as_ref().map_or_else(|| "none".to_owned(), ended),
+        why,
+    ]
+}
+
+fn outcome(batch: &Batch) -> &str {
+    batch.outcome.as_ref().map_or("running", |outcome| outcome.as_str())
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Batches {
+    /// ID or full name of a queue [default: all]
+    queue: Option<String>,
+
+    /// Maximum number of batches, 1 to 1000
+    #[arg(long, visible_alias = "max", default_value_t = 20, value_name = "COUNT",
+        value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    limit: u32,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Batches {
+    pub(super) async fn run(&self) -> Outcome {
+        let client = self.common.client()?;
+        let failed = |error| Failure::call("list batches", &error);
+        let batches = client.app().batches(self.queue.as_deref(), self.limit).await.map_err(failed)?;
+        if let (Some(queue), true) = (&self.queue, batches.is_empty()) {
+            // A mistyped name must not look like an idle queue.
+            client.get_queue(queue).await.map_err(failed)?;
+        }
+        let mut table =
+            Table::new(&["START", "QUEUE", "OUTCOME", "DELIVERED", "ACKED", "RETRIED", "DEAD", "REASON"]);
+        for batch in &batches {
+            table.row([
+                when(batch.start_time),
+                batch.queue.clone(),
+                outcome(batch).to_owned(),
+                batch.delivered.to_string(),
+                batch.acked.to_string(),
+                batch.retried.to_string(),
+                batch.dead.to_string(),
+                abbreviated(batch.reason.as_deref().unwrap_or_default()),
+            ]);
+        }
+        self.common.format.list(&batches, &table, "no batches; they are recorded when a host runs an app")
+    }
+}
