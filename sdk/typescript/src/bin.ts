@@ -1,15 +1,31 @@
 #!/usr/bin/env node
-/** `npx millpond`: runs the CLI, or the pg-boss import, which is written in TypeScript. */
+/** `npx millpond`: runs the commands that are written in TypeScript, and passes the others to the CLI. */
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { constants } from 'node:os'
+import { parseArgs } from 'node:util'
 
+import { CONFIG_FILES, configFiles } from './app/config/files.js'
+import { findDevSocket } from './app/dev-socket.js'
 import { binaryPath } from './binary.js'
 import { messageOf } from './errors.js'
 
 /** Shells report a process that a signal ended as this plus the signal's number. */
 const SIGNALLED = 128
+
+const COMMANDS_HELP = `
+Commands of the npm package:
+  deploy          Deploy a Workers-style app (without --app)
+  dev             Run a Workers-style app and its queues locally
+  host            Run the deployed version of a Workers-style app
+  import-pg-boss  Import the queues and waiting jobs of a pg-boss schema`
+
+/** Commands that never use the server of `dev`. */
+const NOT_CLIENTS = ['bench', 'completions', 'config', 'help', 'restore', 'serve']
+/** The flags with a value of both forms of `deploy`, so that no value is mistaken for the directory. */
+const DEPLOY_FLAGS =
+  'app ca-file dead-letter-queue deployment environment lease python server subscriber-path url'
 
 async function runCli(args: string[]): Promise<number> {
   const child = spawn(binaryPath(), args, { stdio: 'inherit' })
@@ -22,15 +38,70 @@ async function runCli(args: string[]): Promise<number> {
   return signal === null ? code : SIGNALLED + constants.signals[signal]
 }
 
-const args = process.argv.slice(2)
-try {
-  if (args[0] === 'import-pg-boss') {
-    const { main } = await import('./import/main.js')
-    process.exitCode = await main(args.slice(1))
-  } else {
-    process.exitCode = await runCli(args)
-  }
-} catch (error) {
-  console.error(`millpond: ${messageOf(error)}`)
-  process.exitCode = 1
+/** Returns whether one of these flags comes before any `--`. */
+function hasFlag(args: string[], ...flags: string[]): boolean {
+  const own = args.includes('--') ? args.slice(0, args.indexOf('--')) : args
+  return own.some((arg) => flags.some((flag) => arg === flag || arg.startsWith(`${flag}=`)))
 }
+
+/** Selects the server of a running `dev`, unless the caller selects a server or a store. */
+async function useDevServer(args: string[]): Promise<void> {
+  if (
+    process.env.MILLPOND_URL ||
+    hasFlag(args, '--server', '--url', '--data-dir', '--dry-run', '--help', '-h')
+  )
+    return
+  const path = await findDevSocket(process.cwd())
+  if (path === undefined) return
+  process.env.MILLPOND_URL = `unix:${path}`
+  console.error('millpond: using the server of `millpond dev`')
+}
+
+/** Deploys a Workers-style app, or leaves a Vercel project to the CLI. */
+async function deploy(args: string[]): Promise<number> {
+  const vercel = () => runCli(['deploy', ...args]).catch(fail)
+  if (hasFlag(args, '--app')) return vercel()
+  if (hasFlag(args, '--help', '-h')) {
+    console.log(`${(await import('./app/deploy.js')).HELP}\n\nWith --app:\n`)
+    return vercel()
+  }
+  const options = Object.fromEntries(
+    DEPLOY_FLAGS.split(' ').map((name) => [name, { type: 'string' as const }])
+  )
+  const [directory] = parseArgs({ args, options, strict: false }).positionals
+  if (directory === undefined || configFiles(directory).length === 0) {
+    const code = await vercel()
+    console.error(
+      `\nTo deploy a Workers-style app, name a directory that has one of ${CONFIG_FILES.join(', ')}.`
+    )
+    return code
+  }
+  await useDevServer(args)
+  return (await import('./app/deploy.js')).main(args)
+}
+
+function fail(error: unknown): number {
+  console.error(`millpond: ${messageOf(error)}`)
+  return 1
+}
+
+async function run(all: string[]): Promise<number> {
+  const [command = '', ...args] = all
+  switch (command) {
+    case 'deploy':
+      return deploy(args)
+    case 'dev':
+      return (await import('./app/dev.js')).main(args)
+    case 'host':
+      await useDevServer(args)
+      return (await import('./app/host/main.js')).main(args)
+    case 'import-pg-boss':
+      return (await import('./import/main.js')).main(args)
+  }
+  if (/^\w/.test(command) && !NOT_CLIENTS.includes(command)) await useDevServer(args)
+  const code = await runCli(all)
+  if (args.length === 0 && ['', 'help', '--help', '-h'].includes(command)) console.log(COMMANDS_HELP)
+  return code
+}
+
+process.exitCode = await run(process.argv.slice(2)).catch(fail)

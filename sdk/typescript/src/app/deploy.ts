@@ -1,0 +1,194 @@
+/** `millpond deploy DIR` for a project with a runlot.json or a Wrangler file. */
+
+import { createInterface } from 'node:readline'
+import { parseArgs } from 'node:util'
+
+import { MillpondError } from '../errors.js'
+import { AppApi, type Version } from './api.js'
+import { build, type Build } from './bundle.js'
+import {
+  connect,
+  CONNECTION_HELP,
+  connectionOptions,
+  EXIT,
+  printable,
+  report,
+  UsageError
+} from './command.js'
+import type { Project } from './config/index.js'
+
+export const HELP = `Deploy a Workers-style app: bundle its code and register its queues
+
+Usage: millpond deploy [OPTIONS] <DIR>
+
+Arguments:
+  <DIR>  Project directory, containing runlot.json, wrangler.jsonc, wrangler.json or wrangler.toml
+
+Options:
+      --dry-run  Validate, bundle and print the queues without contacting the server
+      --replace  Replace a deployed app that has another name
+  -y, --yes      Skip the confirmation prompt
+      --json     Print one JSON object
+  -h, --help     Print help
+
+${CONNECTION_HELP}
+
+Examples:
+  millpond deploy . --yes`
+
+const OPTIONS = {
+  ...connectionOptions,
+  'dry-run': { type: 'boolean' },
+  replace: { type: 'boolean' },
+  yes: { type: 'boolean', short: 'y' },
+  json: { type: 'boolean' }
+} as const
+
+type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values']
+
+/** Runs the command and returns its exit code. */
+export async function main(args: string[]): Promise<number> {
+  try {
+    const { values, positionals } = parseArgs({ args, options: OPTIONS, allowPositionals: true })
+    const [directory] = positionals
+    if (directory === undefined || positionals.length > 1) {
+      throw new UsageError(`got ${positionals.length} directories, expected one`)
+    }
+    const built = await build(directory)
+    printWarnings(built)
+    if (!values['dry-run']) return await register(built, values)
+    console.log(values.json ? toJson(built, null, null) : summary(built.project, []))
+    return EXIT.done
+  } catch (error) {
+    return report('deploy', error)
+  }
+}
+
+async function register(built: Build, values: Values): Promise<number> {
+  if (!values.yes && !(process.stdin.isTTY && process.stderr.isTTY)) {
+    throw new UsageError('there is no terminal for a confirmation prompt; add --yes to confirm')
+  }
+  const { project } = built
+  const connection = await connect(values)
+  try {
+    const api = new AppApi(connection)
+    const { version: current } = await api.get()
+    const replaces = current !== undefined && current.name !== project.name
+    if (replaces && !values.replace) {
+      throw new Error(`${nameConflict(project, current)}; add --replace, or select another --environment`)
+    }
+    const removed = removedConsumers(project, current)
+    if (!values.json) console.log(summary(project, removed))
+    if (!values.yes) {
+      // What the server would refuse is reported before the question.
+      await deploy(api, built, { replace: values.replace, validate_only: true })
+      if (values.json || !process.stdout.isTTY) console.error(summary(project, removed))
+      const question = replaces ? `Replace ${current.name} with ${project.name}?` : `Deploy ${project.name}?`
+      if (!(await confirm(printable(question)))) throw new Error('it was not confirmed')
+    }
+    const version = await deploy(api, built, { replace: values.replace })
+    console.log(values.json ? toJson(built, version.version, removed) : outcome(version, current))
+    return EXIT.done
+  } finally {
+    await connection.close()
+  }
+}
+
+/** Deploys a build. An error about a field names the config file and its key instead. */
+export async function deploy(
+  api: AppApi,
+  { project, bundle }: Build,
+  flags: { replace?: boolean; validate_only?: boolean }
+): Promise<Version> {
+  const { name, vars, producers, consumers } = project
+  try {
+    return await api.deploy({ name, bundle, vars, producers, consumers, ...flags })
+  } catch (error) {
+    throw error instanceof MillpondError ? inTermsOf(project, error) : error
+  }
+}
+
+function inTermsOf(project: Project, error: MillpondError): Error {
+  const { code, field, message } = error
+  // The error about a job queue has no field, but starts with the queue's name.
+  const refused = code === 'unsuited_resource' ? fieldOf(project, message.split(' ')[0]) : field
+  const key = project.keys.get(refused ?? '')
+  if (key === undefined) return error
+  const text =
+    field !== undefined && message.includes(field) ? message.replace(field, key) : `${key}: ${message}`
+  return new Error(`${project.file}: ${text}`, { cause: error })
+}
+
+/** Returns the first field of a deploy request that names this queue. */
+function fieldOf({ producers, consumers }: Project, queue: string | undefined): string | undefined {
+  const fields = [
+    ...producers.map((producer, index) => [`producers[${index}].queue`, producer.queue]),
+    ...consumers.map((consumer, index) => [`consumers[${index}].queue`, consumer.queue]),
+    ...consumers.map((consumer, index) => [
+      `consumers[${index}].dead_letter_queue`,
+      consumer.dead_letter_queue
+    ])
+  ]
+  return fields.find(([, name]) => name === queue)?.[0]
+}
+
+export function nameConflict({ file, name }: Project, current: Version): string {
+  return `${file}: name is ${JSON.stringify(name)}, but the deployed app is ${JSON.stringify(current.name)}`
+}
+
+export function printWarnings({ warnings }: Build): void {
+  for (const warning of warnings) console.error(`millpond: warning: ${printable(warning)}`)
+}
+
+/** Returns the queues that `current` consumes and the project does not. */
+export function removedConsumers(project: Project, current: Version | undefined): string[] {
+  const kept = new Set(project.consumers.map(({ queue }) => queue))
+  return (current?.consumers ?? []).map(({ queue }) => queue).filter((queue) => !kept.has(queue))
+}
+
+export function summary({ producers, consumers }: Project, removed: string[]): string {
+  const list = (items: string[]) => printable(items.join(', ')) || 'none'
+  const lines = [
+    `Queue producers: ${list(producers.map(({ binding, queue }) => `env.${binding} → ${queue}`))}`,
+    `Queue consumers: ${list(consumers.map(({ queue }) => queue))}`
+  ]
+  if (removed.length > 0) lines.push(`Removed consumers: ${list(removed)} (their messages stay)`)
+  return lines.join('\n')
+}
+
+export function outcome({ name, version }: Version, previous: Version | undefined): string {
+  const unchanged = version === previous?.version
+  return printable(
+    unchanged ? `${name} is unchanged at version ${version}` : `deployed ${name} as version ${version}`
+  )
+}
+
+function toJson(
+  { project, bundle, warnings }: Build,
+  version: number | null,
+  removed: string[] | null
+): string {
+  const { name, producers, consumers } = project
+  const bundle_bytes = Buffer.byteLength(bundle)
+  return JSON.stringify({
+    name,
+    version,
+    bundle_bytes,
+    producers,
+    consumers,
+    removed_consumers: removed,
+    warnings
+  })
+}
+
+/** The terminal stays in line mode, so Ctrl-C ends the process and Ctrl-D declines. */
+async function confirm(question: string): Promise<boolean> {
+  process.stderr.write(`${question} [y/N] `)
+  const lines = createInterface({ input: process.stdin, terminal: false })
+  try {
+    for await (const line of lines) return /^y(es)?$/i.test(line.trim())
+    return false
+  } finally {
+    lines.close()
+  }
+}
