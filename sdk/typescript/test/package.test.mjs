@@ -8,6 +8,7 @@ import { join, resolve } from 'node:path'
 import { before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 
+import { exerciseCrawler } from './app/example-crawler.mjs'
 import { startMock } from './support/mock.mjs'
 import { referenceNode } from './support/node22.mjs'
 import { startPostgres } from './support/postgres.mjs'
@@ -110,7 +111,7 @@ describe('the packed SDK', () => {
     assert.equal((await run(project, referenceNode(), '-e', script)).stdout, 'function function\n')
   })
 
-  test('has types that accept the examples of the reference', async () => {
+  test('has types that accept the crawler and the examples of the reference', async () => {
     const page = readFileSync(join(repository, 'docs/reference/typescript.md'), 'utf8')
     const examples = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code)
     const rest = `
@@ -118,6 +119,7 @@ describe('the packed SDK', () => {
       // @ts-expect-error The data has the wrong type.
       await reports.send({ month: 11 })`
     writeFileSync(join(project, 'reference.ts'), examples.join('') + rest)
+    cpSync(join(repository, 'examples/crawler/src'), join(project, 'crawler-src'), { recursive: true })
     const options =
       '--noEmit --strict --skipLibCheck --target es2023 --module nodenext --types node --typeRoots'
     const tsc = join(sdk, 'node_modules/.bin/tsc')
@@ -126,7 +128,8 @@ describe('the packed SDK', () => {
       tsc,
       ...options.split(' '),
       join(sdk, 'node_modules/@types'),
-      'reference.ts'
+      'reference.ts',
+      'crawler-src/index.ts'
     )
     assert.equal(stdout, '')
   })
@@ -141,6 +144,9 @@ describe('the packed SDK', () => {
     child.kill('SIGTERM')
     assert.deepEqual([String(line), await once(child, 'exit')], ['sending to ada@example.com\n', [0, null]])
   })
+
+  test('deploys, drains, redrives and rolls back the crawler, whose host is killed mid-batch', (t) =>
+    exerciseCrawler(t, project, env))
 
   async function assertDemoSurvives(store) {
     const { stdout, stderr } = await run(project, process.execPath, 'demo.mjs', store)

@@ -1,6 +1,6 @@
 // A server for tests. Importing this module also makes attached servers use the binary under test.
 
-import { spawn } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -41,17 +41,23 @@ export function uniqueEnvironment() {
   return `orgs/test/projects/test/envs/e${randomBytes(6).toString('hex')}`
 }
 
+/** Returns the variables that set a server's wall clock ahead. `faketime` itself would stay as its parent. */
+export function clockAhead(seconds) {
+  const library = execFileSync('faketime', ['-m', '-f', '+0', 'printenv', 'LD_PRELOAD'], { encoding: 'utf8' })
+  return { LD_PRELOAD: library.trim(), FAKETIME: `+${seconds}`, FAKETIME_DONT_FAKE_MONOTONIC: '1' }
+}
+
 /**
  * Starts `millpond serve` on a free loopback port, on PostgreSQL if `databaseUrl` is given and else on SQLite.
- * Returns `{ url, dataDir, pid(), stop(signal), restart() }`; `restart` keeps the port and the data.
+ * Returns `{ url, dataDir, pid(), stop(signal), restart(moreEnv) }`; `restart` keeps the port and the data.
  */
 export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
   const dataDir = databaseUrl ? undefined : temporaryDirectory()
   const store = databaseUrl ? ['--database-url', databaseUrl] : ['--data-dir', dataDir]
   let child, exited
-  async function start(listen) {
+  async function start(listen, moreEnv) {
     child = spawn(binary, ['serve', '--listen', listen, ...store, ...args], {
-      env: { ...process.env, ...env },
+      env: { ...process.env, ...env, ...moreEnv },
       stdio: ['ignore', 'pipe', 'inherit']
     })
     children.add(child)
@@ -70,6 +76,6 @@ export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
     dataDir,
     pid: () => child.pid,
     stop,
-    restart: () => stop().then(() => start(new URL(url).host))
+    restart: (moreEnv) => stop().then(() => start(new URL(url).host, moreEnv))
   }
 }
