@@ -4,11 +4,13 @@
 //!
 //! Two judges watch: `auditor.rs` knows only what clients see, `invariants.rs` looks inside.
 
+mod apps;
 pub mod auditor;
 mod beside;
 pub mod clock;
 pub mod coverage;
 mod disk;
+mod driver;
 mod fan_out;
 pub mod faults;
 mod harness;
@@ -26,12 +28,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use beside::Met;
 pub use coverage::Coverage;
+pub use driver::EventCounts;
 pub use fan_out::FanOutCoverage;
-pub use jobs::JobCoverage;
 pub use trace::Trace;
 
 use auditor::Breach;
 use disk::Disk;
+use driver::{Driver, Simulation};
 use harness::World;
 
 /// Commands of a world in memory.
@@ -107,17 +110,35 @@ pub fn run_fan_out(seed: u64) -> Result<FanOutCoverage, Box<Failure>> {
 ///
 /// # Errors
 /// The broken guarantee.
-pub fn run_jobs(seed: u64, trace: Trace) -> Result<(JobCoverage, Trace), Box<Failure>> {
-    let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim jobs_keep");
+pub fn run_jobs(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::World>(seed, trace, "jobs_keep")
+}
+
+/// Runs the simulation of apps and alerts for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_apps(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<apps::World>(seed, trace, "apps_keep")
+}
+
+fn simulate<S: Simulation>(
+    seed: u64,
+    trace: Trace,
+    test: &str,
+) -> Result<(EventCounts, Trace), Box<Failure>> {
+    let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim {test}");
     let fail = |what: String, trace: Trace| Err(Box::new(Failure { seed, replay, what, trace }));
-    let mut world = match jobs::World::new(seed, trace) {
-        Ok(world) => world,
+    let mut world = match Driver::new(seed, trace) {
+        Ok(driver) => S::new(driver),
         Err(breach) => return fail(breach.0, Trace::default()),
     };
-    match catch_unwind(AssertUnwindSafe(|| world.run())) {
-        Ok(Ok(())) => Ok((world.coverage, world.trace)),
-        Ok(Err(breach)) => fail(breach.0, world.trace),
-        Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), world.trace),
+    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
+    let trace = std::mem::take(&mut world.driver().trace);
+    match result {
+        Ok(Ok(())) => Ok((std::mem::take(&mut world.driver().coverage), trace)),
+        Ok(Err(breach)) => fail(breach.0, trace),
+        Err(panic) => fail(format!("panicked: {}", panic_text(&*panic)), trace),
     }
 }
 

@@ -53,6 +53,11 @@ impl Random {
         Duration::from_millis(self.between(low, high))
     }
 
+    /// Returns one of a non-empty list.
+    pub(crate) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.size(0, choices.len() - 1)]
+    }
+
     /// One of several.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> Option<&'a T> {
         choices.get(self.size(0, choices.len().saturating_sub(1)))

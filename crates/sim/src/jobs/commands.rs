@@ -37,7 +37,7 @@ pub(super) fn period_of(key: &str) -> Duration {
 
 impl Workload {
     pub(super) fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
-        choices[self.random.size(0, choices.len() - 1)]
+        self.random.one_of(choices)
     }
 
     /// Draws a value with a probability in permille.

@@ -7,11 +7,11 @@ use millpond_core::job::limits::SCHEDULE_LATE_MAX;
 use millpond_core::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
 use millpond_core::row::DeliveryState;
 
-use super::JobCoverage;
 use super::commands::period_of;
 use super::requests::Causes;
 use super::stored::{Job, Stored};
 use crate::auditor::{Breach, Verdict, demand};
+use crate::driver::EventCounts;
 
 pub(super) const COMPLETIONS: [JobAction; 2] = [JobAction::Complete, JobAction::CompleteQueued];
 
@@ -22,7 +22,7 @@ pub(super) struct Commit<'a> {
 }
 
 impl Commit<'_> {
-    pub(super) fn check(&self, coverage: &mut JobCoverage) -> Verdict {
+    pub(super) fn check(&self, coverage: &mut EventCounts) -> Verdict {
         let mut note = |event, happened| *coverage.entry(event).or_default() += u64::from(happened);
         for old in self.before.jobs.values() {
             let new = self.after.jobs.get(&old.order());

@@ -10,12 +10,12 @@ use millpond_core::job::{ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState
 use millpond_core::row::MessageContent;
 use millpond_core::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
 
-use super::JobCoverage;
 use super::commands::{SENT, is_reused};
 use super::history::{COMPLETIONS, Commit};
-use super::requests::{Call, Request};
+use super::requests::Call;
 use super::stored::Job;
 use crate::auditor::{Verdict, demand};
+use crate::driver::{EventCounts, Request};
 
 #[derive(Clone, Default)]
 pub(super) struct Ledger {
@@ -47,7 +47,7 @@ impl Ledger {
         self.delivered.extend(leases.iter().map(key_of));
     }
 
-    pub(super) fn committed(&mut self, commit: &Commit<'_>, coverage: &mut JobCoverage) -> Verdict {
+    pub(super) fn committed(&mut self, commit: &Commit<'_>, coverage: &mut EventCounts) -> Verdict {
         let Commit { before, after, causes } = commit;
         if causes.wipes() {
             self.wiped_in = after.dump.commit;
@@ -126,7 +126,7 @@ impl Ledger {
         old: &Job,
         new: &Job,
         commit: &Commit<'_>,
-        coverage: &mut JobCoverage,
+        coverage: &mut EventCounts,
     ) -> Verdict {
         let Some(lease) = old.lease().filter(|lease| self.delivered.contains(lease)) else { return Ok(()) };
         // A heartbeat moves the end of a lease that a transaction had prolonged back to its expiry.
@@ -180,7 +180,7 @@ impl Ledger {
         &mut self,
         call: &Call,
         outcome: &JobOutcome,
-        coverage: &mut JobCoverage,
+        coverage: &mut EventCounts,
     ) -> Verdict {
         let mut note = |event, count: usize| *coverage.entry(event).or_default() += count as u64;
         for job in outcome.jobs() {

@@ -1,7 +1,6 @@
 //! Checks that work gets done: with the clock stopped the server must become idle with nothing due, and once faults
 //! stop every job must run and every row must eventually be deleted.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millpond_core::id::QueueNumber;
@@ -12,15 +11,13 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, JobCommand};
 
 use super::World;
-use super::requests::Request;
 use super::stored::Job;
 use super::workload::{PLAIN, QUEUES, delete_queue, settlement, target};
 use crate::auditor::{Breach, Verdict, demand};
+use crate::driver::{Request, Simulation};
 use crate::invariants;
 use crate::opening::ENVIRONMENT;
 
-/// The number of steps within which the server must become idle.
-const STEPS_MAX: u64 = 20_000;
 /// The number of rounds of fetching within which every job must have run.
 const ROUNDS_MAX: u64 = 500;
 /// Expiry is looked for once a second, so a job can outlast its retention by that long.
@@ -29,20 +26,9 @@ const EXPIRY_LAG: Duration = Duration::from_secs(2);
 impl World {
     /// Runs the server with the clock stopped until it is idle. Transactions stay open.
     pub(super) fn rest(&mut self) -> Verdict {
-        self.trace.note(|| "the clock stops".to_owned());
-        for _ in 0..STEPS_MAX {
-            self.step()?;
-            let now = self.now();
-            if self.open.io.is_idle()
-                && !self.open.environment.has_work(now)
-                && !self.wake.load(Ordering::SeqCst)
-            {
-                self.note("idle checks");
-                self.calls.retain(|_, call| !call.abandoned);
-                return self.check_idle(now);
-            }
-        }
-        Err(Breach(format!("the server never becomes idle; unanswered: {:?}", self.calls)))
+        let now = self.run_until_idle()?;
+        self.calls.retain(|_, call| !call.abandoned);
+        self.check_idle(now)
     }
 
     fn check_idle(&self, now: Timestamp) -> Verdict {
@@ -77,14 +63,14 @@ impl World {
 
     /// Stops the faults, runs every job, lets retention end, and deletes the queues.
     pub(super) fn drain(&mut self) -> Verdict {
-        self.next_fault.set(None);
+        self.driver.next_fault.set(None);
         std::mem::take(&mut self.transactions).into_iter().try_for_each(|open| self.end(open))?;
         self.rest()?;
-        self.clock.pass(Duration::from_secs(30));
+        self.driver.clock.pass(Duration::from_secs(30));
         self.rest()?;
         demand!(self.calls.is_empty(), "fetches wait beyond their deadline: {:?}", self.calls);
-        let now = self.now();
-        self.clock.pass(EXPIRY_LAG);
+        let now = self.driver.now();
+        self.driver.clock.pass(EXPIRY_LAG);
         self.rest()?;
         let expired =
             self.stored.jobs.values().find(|job| job.lease().is_none() && job.delivery.expires_at <= now);
@@ -98,25 +84,25 @@ impl World {
         self.workload.group_limit = None;
         self.run_every_job()?;
 
-        if self.streams.faults.chance(500) {
+        if self.driver.streams.faults.chance(500) {
             for _ in 0..3 {
-                self.clock.pass(Duration::from_secs(30 * 24 * 3600));
+                self.driver.clock.pass(Duration::from_secs(30 * 24 * 3600));
                 self.rest()?;
             }
             let kept = self.stored.jobs.values().find(|job| job.row.settings.delete_after != Span::ZERO);
             demand!(kept.is_none(), "a job outlives its retention: {kept:?}");
         }
         self.call(QUEUES.into_iter().chain([PLAIN]).map(|queue| delete_queue(queue, true)))?;
-        let dump = self.disk.dump(ENVIRONMENT);
+        let dump = self.driver.disk.dump(ENVIRONMENT);
         let row = dump.deliveries.iter().find(|row| row.queue != QueueNumber::NONE);
         let left = (row, dump.records.first(), dump.claims.first());
         demand!(left == (None, None, None), "deleting the queues left {left:?}");
-        invariants::check(&self.open.environment, &dump, &self.settings)
+        invariants::check(&self.driver.open.environment, &dump, &self.driver.settings)
     }
 
     fn run_every_job(&mut self) -> Verdict {
         for _ in 0..ROUNDS_MAX {
-            let now = self.now();
+            let now = self.driver.now();
             let queues: Vec<_> =
                 QUEUES.into_iter().filter(|queue| self.stored.runnable(queue, now).is_some()).collect();
             if queues.is_empty() {
@@ -135,7 +121,7 @@ impl World {
                 let settle = settlement(JobAction::Complete, active.map(|job| target(job.row.id)).collect());
                 self.call([Request::Job(JobCommand::Settle(queue.into(), settle))])?;
             }
-            self.clock.pass(Duration::from_secs(3));
+            self.driver.clock.pass(Duration::from_secs(3));
             self.rest()?;
         }
         Err(Breach("jobs are still runnable after all rounds of fetching".to_owned()))

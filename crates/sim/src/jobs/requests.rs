@@ -8,12 +8,7 @@ use millpond_core::job::{ExternalJob, Fetch, JobAction, JobId, JobTarget};
 use millpond_core::{Command, JobCommand};
 
 use super::stored::{Job, Stored};
-
-#[derive(Clone, Debug)]
-pub(super) enum Request {
-    Queue(Command),
-    Job(JobCommand),
-}
+use crate::driver::Request;
 
 /// A request without a response.
 #[derive(Debug)]

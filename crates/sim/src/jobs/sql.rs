@@ -37,16 +37,16 @@ impl Transaction {
 impl World {
     /// Writes a command in a new or open transaction, and often commits it or rolls it back.
     pub(super) fn use_sql(&mut self) -> Verdict {
-        let index = self.streams.ids.size(0, OPEN_MAX - 1);
+        let index = self.driver.streams.ids.size(0, OPEN_MAX - 1);
         let mut open = if index < self.transactions.len() {
             self.transactions.swap_remove(index)
         } else {
-            Transaction { beside: self.disk.beside(ENVIRONMENT), claimed: Vec::new() }
+            Transaction { beside: self.driver.disk.beside(ENVIRONMENT), claimed: Vec::new() }
         };
-        open.beside.set_now(self.now());
+        open.beside.set_now(self.driver.now());
         let written = self.write(&mut open);
-        self.trace.note(|| format!("SQL: {written:?}, holding {:?}", open.claimed));
-        if self.streams.ids.chance(if open.claimed.is_empty() { 300 } else { 700 }) {
+        self.driver.trace.note(|| format!("SQL: {written:?}, holding {:?}", open.claimed));
+        if self.driver.streams.ids.chance(if open.claimed.is_empty() { 300 } else { 700 }) {
             self.transactions.push(open);
             return Ok(());
         }
@@ -54,22 +54,22 @@ impl World {
     }
 
     pub(super) fn end(&mut self, open: Transaction) -> Verdict {
-        if self.streams.faults.chance(200) {
-            self.trace.note(|| "SQL: rollback".to_owned());
+        if self.driver.streams.faults.chance(200) {
+            self.driver.trace.note(|| "SQL: rollback".to_owned());
             return Ok(());
         }
         if !open.claimed.is_empty() {
-            self.note("SQL settlements");
+            self.driver.note("SQL settlements");
         }
         let committed = open.beside.commit();
         demand!(committed.is_ok(), "a transaction did not commit: {committed:?}");
-        self.stored.dump.external = self.disk.dump(ENVIRONMENT).external;
-        self.trace.note(|| format!("SQL: commit; the intake is {:?}", self.stored.dump.external));
+        self.stored.dump.external = self.driver.disk.dump(ENVIRONMENT).external;
+        self.driver.trace.note(|| format!("SQL: commit; the intake is {:?}", self.stored.dump.external));
         Ok(())
     }
 
     fn write(&mut self, open: &mut Transaction) -> Result<(), BesideError> {
-        let (now, workload) = (self.now(), &mut self.workload);
+        let (now, workload) = (self.driver.now(), &mut self.workload);
         let queue = workload.queue();
         match workload.random.below(16) {
             0 | 1 => open.beside.job(ExternalJob::Send(queue, workload.jobs(now))),

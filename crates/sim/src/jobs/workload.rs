@@ -12,9 +12,9 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, JobCommand};
 
 use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES};
-use super::requests::Request;
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
+use crate::driver::Request;
 use crate::random::Random;
 
 pub(super) const QUEUES: [&str; 3] = ["q", "q-1", "q2"];

@@ -1,6 +1,8 @@
 //! The simulator's tests.
 
+mod apps;
 mod beside;
+mod driven;
 mod fan_out;
 mod jobs;
 #[cfg(feature = "planted-faults")]

@@ -1,0 +1,106 @@
+//! Requests in flight, and what was stored while each of them waited.
+
+use std::collections::BTreeSet;
+
+use millpond_core::alert::AlertCommand;
+use millpond_core::app::{AppCommand, LeaseBatch, SettleBatch};
+use millpond_core::command::Send;
+use millpond_core::time::Timestamp;
+use millpond_core::{Command, JobCommand};
+
+use super::stored::Stored;
+use crate::driver::Request;
+
+pub(super) fn app(command: AppCommand) -> Request {
+    Request::Job(JobCommand::App(command))
+}
+
+pub(super) fn alert(command: AlertCommand) -> Request {
+    Request::Job(JobCommand::Alert(command))
+}
+
+/// A request without a response.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) request: Request,
+    pub(super) host: Option<usize>,
+    pub(super) asked_at: Timestamp,
+    pub(super) abandoned: bool,
+    /// The time by which a lease's wait has certainly ended, once the server is known to have seen it.
+    pub(super) overdue_at: Option<Timestamp>,
+    /// The versions that were current meanwhile.
+    pub(super) versions: BTreeSet<u64>,
+    /// The highest operation count meanwhile.
+    pub(super) operations: u64,
+    /// For a lease, whether its queue has had a due batch all along.
+    pub(super) was_due: bool,
+    /// For a lease, whether its queue has started a batch meanwhile.
+    pub(super) saw_grant: bool,
+    /// For a settle, whether it had been applied before.
+    pub(super) is_repeat: bool,
+}
+
+impl Call {
+    pub(super) fn new(request: Request, host: Option<usize>, stored: &Stored, now: Timestamp) -> Self {
+        let mut call = Self {
+            request,
+            host,
+            asked_at: now,
+            abandoned: false,
+            overdue_at: None,
+            versions: [stored.app.current].into(),
+            operations: stored.app.operations_at(now),
+            was_due: false,
+            saw_grant: false,
+            is_repeat: false,
+        };
+        call.was_due = call.lease().is_some_and(|lease| stored.has_due_batch(&lease.queue, now, now));
+        call.is_repeat = call
+            .settle()
+            .is_some_and(|settle| stored.batches.values().any(|row| row.reason == settle.reason));
+        call
+    }
+
+    /// Records a commit.
+    pub(super) fn witness(&mut self, before: &Stored, after: &Stored) {
+        self.versions.insert(after.app.current);
+        self.operations = self.operations.max(after.app.operations_at(after.now()));
+        let Some(queue) = self.lease().and_then(|lease| after.named(&lease.queue)) else { return };
+        self.was_due = self.was_due && after.has_due_batch(&queue.name, self.asked_at, after.now());
+        let delivered = |stored: &Stored| stored.counters(queue.number).total_delivered;
+        self.saw_grant |= delivered(after) > delivered(before);
+    }
+
+    pub(super) fn app(&self) -> Option<&AppCommand> {
+        if let Request::Job(JobCommand::App(command)) = &self.request { Some(command) } else { None }
+    }
+
+    pub(super) fn command(&self) -> Option<&Command> {
+        if let Request::Queue(command) = &self.request { Some(command) } else { None }
+    }
+
+    pub(super) fn lease(&self) -> Option<&LeaseBatch> {
+        if let Some(AppCommand::Lease(lease)) = self.app() { Some(lease) } else { None }
+    }
+
+    pub(super) fn settle(&self) -> Option<&SettleBatch> {
+        if let Some(AppCommand::Settle(settle)) = self.app() { Some(settle) } else { None }
+    }
+
+    pub(super) fn send(&self) -> Option<&Send> {
+        if let Some(Command::Send(send)) = self.command() { Some(send) } else { None }
+    }
+
+    /// Returns whether it is one of the operator's changes.
+    pub(super) fn is_change(&self) -> bool {
+        use AppCommand::{Deploy, Rollback, SetDailyCap};
+        match &self.request {
+            Request::Queue(command) => !matches!(command, Command::Send(_)),
+            Request::Job(command) => matches!(
+                command,
+                JobCommand::App(Deploy(_) | Rollback(_) | SetDailyCap(_))
+                    | JobCommand::Alert(AlertCommand::Configure(_))
+            ),
+        }
+    }
+}

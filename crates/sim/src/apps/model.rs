@@ -1,0 +1,112 @@
+//! What the model remembers beyond the stored rows. A restore replaces it with the backup's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millpond_core::app::{AppCommand, BatchRow, Consumer, SettleBatch};
+use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber};
+use millpond_core::row::MessageContent;
+use millpond_core::time::Timestamp;
+use millpond_engine::environment::Ticket;
+
+use super::calls::Call;
+use super::stored::{BatchKey, Stored};
+use super::{batches, messages, usage};
+use crate::auditor::{Verdict, demand};
+use crate::driver::Driver;
+
+/// One commit. It has one timestamp, and can apply any of the unanswered calls.
+pub(super) struct Commit<'a> {
+    pub(super) before: &'a Stored,
+    pub(super) after: &'a Stored,
+    pub(super) calls: &'a BTreeMap<Ticket, Call>,
+}
+
+impl<'a> Commit<'a> {
+    pub(super) fn now(&self) -> Timestamp {
+        self.after.now()
+    }
+
+    /// Returns the settle that this commit applied to a batch, which its unique reason identifies.
+    pub(super) fn settle_of(&self, batch: &BatchRow) -> Option<&'a SettleBatch> {
+        let old = self.before.batches.get(&(batch.queue, batch.number))?;
+        let mut settles = self.calls.values().filter_map(Call::settle);
+        settles.find(|settle| old.reason != batch.reason && settle.reason == batch.reason)
+    }
+}
+
+/// A batch as it was leased.
+#[derive(Clone, Debug)]
+pub(super) struct Grant {
+    /// Its messages, with their attempt numbers.
+    pub(super) messages: BTreeMap<MessageId, u32>,
+    pub(super) until: Timestamp,
+    /// The generation of one of its leases.
+    pub(super) generation: LeaseGeneration,
+}
+
+/// The last consumer of a queue. Its limits outlive its removal, but the queue then deletes no message.
+#[derive(Clone, Copy)]
+pub(super) struct Policy<'a> {
+    pub(super) consumer: &'a Consumer,
+    pub(super) is_removed: bool,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Model {
+    /// The content of every message that was ever stored.
+    pub(super) contents: BTreeMap<MessageId, Arc<MessageContent>>,
+    /// The last consumer of each queue.
+    pub(super) consumers: BTreeMap<QueueNumber, Consumer>,
+    /// The highest `max_retries` that each queue has had. A lower one applies only when a lease ends.
+    pub(super) retries_max: BTreeMap<QueueNumber, u32>,
+    pub(super) grants: BTreeMap<BatchKey, Grant>,
+    /// The batches that reached a host.
+    pub(super) received: BTreeSet<BatchKey>,
+}
+
+impl Model {
+    pub(super) fn committed(&mut self, commit: &Commit<'_>, driver: &mut Driver) -> Verdict {
+        check_version(commit, driver)?;
+        let sent = messages::check(commit, self, driver)?;
+        usage::check(commit, &sent, driver)?;
+        self.contents.extend(sent.into_iter().map(|(id, content)| (id, Arc::clone(content))));
+        for consumer in commit.after.declaration().iter().flat_map(|own| &own.consumers) {
+            let Some(queue) = commit.after.number_of(&consumer.queue) else { continue };
+            let most = self.retries_max.entry(queue).or_default();
+            *most = consumer.max_retries.max(*most);
+            self.consumers.insert(queue, consumer.clone());
+        }
+        batches::check(commit, self, driver)
+    }
+}
+
+/// Checks that only a deploy or rollback changes the current version, and that its queues exist.
+fn check_version(commit: &Commit<'_>, driver: &mut Driver) -> Verdict {
+    let Commit { before, after, calls } = commit;
+    let current = after.app.current;
+    if current == before.app.current {
+        return Ok(());
+    }
+    let row = after.versions.get(&current);
+    let is_requested = calls.values().filter_map(Call::app).any(|command| match command {
+        AppCommand::Deploy(deploy) => row.is_some_and(|row| row.declaration == deploy.declaration),
+        AppCommand::Rollback(number) => *number == current && row == before.versions.get(number),
+        _ => false,
+    });
+    demand!(is_requested, "no request made version {current} current: {row:?}");
+    let queues = after.declaration().map(|own| own.queues()).unwrap_or_default();
+    demand!(queues.iter().all(|name| after.named(name).is_some()), "version {current} lacks a queue");
+    if before.versions.contains_key(&current) {
+        driver.note("rollbacks");
+    }
+    if before
+        .declaration()
+        .iter()
+        .flat_map(|own| &own.consumers)
+        .any(|own| after.consumer(&own.queue).is_none())
+    {
+        driver.note("removed consumers");
+    }
+    Ok(())
+}

@@ -1,0 +1,312 @@
+//! Runs an environment on a faulty store, with delayed reads and tiny caches, for the simulations of jobs and apps.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use millpond_core::id::CommitSequence;
+use millpond_core::time::Timestamp;
+use millpond_core::{Command, JobCommand, Stamp};
+use millpond_engine::CommitFailure;
+use millpond_engine::environment::{Action, Doubt, EnvironmentSettings, Leftovers, Ticket};
+use millpond_store::{MemoryDisk, StoreErrorKind, StoreFactory};
+
+use crate::auditor::{Breach, Verdict, demand};
+use crate::clock::SimClock;
+use crate::faults::{NextFault, draw_commit_fault};
+use crate::io::{Event, Question};
+use crate::opening::{ENVIRONMENT, Opening, open};
+use crate::random::{Random, Streams};
+use crate::settings::draw_settings;
+use crate::trace::Trace;
+use crate::workload::Theme;
+
+/// The number of steps within which the server must become idle.
+const STEPS_MAX: u64 = 20_000;
+
+/// How often each event of interest happened in a run.
+pub type EventCounts = BTreeMap<&'static str, u64>;
+
+#[derive(Clone, Debug)]
+pub(crate) enum Request {
+    Queue(Command),
+    Job(JobCommand),
+}
+
+/// The server and its machine.
+pub(crate) struct Driver {
+    pub(crate) streams: Streams,
+    pub(crate) clock: SimClock,
+    pub(crate) settings: EnvironmentSettings,
+    pub(crate) disk: MemoryDisk,
+    pub(crate) next_fault: NextFault,
+    pub(crate) open: Opening,
+    pub(crate) coverage: EventCounts,
+    pub(crate) trace: Trace,
+    openings: u64,
+    /// The last commit that the simulation has checked.
+    checked: CommitSequence,
+    /// Whether the store has a wake-up that the server has not received.
+    wake: Arc<AtomicBool>,
+    next_ticket: Ticket,
+}
+
+fn draw_tight_settings(random: &mut Random) -> EnvironmentSettings {
+    let mut settings = draw_settings(random, Theme::Queues);
+    let core = &mut settings.core;
+    (core.messages, core.bytes, core.queues) = (core.messages.saturating_mul(3), u64::MAX, 100);
+    core.chunk_bytes = 60;
+    core.cached_rows = random.one_of(&[0, 0, 1, 3, 10, 40, 10_000]);
+    if random.chance(700) {
+        (core.due_per_batch, core.window_entries) = (random.size(1, 3), random.size(1, 4));
+    }
+    settings
+}
+
+impl Driver {
+    pub(crate) fn new(seed: u64, trace: Trace) -> Result<Self, Breach> {
+        let mut streams = Streams::new(seed);
+        let settings = draw_tight_settings(&mut streams.settings);
+        let (disk, clock, next_fault) = (MemoryDisk::new(), SimClock::default(), NextFault::default());
+        let mut open = open(&disk, &next_fault, &clock, settings)?;
+        open.environment.keep_statistics();
+        let wake = Arc::new(AtomicBool::new(false));
+        let woken = Arc::clone(&wake);
+        disk.watch(Arc::new(move |_: &str| woken.store(true, Ordering::SeqCst)));
+        Ok(Self {
+            streams,
+            clock,
+            settings,
+            disk,
+            next_fault,
+            open,
+            coverage: EventCounts::new(),
+            trace,
+            openings: 1,
+            checked: CommitSequence::default(),
+            wake,
+            next_ticket: 1,
+        })
+    }
+
+    pub(crate) fn now(&mut self) -> Timestamp {
+        self.open.stamps.advance(self.clock.read())
+    }
+
+    pub(crate) fn note(&mut self, event: &'static str) {
+        *self.coverage.entry(event).or_default() += 1;
+    }
+
+    pub(crate) fn submit(&mut self, request: Request) -> Ticket {
+        let ticket = self.next_ticket;
+        self.next_ticket += 1;
+        self.trace.note(|| format!("#{ticket} {request:?}"));
+        match request {
+            Request::Queue(command) => self.open.environment.submit(ticket, command),
+            Request::Job(command) => self.open.environment.submit_job(ticket, command),
+        }
+        ticket
+    }
+
+    /// Removes the call that a response ends.
+    pub(crate) fn end_call<Call>(
+        &mut self,
+        calls: &mut BTreeMap<Ticket, Call>,
+        ticket: Ticket,
+        outcome: &dyn Debug,
+    ) -> Result<Call, Breach> {
+        self.trace.note(|| format!("#{ticket} returns {outcome:?}"));
+        calls.remove(&ticket).ok_or_else(|| Breach(format!("#{ticket} got a second response")))
+    }
+
+    /// Starts the I/O that an action asks for. Returns any other action.
+    fn start_io(&mut self, action: Action) -> Option<Action> {
+        let io = &mut self.open.io;
+        match action {
+            Action::Commit(changes) => {
+                self.trace.note_commit(&changes);
+                io.commit(*changes);
+            }
+            Action::Rows(id, keys) => {
+                self.trace.note(|| format!("read {keys:?}"));
+                io.ask(id, Question::Rows(keys));
+            }
+            Action::Contents(id, messages) => io.ask(id, Question::Contents(messages)),
+            Action::Scan(id, scan) => io.ask(id, Question::Scan(scan)),
+            Action::External(id, limit) => io.ask(id, Question::External(limit)),
+            other => return Some(other),
+        }
+        None
+    }
+
+    /// Usually runs a round, if there is work.
+    fn round(&mut self) -> Vec<Action> {
+        if self.streams.latency.chance(400) && self.wake.swap(false, Ordering::SeqCst) {
+            self.open.environment.wake_external();
+        }
+        let (now, mut actions) = (self.now(), Vec::new());
+        if self.streams.latency.chance(800) && self.open.environment.has_work(now) {
+            self.trace.note(|| format!("round at {}", now.as_millis()));
+            self.open.environment.step(&Stamp { now, entropy: self.streams.ids.bits() }, &mut actions);
+        }
+        actions
+    }
+
+    fn is_idle(&mut self) -> bool {
+        let now = self.now();
+        self.open.io.is_idle() && !self.open.environment.has_work(now) && !self.wake.load(Ordering::SeqCst)
+    }
+
+    fn reopen(&mut self) -> Result<Leftovers, Breach> {
+        self.trace.note(|| "the environment is opened again".to_owned());
+        self.next_fault.set(None);
+        self.open.io.release();
+        // Lease generations come from the time of opening.
+        self.clock.pass(Duration::from_secs(1));
+        self.openings += 1;
+        let mut opening = open(&self.disk, &self.next_fault, &self.clock, self.settings)?;
+        opening.environment.keep_statistics();
+        self.checked = self.disk.last_commit(ENVIRONMENT);
+        Ok(std::mem::replace(&mut self.open, opening).environment.fail(Doubt::First))
+    }
+}
+
+/// The clients and the model of a simulation. The provided methods run the server and inject faults.
+pub(crate) trait Simulation: Sized {
+    fn new(driver: Driver) -> Self;
+
+    fn driver(&mut self) -> &mut Driver;
+
+    fn run(&mut self) -> Verdict;
+
+    /// Checks the store after one commit.
+    fn check_commit(&mut self) -> Verdict;
+
+    /// Handles a response or notice.
+    fn receive(&mut self, action: Action) -> Verdict;
+
+    /// Reloads the stored state after a restart, and forgets the calls that will get no response.
+    fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict;
+
+    fn back_up(&mut self);
+
+    /// Restores the backup with [`Self::restore_from`], if there is one.
+    fn restore(&mut self) -> Verdict;
+
+    /// Disconnects the client of the Nth long poll, if there is one.
+    fn abandon(&mut self, nth: usize);
+
+    /// Injects a fault now and then, advances the clock, and takes a step.
+    fn step_with_faults(&mut self) -> Verdict {
+        let driver = self.driver();
+        let random = &mut driver.streams.faults;
+        match random.below(1_000) {
+            0..5 => driver.next_fault.set(draw_commit_fault(random)),
+            5..9 => self.crash()?,
+            9..11 => {
+                driver.clock.disturb(random);
+                driver.note("clock faults");
+            }
+            11..15 => self.back_up(),
+            15 => self.restore()?,
+            16..40 => {
+                let nth = random.size(0, 2);
+                self.abandon(nth);
+            }
+            _ => {}
+        }
+        let driver = self.driver();
+        driver.clock.tick(&mut driver.streams.latency);
+        self.step()
+    }
+
+    /// Lets some I/O finish, and usually runs a round.
+    fn step(&mut self) -> Verdict {
+        for _ in 0..self.driver().streams.latency.below(12) {
+            let driver = self.driver();
+            let event = driver.open.io.advance(&mut driver.streams.latency);
+            self.observe()?;
+            event.map_or(Ok(()), |event| self.handle(event))?;
+        }
+        let actions = self.driver().round();
+        self.carry_out(actions)
+    }
+
+    /// Runs the server with the clock stopped until it is idle, and returns the time.
+    fn run_until_idle(&mut self) -> Result<Timestamp, Breach> {
+        self.driver().trace.note(|| "the clock stops".to_owned());
+        for _ in 0..STEPS_MAX {
+            self.step()?;
+            let driver = self.driver();
+            if driver.is_idle() {
+                driver.note("idle checks");
+                return Ok(driver.now());
+            }
+        }
+        Err(Breach("the server never becomes idle".to_owned()))
+    }
+
+    /// Checks the store if a commit has just been written.
+    fn observe(&mut self) -> Verdict {
+        let driver = self.driver();
+        let last = driver.disk.last_commit(ENVIRONMENT);
+        if std::mem::replace(&mut driver.checked, last) == last {
+            return Ok(());
+        }
+        driver.trace.note(|| format!("commit {last} is written"));
+        self.check_commit()
+    }
+
+    fn handle(&mut self, event: Event) -> Verdict {
+        let (environment, mut actions) = (&mut self.driver().open.environment, Vec::new());
+        match event {
+            Event::Committed(commit) => environment.committed(commit, &mut actions),
+            Event::Failed(failure) => return self.recover(&failure),
+            Event::Rows(id, rows) => environment.rows_read(id, rows),
+            Event::Contents(id, contents) => environment.contents_read(id, contents, &mut actions),
+            Event::Page(id, page) => environment.page_read(id, page),
+            Event::External(id, page) => environment.external_read(id, page),
+        }
+        self.carry_out(actions)
+    }
+
+    fn carry_out(&mut self, actions: Vec<Action>) -> Verdict {
+        actions
+            .into_iter()
+            .try_for_each(|action| self.driver().start_io(action).map_or(Ok(()), |other| self.receive(other)))
+    }
+
+    /// Kills the server after some of its commits are written. No request gets a response.
+    fn crash(&mut self) -> Verdict {
+        for _ in 0..self.driver().streams.faults.below(3) {
+            self.driver().open.io.write();
+            self.observe()?;
+        }
+        self.driver().note("crashes");
+        self.driver().reopen()?;
+        self.reopened(|_| true)
+    }
+
+    fn restore_from(&mut self, copy: &MemoryDisk) -> Verdict {
+        let driver = self.driver();
+        driver.trace.note(|| "a backup is restored".to_owned());
+        driver.note("restores");
+        driver.disk.restore(copy);
+        let now = driver.now();
+        driver.clock.pass_all_history(driver.openings, now);
+        driver.reopen()?;
+        self.reopened(|_| true)
+    }
+
+    /// Handles a failed commit as the engine's driver does: the requests that were not applied carry over.
+    fn recover(&mut self, failure: &CommitFailure) -> Verdict {
+        demand!(failure.error.kind != StoreErrorKind::Corrupt, "an invalid commit: {failure:?}");
+        self.driver().note("failed commits");
+        let left = self.driver().reopen()?;
+        self.reopened(|ticket| left.doubtful.contains(&ticket) || left.later.contains(&ticket))?;
+        self.driver().open.environment.resume(left);
+        Ok(())
+    }
+}
