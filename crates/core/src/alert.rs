@@ -56,7 +56,7 @@ pub struct AlertRule {
 pub enum AlertKind {
     /// [`AlertRule::backlog`] was reached.
     Backlog,
-    /// Three batches in a row failed.
+    /// Three batches in a row failed, or crashes dead-lettered a message.
     QueueFailed,
     /// 90% of the daily operations are used.
     QueueOpsCap,

@@ -5,7 +5,6 @@ use millpond_api::access::KeyRequest;
 use millpond_api::dead_letters::{RedriveRequest, ReplayRequest};
 use millpond_api::deployment::DeploymentBody;
 use millpond_api::event::{batch, structured};
-use millpond_api::job;
 use millpond_api::lease::LeaseRequest;
 use millpond_api::message::PeekRequest;
 use millpond_api::name::Kind;
@@ -18,6 +17,7 @@ use millpond_api::settle::{AckRequest, ExtendRequest, NackRequest, SettleRequest
 use millpond_api::signing_secret::RotateRequest;
 use millpond_api::subscription::SubscriptionUpdate;
 use millpond_api::trigger::TriggerBody;
+use millpond_api::{alert, app, job};
 use serde_json::{Map, Value, json};
 
 type Parse = fn(&[u8]) -> Result<(), InputError>;
@@ -56,9 +56,12 @@ const BODIES: [(&str, Parse); 27] = [
 type Parser = Box<dyn Fn(&[u8]) -> Result<(), InputError>>;
 
 fn bodies() -> impl Iterator<Item = (&'static str, Parser)> {
-    let jobs = job::BODIES
+    let tables = job::BODIES
+        .into_iter()
+        .chain(app::BODIES)
+        .chain(alert::BODIES)
         .map(|(name, shape)| (name, Box::new(move |body: &[u8]| shape.parse(body).map(drop)) as Parser));
-    BODIES.into_iter().map(|(name, parse)| (name, Box::new(parse) as Parser)).chain(jobs)
+    BODIES.into_iter().map(|(name, parse)| (name, Box::new(parse) as Parser)).chain(tables)
 }
 
 /// The schema with every reference in it followed.

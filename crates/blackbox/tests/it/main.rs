@@ -1,5 +1,6 @@
 //! Promises that only the running binary can keep or break.
 
+mod alerts;
 mod backups;
 mod bench;
 mod both_stores;

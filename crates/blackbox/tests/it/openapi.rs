@@ -1,18 +1,26 @@
 //! schemathesis, which draws calls from the OpenAPI document, against the real binary: no server error, and no answer that is
 //! not documented. `MILLPOND_EXAMPLES=n` draws so many calls for each operation and phase, `MILLPOND_SEED=n` others.
+//! `MILLPOND_ALL_PATHS=1` also calls each operation on an environment by its long path, which doubles the time.
 
 use std::path::Path;
 use std::process::Command;
 
 use millpond_blackbox::server::Launch;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::python;
 
 const EXAMPLES_BY_DEFAULT: &str = "10";
 const SEED_BY_DEFAULT: &str = "1";
-/// Operations that are documented, those on what an environment holds twice: by their short and by their long paths.
-const OPERATIONS: &str = "Tested: 211";
+const LONG_PATHS: &str = "/envs/{env}/";
+
+/// Returns the number of documented operations whose paths are `wanted`.
+fn count_operations(wanted: impl Fn(&str) -> bool) -> usize {
+    let document: Value = include_str!("../../../../docs/openapi.json").parse().expect("it is JSON");
+    let paths = document["paths"].as_object().expect("it has paths").iter();
+    let methods = paths.filter(|(path, _)| wanted(path)).flat_map(|(_, item)| item.as_object()).flatten();
+    methods.filter(|(_, operation)| operation.get("operationId").is_some()).count()
+}
 
 #[test]
 fn every_answer_is_a_documented_one() {
@@ -39,8 +47,15 @@ fn every_answer_is_a_documented_one() {
     tests
         .args(["run", "--url", &url, "--max-examples", &examples, "--seed", &seed, "--no-color"])
         .arg(url.clone() + "/openapi.json");
+    let all_paths = std::env::var_os("MILLPOND_ALL_PATHS").is_some();
+    if !all_paths {
+        tests.args(["--exclude-path-regex", &LONG_PATHS.replace('{', "\\{")]);
+    }
+    // schemathesis leaves out the document itself.
+    let operations =
+        count_operations(|path| path != "/openapi.json" && (all_paths || !path.contains(LONG_PATHS)));
     let output = tests.output().expect("schemathesis can be run");
     let [out, error] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
-    assert!(output.status.success() && out.contains(OPERATIONS), "{out}\n{error}");
+    assert!(output.status.success() && out.contains(&format!("Tested: {operations}\n")), "{out}\n{error}");
     server.stop();
 }

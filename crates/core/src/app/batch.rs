@@ -60,7 +60,7 @@ pub struct BatchRow {
     pub number: u64,
     /// The version to which it was delivered.
     pub version: u64,
-    /// The fencing token: its first lease's generation. A restore can repeat a number but not a generation.
+    /// The fencing token: a hash of its first lease. Numbers repeat after a restore or if the queue is recreated.
     pub generation: LeaseGeneration,
     /// When it was leased.
     pub started_at: Timestamp,

@@ -103,7 +103,7 @@ fn alerting() -> Vec<Operation> {
             .returns("AlertSettings")
             .codes(&[InvalidState, TargetNotAllowed, UnsuitedResource])
             .codes(&[GroupNotFound, PartitionNotFound, QueueNotFound, TopicNotFound, TriggerNotFound]),
-        newest(read("alerts", "list_alerts", Reads, handler!(alerts::list)))
+        newest(read("alerts", "list_alerts", Administers, handler!(alerts::list)))
             .named(ALERTS, "alerts.list", "List alerts and their deliveries, newest first")
             .returns("AlertList"),
         Operation::new(POST, Environment, "alerts:test", "test_alert", Administers, handler!(alerts::test))

@@ -1,6 +1,7 @@
 //! Black-box tests: through the router without a socket, and of connections over real ones.
 
 mod access;
+mod app;
 mod backups;
 mod cache;
 mod connections;

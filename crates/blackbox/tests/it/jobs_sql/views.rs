@@ -146,3 +146,29 @@ fn a_lookup_reads_only_the_ids_of_its_queue_and_one_job() {
     assert!(plan.iter().filter(runs_once).all(|line| line.ends_with("loops=1)")), "{plan:#?}");
     assert!(plan.iter().any(|line| line.ends_with("Rows Removed by Filter: 999")), "{plan:#?}");
 }
+
+#[test]
+fn an_app_s_messages_and_batches_are_shown_and_sql_sends_pass_its_cap() {
+    let mut world = World::new();
+    let consumer = json!({"queue": "work", "max_batch_timeout": "0s"});
+    world.post("app:deploy", &json!({"name": "shop", "bundle": "code", "consumers": [consumer]}));
+    world.client.call("PATCH", "/v1/app", &[], Some(&json!({"daily_operations_max": 1}))).expect("it is set");
+    world.post("app/queues/work:send", &json!({"messages": [{"json": 1}]}));
+    world.sql.run("select millpond.send('work', '2')");
+    world.applied();
+    assert_eq!(world.get("app")["operations"]["count"], 2);
+    assert_eq!(
+        world.sql.run("select data from millpond.messages where queue = 'work' order by 1"),
+        ["1", "2"]
+    );
+
+    let batch = world.post("app/queues/work:lease", &json!({"version": 1}))["batch"].take();
+    assert_eq!(row(&mut world, "batches", "queue = 'work'")["ended_at"], Value::Null);
+    let body =
+        json!({"lease_generation": batch["lease_generation"], "outcome": "failed", "reason": "it's \u{0}"});
+    let batch = world.post("app/queues/work/batches/1:settle", &body);
+    let shown = row(&mut world, "batches", "ended_at >= started_at");
+    for field in "queue batch version outcome reason delivered acked retried dead".split(' ') {
+        assert_eq!(shown[field], batch[field], "{field}");
+    }
+}

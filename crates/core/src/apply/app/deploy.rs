@@ -1,6 +1,6 @@
 //! Stores versions and makes one current.
 //!
-//! Queues are only ever created or updated here. One that a version no longer names keeps its messages and policies.
+//! Queues are only ever created or updated here. One that a version no longer names keeps its messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -118,6 +118,21 @@ impl Core {
             let spec = declaration.consumer(name).map_or_else(|| spec.clone(), |own| own.over(&spec));
             check_spec(&spec, RETENTION_MAX)?;
             plan.insert(name.into(), spec);
+        }
+        let consumed = self.app.current().into_iter().flat_map(|row| &row.declaration.consumers);
+        for name in
+            consumed.map(|consumer| &consumer.queue).filter(|name| declaration.consumer(name).is_none())
+        {
+            let Some(queue) = self.queue_named(name).filter(|queue| !self.jobs.is_job_queue(queue.number()))
+            else {
+                continue;
+            };
+            // Without its consumer, the queue stops deleting messages.
+            let mut spec = QueueSpec { retention: None, ..queue.row.spec.clone() };
+            if spec.at_limit == AtLimit::Drop {
+                spec.at_limit = AtLimit::DeadLetterSet;
+            }
+            plan.insert(name.clone(), spec);
         }
         let (new, limit) =
             (plan.keys().filter(|name| self.number_of(name).is_none()).count(), self.settings.queues);

@@ -6,12 +6,12 @@
 use crate::app::{AppOutcome, BatchMessage, BatchOutcome, BatchRow, Consumer, LeaseBatch, LeasedBatch};
 use crate::apply::jobs::{Step, Unfinished, check_span};
 use crate::command::{Reading, WaiterId};
-use crate::id::QueueNumber;
+use crate::id::{LeaseGeneration, QueueNumber};
 use crate::job::{JobOutcome, Span};
 use crate::limits::WAIT_MAX;
 use crate::outcome::Rejection;
 use crate::planted;
-use crate::stamp::Stamp;
+use crate::stamp::{Stamp, mix};
 use crate::state::{Core, Fate, QueueState, Waiter};
 use crate::time::Timestamp;
 
@@ -128,10 +128,11 @@ impl Core {
             reading: Reading::default(),
         };
         let grants = self.try_grant(queue, &wanted, stamp);
+        let first = grants.first()?;
         let key = self.add_batch(BatchRow {
             queue,
             version: self.app.row.current,
-            generation: grants.first()?.generation,
+            generation: LeaseGeneration(mix(first.generation.0 ^ mix(first.delivery.0)) >> 1),
             started_at: stamp.now,
             delivered: u32::try_from(grants.len()).unwrap_or(u32::MAX),
             messages: grants.iter().map(|grant| grant.delivery).collect(),

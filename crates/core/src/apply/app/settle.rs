@@ -26,7 +26,7 @@ impl Core {
         let stale = || Halt::Rejected(JobRejection::BatchStale(settle.batch));
         let row = self.app.batches.get(&key).filter(|row| row.generation == settle.generation);
         let row = row.ok_or_else(stale)?;
-        if row.ended_at.is_some() {
+        if row.outcome.is_some() && (row.ended_at.is_some() || row.outcome == Some(settle.outcome)) {
             return if row.outcome == Some(settle.outcome) { Ok(self.batch_view(row)) } else { Err(stale()) };
         }
         let (decided, leases) = (decisions(settle, row)?, self.leases_of(row)?);
@@ -57,10 +57,9 @@ impl Core {
             (row.outcome, row.reason) = (Some(settle.outcome), settle.reason.as_deref().map(clip));
         }
         self.run_due(key.0, stamp);
-        if matches!(settle.outcome, BatchOutcome::Failed | BatchOutcome::Error) {
-            self.check_failures(key.0, &settle.queue, stamp);
-        }
-        self.app.batches.get(&key).map(|row| self.batch_view(row)).ok_or_else(stale)
+        let view = self.app.batches.get(&key).map(|row| self.batch_view(row)).ok_or_else(stale)?;
+        self.check_failures(&view, stamp);
+        Ok(view)
     }
 
     fn leases_of(&self, batch: &BatchRow) -> Result<Vec<LeaseRef>, Stop> {
