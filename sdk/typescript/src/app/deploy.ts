@@ -3,7 +3,7 @@
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
 
-import { MillpondError } from '../errors.js'
+import { messageOf, MillpondError } from '../errors.js'
 import { AppApi, type Version } from './api.js'
 import { build, type Build } from './bundle.js'
 import {
@@ -16,6 +16,7 @@ import {
   UsageError
 } from './command.js'
 import type { Project } from './config/index.js'
+import { trialLoad } from './trial-load.js'
 
 export const HELP = `Deploy a Workers-style app: bundle its code and register its queues
 
@@ -26,6 +27,7 @@ Arguments:
 
 Options:
       --dry-run  Validate, bundle and print the queues without contacting the server
+      --no-load  Do not check that the code loads, if it can load only on the host
       --replace  Replace a deployed app that has another name
   -y, --yes      Skip the confirmation prompt
       --json     Print one JSON object
@@ -39,6 +41,7 @@ Examples:
 const OPTIONS = {
   ...connectionOptions,
   'dry-run': { type: 'boolean' },
+  'no-load': { type: 'boolean' },
   replace: { type: 'boolean' },
   yes: { type: 'boolean', short: 'y' },
   json: { type: 'boolean' }
@@ -56,11 +59,21 @@ export async function main(args: string[]): Promise<number> {
     }
     const built = await build(directory)
     printWarnings(built)
+    if (!values['no-load']) await checkLoads(built, directory)
     if (!values['dry-run']) return await register(built, values)
     console.log(values.json ? toJson(built, null, null) : summary(built.project, []))
     return EXIT.done
   } catch (error) {
     return report('deploy', error)
+  }
+}
+
+/** Hosts switch to a version at once, so one that cannot load would take the app down. */
+async function checkLoads(built: Build, directory: string): Promise<void> {
+  try {
+    await trialLoad(built, directory, new AbortController().signal)
+  } catch (error) {
+    throw new UsageError(`${messageOf(error)}; if it can load only on the host, add --no-load`)
   }
 }
 

@@ -1,4 +1,4 @@
-/** Loads a build in a thread of its own, so that `dev` does not deploy code that throws while it loads. */
+/** Loads a build in a thread of its own, so that code that throws while it loads is not deployed. */
 
 import { Writable } from 'node:stream'
 

@@ -79,10 +79,10 @@ describe('config files', () => {
   }
 
   test('runlot.json takes precedence, and what is not used is named', async () => {
-    const project = await load('runlot.json', { ...BASE, crons: [], queue: {} }, { 'wrangler.toml': '?' })
+    const project = await load('runlot.json', { ...BASE, crons: [], routes: {} }, { 'wrangler.toml': '?' })
     assert.deepEqual(project.warnings, [
       'wrangler.toml is not used, because runlot.json exists',
-      'runlot.json: these keys are not used: crons, queue'
+      'runlot.json: these keys are not used: crons, routes'
     ])
   })
 

@@ -99,6 +99,19 @@ describe('millpond deploy', { concurrency: 2 }, () => {
     }
   }
 
+  test('refuses code that does not load, and a misspelt queues key', async (t) => {
+    const files = { ...FILES, 'src/index.ts': "throw new Error('no key')\nexport default {}" }
+    const { configure, deploy, version } = await setUp(t, files)
+    const unloadable = await deploy('--yes')
+    assert.deepEqual([unloadable.code, await version()], [2, undefined])
+    assert.match(unloadable.stderr, /does not load: .*no key.*--no-load/s)
+    assert.equal((await deploy('--yes', '--no-load')).code, 0)
+
+    configure({ queues: undefined, queue: CONFIG.queues })
+    assert.match((await deploy('--yes')).stderr, /runlot.json: queue is an unknown key, expected queues/)
+    assert.equal(await version(), 1)
+  })
+
   test('prints the queues, stores a version once, and keeps the messages of a removed consumer', async (t) => {
     const { connection, configure, deploy } = await setUp(t)
     assert.deepEqual(await deploy('--yes'), {

@@ -61,7 +61,7 @@ export const WRANGLER: Format = {
   },
   unusedProducerKeys: ['remote'],
   unusedConsumerKeys: ['visibility_timeout_ms'],
-  silentKeys: ['$schema'],
+  silentKeys: ['$schema', 'compatibility_date'],
   typeKey: 'type',
   retries(consumer, warnings) {
     const retries = consumer.integer('max_retries', 0, WRANGLER_RETRIES_MAX)

@@ -31,6 +31,9 @@ export async function loadProject(directory: string): Promise<Project> {
 
   const warnings = others.map((other) => `${join(directory, other)} is not used, because ${found} exists`)
   const unused = root.otherKeys(['name', 'main', 'vars', 'queues', ...format.silentKeys])
+  // A warning would let the typo remove every consumer.
+  const typo = unused.find((key) => /^queues?$/i.test(key))
+  if (typo !== undefined) throw new UsageError(`${file}: ${typo} is an unknown key, expected queues`)
   if (unused.length > 0) warnings.push(`${file}: these keys are not used: ${unused.join(', ')}`)
 
   const name = root.name('name')

@@ -9,6 +9,8 @@ import { BatchRun, type BatchContext } from './batch.js'
 const LEASE_WAIT = '20s'
 /** The pause after a failed lease, and after a batch that could not run, which would otherwise repeat at once. */
 const PAUSE_MS = 1000
+/** The pause after a crash doubles between these, so that a crash loop does not dead-letter a backlog in seconds. */
+const CRASH_PAUSE_MS = { first: 250, last: 60_000 }
 
 export interface ConsumerContext extends BatchContext {
   version: number
@@ -23,8 +25,9 @@ export interface ConsumerContext extends BatchContext {
 /** Resolves once the version is retired and no lease call is in flight. */
 export async function consume(context: ConsumerContext, { queue, max_concurrency }: Consumer): Promise<void> {
   const { api, version, retired, log } = context
-  const pause = () => sleep(PAUSE_MS, undefined, { signal: retired }).catch(() => {})
+  const pause = (delayMs = PAUSE_MS) => sleep(delayMs, undefined, { signal: retired }).catch(() => {})
   let running = 0
+  let crashes = 0
   let wake: (() => void) | undefined
   let lastFailure: string | undefined
 
@@ -34,6 +37,8 @@ export async function consume(context: ConsumerContext, { queue, max_concurrency
     // The next lease does not wait for the settlement, so that the two can share a commit.
     context.track(batch.settle(ending))
     if (ending.outcome === 'error' || ending.outcome === 'skipped') await pause()
+    crashes = ending.outcome === 'lost' ? crashes + 1 : 0
+    if (crashes > 0) await pause(Math.min(CRASH_PAUSE_MS.first * 2 ** (crashes - 1), CRASH_PAUSE_MS.last))
     running -= 1
     wake?.()
   }
