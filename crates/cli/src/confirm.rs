@@ -1,4 +1,4 @@
-//! Confirmation prompts for irreversible operations. Without a terminal, `--yes` is required.
+//! Confirmation prompts for irreversible or disruptive operations. Without a terminal, `--yes` is required.
 
 use std::io::{self, IsTerminal as _, Write as _};
 
@@ -24,7 +24,7 @@ impl Confirm {
         if self.yes || (io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Ok(());
         }
-        let why = "it cannot be undone, and there is no terminal for a confirmation prompt";
+        let why = "there is no terminal for a confirmation prompt";
         Err(Failure::usage(format!("cannot {what}"), why).advise("add --yes to confirm"))
     }
 

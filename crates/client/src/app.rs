@@ -100,6 +100,9 @@ pub struct Consumer {
 pub struct AppVersion {
     /// The version number, from 1.
     pub version: u64,
+    /// The version that was current when this one was deployed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_version: Option<u64>,
     /// The name of the app.
     pub name: String,
     /// When the version was deployed.

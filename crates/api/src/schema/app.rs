@@ -53,7 +53,7 @@ fn version() -> Value {
     ];
     answer_with(
         [each(&["version", "bundle_bytes"], number), each(&["name", "digest"], string), rest].concat(),
-        vec![("bundle", string()), ("vars", json!({}))],
+        vec![("previous_version", number()), ("bundle", string()), ("vars", json!({}))],
     )
 }
 

@@ -30,8 +30,8 @@ fn target(text: &str) -> Result<Target, String> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Rollback {
-    /// Version to restore; a project directory selects the default [default: the newest version that is
-    /// older than the current one]
+    /// Version to restore; a project directory selects the default [default: the version that the current one
+    /// replaced]
     #[arg(value_name = "VERSION", value_parser = target)]
     target: Option<Target>,
 
@@ -64,9 +64,10 @@ impl Rollback {
     async fn choose(&self, client: &Client, target: Target) -> Outcome<u64> {
         let versions = client.app().versions().await.map_err(|error| Failure::call(WHAT, &error))?;
         let refuse = |why: String| Failure::new(Exit::Refused, format!("cannot {WHAT}"), why);
-        let Some(current) = versions.iter().find(|stored| stored.current).map(|stored| stored.version) else {
+        let Some(running) = versions.iter().find(|stored| stored.current) else {
             return Err(refuse("no app is deployed".to_owned()).advise(app::DEPLOY_FIRST));
         };
+        let current = running.version;
         let found = match target {
             Target::Version(number) => versions
                 .iter()
@@ -74,8 +75,8 @@ impl Rollback {
                 .ok_or_else(|| format!("version {number} does not exist")),
             Target::Previous => versions
                 .iter()
-                .find(|stored| stored.version < current)
-                .ok_or_else(|| format!("no stored version is older than the current one, {current}")),
+                .find(|stored| Some(stored.version) == running.previous_version)
+                .ok_or_else(|| format!("no stored version came before the current one, {current}")),
         };
         let found = found.map_err(|why| refuse(why).advise(LIST_VERSIONS))?;
         if !self.confirm.is_given() {

@@ -71,7 +71,10 @@ fn a_failed_batch_is_diagnosed_redriven_and_purged() {
     assert_eq!(server.json_one("queue-batches", &[name, "--limit", "1"])["dead"], 2);
     assert!(server.run(&["queue", "batches", "josb"]).failed(1).contains("queue_not_found"));
     assert!(why("jobs").contains(" ago (no [2J route): `millpond queue batches jobs`"));
-    assert!(why("jobs-dead").contains("the app declares no consumer"));
+    assert!(why("jobs-dead").contains("`millpond queue redrive jobs-dead`"));
+    assert!(
+        server.run(&["queue", "redrive", "jobs", "--yes"]).done().contains("dead letters go to jobs-dead")
+    );
     assert_eq!(server.json_one("why", &[name])["app"]["last_batch"]["outcome"], "failed");
     assert_eq!(server.json_one("why", &["mail"]).get("app"), None);
 
@@ -100,11 +103,13 @@ fn versions_are_listed_and_rolled_back_and_the_cap_is_set() {
         server.run(&["rollback", "--yes"]).done(),
         "Queue producers: env.JOBS → jobs\nQueue consumers: jobs\nrolled back crawler to version 1\n"
     );
-    assert!(server.run(&["rollback", "--yes"]).failed(1).contains("no stored version is older"));
+    assert!(server.run(&["rollback", "--yes"]).failed(1).contains("no stored version came before"));
+    deploy(&server, "images");
+    assert_eq!(server.json_one("rollback", &["--yes"])["version"], 1, "it skips the abandoned versions");
     assert!(server.run(&["rollback", "9", "--yes"]).failed(1).contains("`millpond app versions`"));
     server.run(&["rollback", "3", "--yes"]).done();
     let current: Vec<_> = server.json("app-versions", &[]).iter().map(|one| one["current"] == true).collect();
-    assert_eq!(current, [true, false, false]);
+    assert_eq!(current, [false, true, false, false]);
 
     assert_eq!(server.json_one("app-cap", &["100"])["daily_max"], 100);
     let shown = server.run(&["app", "show"]).done();

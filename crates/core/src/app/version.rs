@@ -38,6 +38,8 @@ impl AppRow {
 pub struct VersionRow {
     /// The number, from 1.
     pub number: u64,
+    /// The version that was current when it was deployed.
+    pub previous: Option<u64>,
     /// When it was deployed.
     pub created_at: Timestamp,
     /// [`super::Deploy::digest`].

@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use crate::alert::AlertKind;
 use crate::change::MessageCopy;
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::limits;
@@ -89,6 +90,11 @@ impl Core {
         let name = self.queues.get(&reader).map(|queue| queue.row.name.clone()).unwrap_or_default();
         // An app's handler never judged a message that only crashes interrupted, so it is not deleted.
         let is_unjudged = reason == DeadReason::LeasesLost && self.app.consumer(&name).is_some();
+        if is_unjudged {
+            let message =
+                || format!("Crashes of the handler or its host have dead-lettered messages of queue {name}.");
+            self.raise(AlertKind::QueueFailed, &name, stamp, message);
+        }
         row.dead_letter = Some(Box::new(DeadLetter { at: stamp.now, reason, queue: name }));
         let rest = match &at_limit {
             AtLimit::Drop if is_unjudged => Gone::DeadLetterSet,

@@ -43,6 +43,7 @@ pub(crate) fn version(view: &VersionView) -> String {
     let (row, declaration) = (&view.row, &view.row.declaration);
     Object::default()
         .put("version", row.number)
+        .some("previous_version", row.previous)
         .put("name", &*declaration.name)
         .put("create_time", at(row.created_at))
         .put("digest", &*row.digest)

@@ -265,8 +265,15 @@ impl Redrive {
         let left = |status: &QueueStatus| waiting(status) + status.dead_letter_count;
         let moved = progress::while_counting(&client, &self.queue, "redriving", left, call).await;
         let moved = moved.map_err(failed)?;
+        let mut done = format!("moved {}", count_of(moved.redriven_count, "message"));
+        if moved.redriven_count == 0
+            && let Ok(Some(other)) =
+                client.get_queue(&self.queue).await.map(|queue| queue.spec.dead_letter_queue)
+        {
+            let id = other.rsplit('/').next().unwrap_or_default();
+            done += &format!("; this queue's dead letters go to {id}: run `millpond queue redrive {id}`");
+        }
         self.common.format.show(&moved, || {
-            let done = format!("moved {}", count_of(moved.redriven_count, "message"));
             match moved.skipped_count {
                 0 => done,
                 skipped => {

@@ -6,6 +6,11 @@ use crate::output::{ago, count_of};
 
 /// Returns the app's reason, if it replaces the general one, which does not account for hosts and batches.
 pub(super) fn reason(queue: &AppQueue) -> Option<String> {
+    // A queue that the app neither sends to nor consumes is one of its dead-letter queues.
+    if queue.why == AppWhy::NoConsumer && queue.bindings.is_empty() {
+        let (count, name) = (count_of(queue.ready_count, "dead letter"), &queue.queue);
+        return Some(format!("it holds {count} of the app: retry them with `millpond queue redrive {name}`"));
+    }
     let consumer = queue.consumer.as_ref()?;
     match queue.why {
         AppWhy::NoHost => {
@@ -27,7 +32,7 @@ pub(super) fn reason(queue: &AppQueue) -> Option<String> {
 /// Returns notes on a missing consumer and an unsuccessful last batch. `name` is the queue as the user named it.
 pub(super) fn notes(name: &str, queue: &AppQueue) -> Vec<String> {
     let mut notes = Vec::new();
-    if queue.why == AppWhy::NoConsumer {
+    if queue.why == AppWhy::NoConsumer && !queue.bindings.is_empty() {
         notes.push(
             "the app declares no consumer of this queue: to add one, edit and deploy the app".to_owned(),
         );

@@ -12,26 +12,21 @@ use crate::stamp::Stamp;
 use crate::state::{Core, Named};
 
 impl Core {
-    /// Raises an alert if a settled batch is the third failure in a row, or a crash that cost messages. Only a success
-    /// resets the count; timeouts and crashes neither count nor reset it.
+    /// Raises an alert if a settled batch is the third failure in a row. Only a success resets the count; timeouts and
+    /// crashes neither count nor reset it.
     pub(in crate::apply) fn check_failures(&mut self, batch: &BatchView, stamp: &Stamp) {
-        use BatchOutcome::{Error, Failed, Lost, Ok};
+        use BatchOutcome::{Error, Failed, Ok};
         let (name, reason) = (&batch.queue, batch.row.reason.as_deref().unwrap_or("unknown"));
         let judged = self
             .app
             .batches_of(batch.row.queue)
             .filter(|row| matches!(row.outcome, Some(Ok | Failed | Error)));
         let failures = judged.take(FAILURES_TO_ALERT).filter(|row| row.outcome != Some(Ok)).count();
-        let what = match batch.row.outcome {
-            Some(Failed | Error) if failures == FAILURES_TO_ALERT => {
-                format!("{FAILURES_TO_ALERT} batches of queue {name} failed in a row")
-            }
-            Some(Lost) if batch.row.dead > 0 => {
-                format!("Crashes have dead-lettered messages of queue {name}")
-            }
-            _ => return,
-        };
-        self.raise(AlertKind::QueueFailed, name, stamp, || format!("{what}. Last error: {reason}"));
+        if failures == FAILURES_TO_ALERT && matches!(batch.row.outcome, Some(Failed | Error)) {
+            self.raise(AlertKind::QueueFailed, name, stamp, || {
+                format!("{FAILURES_TO_ALERT} batches of queue {name} failed in a row. Last error: {reason}")
+            });
+        }
     }
 
     pub(super) fn check_daily_usage(&mut self, stamp: &Stamp) {

@@ -42,6 +42,7 @@ impl Core {
         let row = current.filter(|row| row.digest == deploy.digest).unwrap_or_else(|| {
             Arc::new(VersionRow {
                 number: self.app.versions.last_key_value().map_or(1, |(last, _)| last + 1),
+                previous: self.app.current().map(|row| row.number),
                 created_at: stamp.now,
                 digest: deploy.digest.clone(),
                 bundle_bytes: deploy.bundle.len() as u64,

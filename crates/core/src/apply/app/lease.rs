@@ -128,6 +128,7 @@ impl Core {
             reading: Reading::default(),
         };
         let grants = self.try_grant(queue, &wanted, stamp);
+        self.refill_ready(queue);
         let first = grants.first()?;
         let key = self.add_batch(BatchRow {
             queue,
@@ -138,7 +139,6 @@ impl Core {
             messages: grants.iter().map(|grant| grant.delivery).collect(),
             ..BatchRow::default()
         });
-        self.refill_ready(queue);
         let rows = grants.iter().filter_map(|grant| self.rows.live(grant.delivery));
         Some(LeasedBatch {
             view: self.batch_view(self.app.batches.get(&key)?),
