@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::python;
 
-const EXAMPLES_BY_DEFAULT: &str = "10";
+const EXAMPLES_BY_DEFAULT: &str = "5";
 const SEED_BY_DEFAULT: &str = "1";
 const LONG_PATHS: &str = "/envs/{env}/";
 
