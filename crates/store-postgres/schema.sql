@@ -403,6 +403,25 @@ begin
     perform wake();
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.cancel_all_jobs(queue text, options jsonb DEFAULT '{}'::jsonb)
+ RETURNS void
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer;
+begin
+    perform check_options(options, array['environment']);
+    target := environment_number(options ->> 'environment');
+    if (job_queue(target, queue, 'queue')).policy <> 'standard' then
+        raise exception using errcode = '22023', message = format('queue %L has another policy than standard', queue);
+    end if;
+    perform put_job_command(target, jsonb_build_object('cancel_all', queue));
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.cancel_job(queue text, id uuid, options jsonb DEFAULT '{}'::jsonb)
  RETURNS void
  LANGUAGE plpgsql
@@ -416,7 +435,7 @@ declare
     target integer;
     behind bigint;
 begin
-    perform check_options(options, array['environment']);
+    perform check_options(options, array['environment', 'finish_active']);
     target := environment_number(options ->> 'environment');
     -- The intake is read in transaction order, so this would overtake a waiting send of a transaction that began later.
     if job_delivery(target, (job_queue(target, queue, 'queue')).number, id) is null then
@@ -426,7 +445,8 @@ begin
             order by i.transaction desc, i.id desc limit 1;
     end if;
     perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(queue,
-        jsonb_build_object('action', 'cancel', 'jobs', jsonb_build_array(jsonb_build_object('id', id))))), behind => behind);
+        jsonb_build_object('action', case when option_boolean(options, 'finish_active') then 'stop' else 'cancel' end,
+            'jobs', jsonb_build_array(jsonb_build_object('id', id))))), behind => behind);
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.check_job_count(jobs jsonb, fewest integer)
@@ -462,15 +482,20 @@ CREATE OR REPLACE FUNCTION millpond.check_job_fits(target integer, queue text, p
  LANGUAGE plpgsql
 AS $function$
 declare
-    dead_letter pg_catalog.text := job #>> '{options,dead_letter}';
+    field pg_catalog.text;
+    other pg_catalog.text;
 begin
     if policy = 'key_strict_fifo' and not job ? 'key' then
         raise exception using errcode = '22023', message = format('option singleton_key is required in the key_strict_fifo queue %L', queue);
-    elsif dead_letter = queue then
-        raise exception using errcode = '22023', message = format('option dead_letter is %L: it has to be another queue', dead_letter);
-    elsif dead_letter is not null then
-        perform job_queue(target, dead_letter, 'dead_letter queue');
     end if;
+    foreach field in array array['dead_letter', 'on_complete'] loop
+        other := job -> 'options' ->> field;
+        if other = queue then
+            raise exception using errcode = '22023', message = format('option %s is %L: it has to be another queue', field, other);
+        elsif other is not null then
+            perform job_queue(target, other, field || ' queue');
+        end if;
+    end loop;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.check_options(options jsonb, known text[])
@@ -900,7 +925,8 @@ CREATE OR REPLACE FUNCTION millpond.job_fields()
  IMMUTABLE
 AS $function$
     select array['dead_letter', 'debounce', 'delay', 'delete_after', 'expire_in', 'group', 'heartbeat', 'id', 'priority', 'retention',
-                 'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle']
+                 'retry_backoff', 'retry_delay', 'retry_delay_max', 'retry_limit', 'singleton_key', 'start_at', 'throttle',
+                 'on_complete', 'rerun_lost', 'retry_factor_permille']
 $function$;
 
 CREATE OR REPLACE FUNCTION millpond.job_group(given jsonb)
@@ -947,13 +973,14 @@ begin
     for field in select jsonb_object_keys(job) loop
         value := case
             when field = 'retry_limit' then to_jsonb(option_integer(job, field, 0, 2147483647))
-            when field = 'retry_backoff' then to_jsonb(option_boolean(job, field))
+            when field = 'retry_factor_permille' then to_jsonb(option_integer(job, field, 1000, 1000000))
+            when field in ('retry_backoff', 'rerun_lost') then to_jsonb(option_boolean(job, field))
             when field in ('retry_delay', 'retry_delay_max', 'delete_after') then to_jsonb(job_millis(job, field, 0, 3155760000))
             when field = 'retention' then to_jsonb(job_millis(job, field, 1, 3155760000))
             when field in ('expire_in', 'heartbeat') then to_jsonb(job_millis(job, field, 1, 1209600))
-            when field = 'dead_letter' then to_jsonb(job_text(job -> field, 'option dead_letter', 255)) end;
-        -- For these three, null clears the queue's setting.
-        if value is not null or field in ('dead_letter', 'heartbeat', 'retry_delay_max') then
+            when field in ('dead_letter', 'on_complete') then to_jsonb(job_text(job -> field, 'option ' || field, 255)) end;
+        -- For these, null clears the queue's setting.
+        if value is not null or field in ('dead_letter', 'heartbeat', 'on_complete', 'retry_delay_max', 'retry_factor_permille') then
             options := options || jsonb_build_object(field, value);
         end if;
     end loop;
@@ -1240,7 +1267,8 @@ AS $function$
                  'send_job(text, jsonb, jsonb)', 'send_jobs(text, jsonb, jsonb)', 'send_flow(jsonb, jsonb)', 'publish_job(text, jsonb, jsonb)',
                  'cancel_job(text, uuid, jsonb)', 'complete_job(text, uuid, jsonb, jsonb)', 'fail_job(text, uuid, jsonb, jsonb)',
                  'touch_job(text, uuid, jsonb)', 'delete_job(text, uuid, jsonb)', 'job_queue_uid(text, jsonb)',
-                 'job_key(bigint, text, text)', 'record_json(text)', 'embedded_json(text)', 'duration(bigint)', 'queue_uid(bytea)']
+                 'job_key(bigint, text, text)', 'record_json(text)', 'embedded_json(text)', 'duration(bigint)', 'queue_uid(bytea)',
+                 'cancel_all_jobs(text, jsonb)']
 $function$;
 
 CREATE OR REPLACE FUNCTION millpond.publish_job(event text, job jsonb, options jsonb DEFAULT '{}'::jsonb)
@@ -2115,7 +2143,8 @@ create view millpond.batches with (security_barrier=true) as
 
 comment on function millpond.allow_sql_settle(text,jsonb) is 'Lets complete and fail end leases of a queue or group (topics/T/groups/G), from when the server has taken this in, for good. From then on the server asks before it gives up a lease of this queue, which costs it a statement.';
 comment on function millpond.cancel(text,text,jsonb) is 'Ends a message of a queue before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has called complete or fail for it.';
-comment on function millpond.cancel_job(text,uuid,jsonb) is 'Cancels a queued or active job when this transaction commits. Does nothing if the job is missing or finished, or while an open transaction is settling it. options: environment.';
+comment on function millpond.cancel_all_jobs(text,jsonb) is 'Cancels the queued jobs of a standard queue when this transaction commits. options: environment.';
+comment on function millpond.cancel_job(text,uuid,jsonb) is 'Cancels a queued or active job when this transaction commits. Does nothing if the job is missing or finished, or while an open transaction is settling it. options: environment, and finish_active to let an active job finish without a retry.';
 comment on function millpond.complete(text,bigint,jsonb,jsonb) is 'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back; under repeatable read and serializable 40001 if it was lost after the snapshot was taken. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
 The queue has to be allowed ahead by allow_sql_settle. options: environment; delivery (of a group''s lease).';
 comment on function millpond.complete_job(text,uuid,jsonb,jsonb) is 'Completes an active job when this transaction commits. Returns false if the attempt is not active: roll back then. options: environment, and lease_generation or retry_count.';

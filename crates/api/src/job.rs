@@ -56,6 +56,17 @@ const OPTIONS: &[Field] = &[
     ),
     clearable("heartbeat", Duration(1, 14 * DAY), "The longest time between heartbeats. Null clears it."),
     clearable("dead_letter", QueueId, "The job queue that receives a copy of a failed job. Null clears it."),
+    clearable(
+        "retry_factor_permille",
+        Integer(1_000, 1_000_000),
+        "Replaces `retry_backoff`: multiplies the delay by this many thousandths with each retry, with ±50% jitter.",
+    ),
+    clearable(
+        "on_complete",
+        QueueId,
+        "The job queue that receives a copy when the job ends. Null clears it.",
+    ),
+    optional("rerun_lost", Boolean, "A missed heartbeat reruns the job without using an attempt."),
 ];
 
 const GROUP: Shape = Object(&[&[
@@ -152,6 +163,27 @@ pub const COMPLETE: Shape =
 /// `:fail`.
 pub const FAIL: Shape =
     Object(&[WITH_OUTPUTS, &[optional("terminal", Boolean, "Skips the remaining retries.")]]);
+
+/// `:cancel`.
+pub const CANCEL: Shape = Object(&[&[
+    required("jobs", List(&Object(&[TARGET]), 1, JOBS_MAX), "The jobs."),
+    optional("finish_active", Boolean, "Lets an active job finish, and cancels it only instead of a retry."),
+]]);
+
+const STEP: Shape = Object(&[&[
+    required("queue", QueueId, "The step's queue. A step has exactly one of the other fields."),
+    optional("send", JOB, "Sends a job, unless its ID exists."),
+    optional("cancel", Uuid, "Cancels this job, as `:cancel` does with `finish_active`."),
+    optional("cancel_all", Boolean, "Cancels the queued jobs of a standard queue, in the background."),
+    optional(
+        "complete",
+        Object(&[TARGET, &[optional("output", OUTPUT, "Its result.")]]),
+        "Completes an active job. With a fence, the request fails unless the job is in that attempt.",
+    ),
+]]);
+
+/// `jobs:commit`.
+pub const COMMIT: Shape = Object(&[&[required("steps", List(&STEP, 1, 10_000), "The steps, in order.")]]);
 
 /// The other changes of state.
 pub const TARGETS: Shape = Object(&[&[required("jobs", List(&Object(&[TARGET]), 1, JOBS_MAX), "The jobs.")]]);
@@ -266,7 +298,9 @@ pub const SUPERVISE: Shape = Object(&[&[
 ]]);
 
 /// Every body, by the name of its OpenAPI component.
-pub const BODIES: [(&str, Shape); 17] = [
+pub const BODIES: [(&str, Shape); 19] = [
+    ("JobCancelInput", CANCEL),
+    ("JobCommitInput", COMMIT),
     ("JobCompleteInput", COMPLETE),
     ("JobFailInput", FAIL),
     ("JobFetchInput", FETCH),

@@ -17,7 +17,7 @@ mod settings;
 pub mod statistics;
 
 pub use command::{
-    ExternalJob, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCommand, JobQueueChange, JobTarget,
+    ExternalJob, Fetch, Find, FlowJob, GroupLimit, JobAction, JobCommand, JobQueueChange, JobStep, JobTarget,
     Matching, NewJob, NewSchedule, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise,
     UpdateJobs,
 };

@@ -54,6 +54,10 @@ mod faults {
         BrowseShowsGone,
         /// A call is done and not remembered.
         CallRowLost,
+        /// A request to cancel all queued jobs does not continue after a restart.
+        CancelAllForgotten,
+        /// A cancelled job is not copied to its `on_complete` queue.
+        CancelNotNotified,
         /// A batch that its host reports as lost spends a retry.
         CrashSpendsRetry,
         /// The app's operations are counted only in memory.
@@ -202,6 +206,9 @@ mod faults {
             Self::CrashSpendsRetry,
             Self::OperationsNotStored,
         ];
+
+        /// Those that only show in the simulation of work pools. They are not in [`Self::ALL`].
+        pub const POOLS: [Self; 2] = [Self::CancelAllForgotten, Self::CancelNotNotified];
 
         /// Breaks this rule on this thread, or none.
         pub fn plant(fault: Option<Self>) {

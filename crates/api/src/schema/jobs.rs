@@ -26,6 +26,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ("JobSchedule", schedule()),
         ("JobScheduleList", page("schedules", component("JobSchedule"))),
         ("JobsAffected", answer(vec![ids()])),
+        ("JobsCommitted", answer(vec![("affected_counts", array(number()))])),
         ("JobsFetched", answer(vec![("jobs", array(component("Job")))])),
         ("JobsPurged", answer(vec![("deleted_count", number())])),
         ("JobsRedriven", answer([redriven, vec![("destinations", destinations)]].concat())),
@@ -73,11 +74,14 @@ fn settings() -> Fields {
         "delete_after",
         "heartbeat",
         "dead_letter",
+        "on_complete",
     ];
     let others = vec![
         ("policy", words(POLICIES.iter().copied())),
         ("retry_limit", number()),
         ("retry_backoff", boolean()),
+        ("retry_factor_permille", number()),
+        ("rerun_lost", boolean()),
     ];
     [others, each(&texts, string)].concat()
 }
@@ -105,7 +109,10 @@ fn job() -> Value {
         ("output", about(json!({}), "The result, or the last error.")),
         (
             "source",
-            about(answer_with(source, vec![("output", json!({}))]), "The failed job, for a dead letter."),
+            about(
+                answer_with(source, vec![("output", json!({})), ("state", words(STATES.iter().copied()))]),
+                "The job that ended, for a dead letter or a notification.",
+            ),
         ),
         ("root_id", about(uuid(), "The first job in its chain of dead letters and redrives.")),
     ];

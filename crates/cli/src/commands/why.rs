@@ -220,6 +220,7 @@ fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "all_leased" | "keys_busy" => {
             format!("wait for the workers, or list their jobs with {}", list("active"))
         }
+        "cancelling" => "wait: newer jobs run when it is done".to_owned(),
         "empty" => format!("send a job with `millpond job send {queue} DATA`"),
         "filtered_out" => {
             "start a worker without --min-priority, --max-priority or --ignore-group".to_owned()

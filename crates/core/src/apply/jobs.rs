@@ -6,6 +6,7 @@
 //! A job's delivery changes only here. Plain commands that would change one are rejected, and the core's timed work
 //! hands job queues to tasks.
 
+mod cancel_all;
 mod check;
 mod commit;
 mod due;
@@ -14,6 +15,7 @@ mod find;
 mod flow;
 mod index;
 mod intake;
+mod notify;
 mod queues;
 mod redrive;
 mod sample;
@@ -21,6 +23,7 @@ mod schedules;
 mod send;
 mod serve;
 mod settle;
+mod steps;
 mod transaction;
 mod update;
 
@@ -101,6 +104,7 @@ impl Core {
     fn run_job_task(&mut self, task: Task, stamp: &Stamp) -> Result<(), Unfinished> {
         match task {
             Task::Call(id) => self.run_job_call(id, stamp),
+            Task::Cancel(queue) => self.cancel_queued_jobs(queue, stamp),
             Task::Due(queue) => self.run_due_jobs(queue, stamp),
             Task::Expire => self.expire_jobs(stamp),
             Task::Intake => Ok(()),
@@ -150,6 +154,7 @@ impl Core {
             JobCommand::BlockedKeys(queue, after, limit) => {
                 self.transact(stamp, |own| own.blocked_keys(queue, after.as_deref(), *limit))
             }
+            JobCommand::Commit(steps) => self.transact(stamp, |own| own.run_steps(steps)),
             JobCommand::CreateQueue(name, policy, change) => {
                 self.create_job_queue(name, *policy, change, stamp)
             }

@@ -21,6 +21,8 @@ pub enum JobCommand {
     App(AppCommand),
     /// Lists up to this many keys, after the given one, that a failed job blocks in a FIFO queue.
     BlockedKeys(Box<str>, Option<Box<str>>, usize),
+    /// Applies up to 10,000 steps in order, in any queues. If one fails, none is applied.
+    Commit(Vec<JobStep>),
     /// Creates a job queue with a policy.
     CreateQueue(Box<str>, Policy, JobQueueChange),
     /// Deletes the schedule with this key, if it exists.
@@ -83,6 +85,8 @@ impl JobCommand {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum ExternalJob {
+    /// As [`JobStep::CancelAll`].
+    CancelAll(Box<str>),
     /// As [`JobCommand::Flow`].
     Flow(Vec<FlowJob>),
     /// As [`JobCommand::Publish`].
@@ -91,6 +95,19 @@ pub enum ExternalJob {
     Send(Box<str>, Vec<NewJob>),
     /// As [`JobCommand::Settle`].
     Settle(Box<str>, SettleJobs),
+}
+
+/// One step of [`JobCommand::Commit`]. The first field is the queue's name.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum JobStep {
+    /// Cancels the jobs of a standard queue that are queued now, except those that wait for a parent. The request is
+    /// stored, and later commits carry it out in pages.
+    CancelAll(Box<str>),
+    /// Sends a job, unless its ID exists. A conflict with the queue's policy fails the step.
+    Send(Box<str>, Box<NewJob>),
+    /// Changes the state of a job. The step fails if the target is fenced and the job is not in that attempt.
+    Settle(Box<str>, JobAction, JobTarget),
 }
 
 /// The settings of a job queue to set. Omitted ones keep their value or get their default.
@@ -240,6 +257,8 @@ pub enum JobAction {
     Resume,
     /// Queues a failed job again and raises its retry limit by one.
     Retry,
+    /// Cancels a queued job. An active one keeps its lease and can finish, but does not run again.
+    Stop,
     /// Records a heartbeat of an active job.
     Touch,
 }

@@ -50,3 +50,9 @@ pub const SAMPLE_RETENTION_DEFAULT: Span = Span::seconds(7 * DAY);
 pub const SAMPLE_RETENTION_MIN: Span = Span::seconds(DAY);
 /// The longest retention of samples.
 pub const SAMPLE_RETENTION_MAX: Span = Span::seconds(365 * DAY);
+/// The most steps in one commit.
+pub const STEPS_MAX: usize = 10_000;
+/// The number of missed heartbeats in a row that count as a failure of a job with `rerun_lost`.
+pub const RERUNS_MAX: u32 = 10;
+/// The default cap on a retry delay that grows by `retry_factor_permille`.
+pub const FACTOR_DELAY_MAX: Span = Span::seconds(24 * 3600);

@@ -23,6 +23,8 @@ pub enum JobOutcome {
     Alert(AlertOutcome),
     /// The result of an app command.
     App(AppOutcome),
+    /// The number of jobs that each step of a commit affected.
+    Committed(Vec<u64>),
     /// The command has no result.
     Done,
     /// Leased jobs.
@@ -220,6 +222,8 @@ pub struct JobQueueView {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum JobWhy {
+    /// The queued jobs are being cancelled.
+    Cancelling,
     /// The last fetch found nothing that its priority or group filters allow.
     FilteredOut,
     /// This group has this many active jobs, which is the limit that workers ask for.
@@ -246,6 +250,8 @@ pub enum JobRejection {
     NoAlert,
     /// The environment's app has this other name.
     OtherApp(Box<str>),
+    /// This job is no longer in the attempt that a step names.
+    Stale(JobId),
     /// The store cannot keep jobs.
     Unsupported,
     /// No stored version has this number.

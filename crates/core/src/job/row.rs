@@ -11,7 +11,8 @@ use crate::row::{DeliveryRow, DeliveryState};
 use crate::time::Timestamp;
 
 /// The state of a job.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum JobState {
     /// Waiting for its first attempt, or resumed.
@@ -84,6 +85,9 @@ pub struct JobRow {
     /// Whether it waits in the retry state instead of created.
     #[serde(skip_serializing_if = "is_default")]
     pub retrying: bool,
+    /// Whether it was stopped while active, so that it is cancelled instead of running again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stopping: bool,
     /// The last heartbeat, which may belong to an earlier attempt.
     #[serde(skip_serializing_if = "is_default")]
     pub heartbeat_at: Option<Timestamp>,
@@ -102,7 +106,7 @@ pub struct JobRow {
     /// The size of its output, which is a separate row; 0 if it has none.
     #[serde(skip_serializing_if = "is_default")]
     pub output_bytes: u64,
-    /// The failed job of which it is a dead letter.
+    /// The job of which it is a dead letter or a notification.
     #[serde(skip_serializing_if = "is_default")]
     pub source: Option<Box<Source>>,
     /// The first job in its chain of dead letters and redrives.
@@ -125,17 +129,20 @@ impl JobRow {
     }
 }
 
-/// The origin of a dead letter.
+/// The origin of a dead letter, or of a notification that a job has ended.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Source {
-    /// The queue in which the job failed.
+    /// The queue in which the job ended.
     pub queue: Box<str>,
-    /// The failed job.
+    /// That job.
     pub id: JobId,
     /// When that job was created.
     pub created_at: Timestamp,
-    /// Its retry count when it failed.
+    /// Its final state, in a notification. A dead letter's source always failed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub state: Option<JobState>,
+    /// Its retry count when it ended.
     pub retry_count: u32,
     /// The size of its output, which is a separate row; 0 if it had none.
     pub output_bytes: u64,
@@ -157,6 +164,9 @@ pub struct JobQueueRow {
     pub annotations: BTreeMap<String, String>,
     /// The events for which it receives a job.
     pub events: BTreeSet<Box<str>>,
+    /// While set, the queued jobs that entered before this are being cancelled, and no job is fetched.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cancel_before: Option<Sequence>,
 }
 
 /// A schedule and its progress.

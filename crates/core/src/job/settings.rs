@@ -106,6 +106,17 @@ pub struct JobSettings {
     /// The job queue that receives a copy of a failed job. Default: none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<Box<str>>,
+    /// Replaces `retry_backoff`: each retry's delay is this multiple of the last, in thousandths, times a random
+    /// factor from 0.5 to 1.5. It is capped at `retry_delay_max`, or a day. Range: 1,000 to 1,000,000. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry_factor_permille: Option<u32>,
+    /// The job queue that receives a copy when the job completes, fails for good or is cancelled. Default: none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_complete: Option<Box<str>>,
+    /// Whether a missed heartbeat reruns the job without using an attempt, up to 10 times in a row. It suits work
+    /// that commits with its completion. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rerun_lost: bool,
 }
 
 impl Default for JobSettings {
@@ -120,6 +131,9 @@ impl Default for JobSettings {
             delete_after: Span::seconds(7 * 24 * 3600),
             heartbeat: None,
             dead_letter: None,
+            retry_factor_permille: None,
+            on_complete: None,
+            rerun_lost: false,
         }
     }
 }
@@ -142,6 +156,12 @@ pub struct JobOptions {
     pub heartbeat: Option<Option<Span>>,
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub dead_letter: Option<Option<Box<str>>>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub retry_factor_permille: Option<Option<u32>>,
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub on_complete: Option<Option<Box<str>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rerun_lost: Option<bool>,
 }
 
 /// Distinguishes a null field from a missing one.
@@ -165,6 +185,9 @@ impl JobOptions {
             delete_after: self.delete_after.unwrap_or(base.delete_after),
             heartbeat: self.heartbeat.unwrap_or(base.heartbeat),
             dead_letter: self.dead_letter.as_ref().unwrap_or(&base.dead_letter).clone(),
+            retry_factor_permille: self.retry_factor_permille.unwrap_or(base.retry_factor_permille),
+            on_complete: self.on_complete.as_ref().unwrap_or(&base.on_complete).clone(),
+            rerun_lost: self.rerun_lost.unwrap_or(base.rerun_lost),
         }
     }
 }

@@ -11,6 +11,8 @@ use crate::id::QueueNumber;
 pub(crate) enum Task {
     /// A client's command.
     Call(WaiterId),
+    /// A queue's stored request to cancel its queued jobs.
+    Cancel(QueueNumber),
     /// A queue's expired leases and due jobs.
     Due(QueueNumber),
     /// Jobs whose retention has ended.

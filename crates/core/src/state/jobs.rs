@@ -97,7 +97,9 @@ impl Jobs {
 
     /// Returns when a closed environment has to be opened for its jobs.
     pub(crate) fn next_due_when_closed(&self) -> Option<Timestamp> {
-        let unfinished = self.tasks.any(|task| matches!(task, Task::Due(_) | Task::Expire | Task::Sweep));
+        let unfinished = self
+            .tasks
+            .any(|task| matches!(task, Task::Cancel(_) | Task::Due(_) | Task::Expire | Task::Sweep));
         if unfinished { Some(Timestamp::ZERO) } else { self.next_occurrence() }
     }
 }

@@ -26,7 +26,12 @@ impl Core {
                     self.jobs.tasks.add(Task::Sweep);
                 }
                 Record::Job(_) => {}
-                Record::JobQueue(row) => _ = self.jobs.queues.insert(row.queue, row),
+                Record::JobQueue(row) => {
+                    if row.cancel_before.is_some() && !planted!(CancelAllForgotten) {
+                        self.jobs.tasks.add(Task::Cancel(row.queue));
+                    }
+                    self.jobs.queues.insert(row.queue, row);
+                }
                 Record::SampleRetention(span) => self.jobs.statistics.retention = Some(span),
                 Record::Schedule(row) => self.jobs.set_schedule(row.id(), Some(row)),
                 Record::Subscription(row) => self.subscriptions.put(row),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millpond_core::app::AppCommand;
 use millpond_core::command::WaiterId;
-use millpond_core::job::{JobAction, JobTarget, NewJob, Span};
+use millpond_core::job::{JobAction, JobStep, JobTarget, NewJob, Span};
 use millpond_core::{JobCommand, JobOutcome, RowKey, Stamp};
 
 use super::answers::{Reply, Wanted};
@@ -66,6 +66,11 @@ fn may_miss(mail: &Mail, outcome: &JobOutcome) -> bool {
 pub(super) fn follows_intake(command: &JobCommand) -> bool {
     let is_keyed = |job: &NewJob| job.key.is_some() || job.throttle.is_some();
     match command {
+        JobCommand::Commit(steps) => steps.iter().any(|step| match step {
+            JobStep::Send(_, job) => is_keyed(job),
+            JobStep::Settle(_, _, target) => !target.is_fenced(),
+            _ => true,
+        }),
         JobCommand::Flow(jobs) => jobs.iter().any(|flow| is_keyed(&flow.job)),
         JobCommand::Publish(_, job) => is_keyed(job),
         JobCommand::Send(_, jobs) => jobs.iter().any(is_keyed),
@@ -84,6 +89,14 @@ pub(super) fn job_command_bytes(command: &JobCommand) -> usize {
     let job = |job: &NewJob| JOB_BYTES + text(&job.data);
     match command {
         JobCommand::App(AppCommand::Deploy(deploy)) => deploy.bundle.len(),
+        JobCommand::Commit(steps) => steps
+            .iter()
+            .map(|step| match step {
+                JobStep::Send(_, new) => job(new),
+                JobStep::Settle(_, _, target) => JOB_BYTES + text(&target.output),
+                _ => JOB_BYTES,
+            })
+            .sum(),
         JobCommand::Flow(jobs) => jobs.iter().map(|flow| job(&flow.job)).sum(),
         JobCommand::Publish(_, new) => job(new),
         JobCommand::Send(_, jobs) => jobs.iter().map(job).sum(),

@@ -90,6 +90,9 @@ fn other_settings(object: Object, settings: &JobSettings) -> Object {
         .put("retention", span(settings.retention))
         .put("delete_after", span(settings.delete_after))
         .some("dead_letter", settings.dead_letter.as_deref())
+        .some("retry_factor_permille", settings.retry_factor_permille)
+        .some("on_complete", settings.on_complete.as_deref())
+        .some("rerun_lost", settings.rerun_lost.then_some(true))
 }
 
 pub(crate) fn job(queue: &str, job: &JobView, metadata: bool) -> String {
@@ -110,7 +113,10 @@ pub(crate) fn job(queue: &str, job: &JobView, metadata: bool) -> String {
     let source = row.source.as_ref().map(|source| {
         let object = Object::default().put("queue", &*source.queue).put("id", source.id.to_string());
         let object = object.put("create_time", at(source.created_at)).put("retry_count", source.retry_count);
-        object.some_raw("output", job.source_output.as_deref()).end()
+        object
+            .some("state", source.state.map(JobState::word))
+            .some_raw("output", job.source_output.as_deref())
+            .end()
     });
     let beat = job
         .started_at()

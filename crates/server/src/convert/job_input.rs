@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use millpond_api::shape::Parsed;
 use millpond_core::id::LeaseGeneration;
 use millpond_core::job::{
-    Fetch, FlowJob, GroupLimit, JobAction, JobGroup, JobId, JobOptions, JobQueueChange, JobState, JobTarget,
-    Matching, NewJob, NewSchedule, SettleJobs, Span, StartTime, UpdateJobs,
+    Fetch, FlowJob, GroupLimit, JobAction, JobGroup, JobId, JobOptions, JobQueueChange, JobState, JobStep,
+    JobTarget, Matching, NewJob, NewSchedule, SettleJobs, Span, StartTime, UpdateJobs,
 };
 use millpond_core::time::Timestamp;
 
@@ -43,6 +43,9 @@ fn options(body: &Parsed<'_>) -> JobOptions {
     options.delete_after = span(body.get("delete_after"));
     options.heartbeat = body.get("heartbeat").change(span);
     options.dead_letter = body.get("dead_letter").change(Parsed::boxed);
+    options.retry_factor_permille = body.get("retry_factor_permille").change(Parsed::number);
+    options.on_complete = body.get("on_complete").change(Parsed::boxed);
+    options.rerun_lost = body.get("rerun_lost").boolean();
     options
 }
 
@@ -139,21 +142,45 @@ pub(crate) fn fetch(body: &Parsed<'_>) -> Fetch {
     fetch
 }
 
+fn target(job: &Parsed<'_>, output: Option<Box<str>>) -> JobTarget {
+    let mut target = JobTarget::default();
+    (target.id, target.output) = (job_id(job.get("id")).unwrap_or_default(), output);
+    target.generation = job.get("lease_generation").number().map(LeaseGeneration);
+    target.retry_count = job.get("retry_count").number();
+    target
+}
+
+pub(crate) fn step(index: usize, body: &Parsed<'_>) -> Result<JobStep, ApiError> {
+    let queue = body.get("queue").boxed().unwrap_or_default();
+    let given =
+        |name| Some(body.get(name)).filter(|value| !matches!(value, Parsed::Absent | Parsed::Boolean(false)));
+    match ["send", "cancel", "cancel_all", "complete"].map(given) {
+        [Some(job), None, None, None] => Ok(JobStep::Send(queue, Box::new(new_job(job)?))),
+        [None, Some(id), None, None] => {
+            let mut target = JobTarget::default();
+            target.id = job_id(id).unwrap_or_default();
+            Ok(JobStep::Settle(queue, JobAction::Stop, target))
+        }
+        [None, None, Some(_), None] => Ok(JobStep::CancelAll(queue)),
+        [None, None, None, Some(job)] => {
+            Ok(JobStep::Settle(queue, JobAction::Complete, target(job, job.get("output").boxed())))
+        }
+        actions => {
+            let (field, count) = (format!("steps[{index}]"), actions.iter().flatten().count());
+            let detail =
+                format!("{field} has {count} actions, expected one of send, cancel, cancel_all and complete");
+            Err(ApiError::field(field, count.to_string(), detail))
+        }
+    }
+}
+
 pub(crate) fn settle(body: &Parsed<'_>, action: JobAction) -> SettleJobs {
     use JobAction::{Complete, CompleteQueued, Fail, FailTerminal};
     let has_outputs = matches!(action, Complete | CompleteQueued | Fail | FailTerminal);
     let output = |object: &Parsed<'_>| if has_outputs { object.get("output").boxed() } else { None };
-    let target = |job: &Parsed<'_>| {
-        let mut target = JobTarget::default();
-        target.id = job_id(job.get("id")).unwrap_or_default();
-        target.generation = job.get("lease_generation").number().map(LeaseGeneration);
-        target.retry_count = job.get("retry_count").number();
-        target.output = output(job);
-        target
-    };
     let mut settle = SettleJobs::default();
     (settle.action, settle.output) = (action, output(body));
-    settle.jobs = body.get("jobs").items().iter().map(target).collect();
+    settle.jobs = body.get("jobs").items().iter().map(|job| target(job, output(job))).collect();
     settle
 }
 

@@ -103,6 +103,9 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
             "key_blocked",
             format!("{ready} ready, but failed job {id} blocks key {key}; retry or delete it"),
         ),
+        (Some(JobWhy::Cancelling), _) => {
+            because("cancelling", "its queued jobs are being cancelled".to_owned())
+        }
         (Some(JobWhy::KeysBusy), _) => because(
             "keys_busy",
             format!("{ready} ready, but waiting for earlier jobs with the same singleton key"),

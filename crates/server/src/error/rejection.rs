@@ -137,6 +137,9 @@ impl From<JobRejection> for ApiError {
                     format!("the environment runs the app {name:?}; use another environment, or replace it");
                 Self::new(ErrorCode::InvalidState, detail).about("name")
             }
+            JobRejection::Stale(id) => {
+                Self::new(ErrorCode::LeaseStale, format!("job {id} is no longer in that attempt"))
+            }
             JobRejection::VersionNotFound(number) => {
                 Self::new(ErrorCode::VersionNotFound, format!("version {number} does not exist"))
             }

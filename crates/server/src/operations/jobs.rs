@@ -81,6 +81,13 @@ fn sending() -> Vec<Operation> {
             .returns("JobFlow")
             .codes(SEND_ERRORS)
             .codes(&[JobConflict]),
+        on_queue("jobs:commit", "commit_jobs", Consumes, handler!(work::commit))
+            .named(JOBS, "jobs.commit", "Send, cancel and complete jobs atomically")
+            .description("Sends also need the publish scope.")
+            .body("JobCommitInput")
+            .returns("JobsCommitted")
+            .codes(SEND_ERRORS)
+            .codes(&[JobConflict, LeaseStale]),
         on_queue("jobs:publish", "publish_job", Sends, handler!(send::publish))
             .named(JOBS, "jobs.publish", "Send a job to every subscribed queue")
             .body("JobPublishInput")
@@ -135,7 +142,7 @@ fn working() -> Vec<Operation> {
 
 fn controlling() -> Vec<Operation> {
     vec![
-        on_queue("jobQueues/{job_queue}:cancel", "cancel_jobs", Manages, handler!(work::cancel)).named(JOBS, "jobQueues.cancel", "Cancel queued or active jobs").body("JobTargetsInput").returns("JobsAffected"),
+        on_queue("jobQueues/{job_queue}:cancel", "cancel_jobs", Manages, handler!(work::cancel)).named(JOBS, "jobQueues.cancel", "Cancel queued or active jobs").body("JobCancelInput").returns("JobsAffected"),
         on_queue("jobQueues/{job_queue}:resume", "resume_jobs", Manages, handler!(work::resume)).named(JOBS, "jobQueues.resume", "Resume cancelled jobs").body("JobTargetsInput").returns("JobsAffected").codes(&[JobConflict]),
         on_queue("jobQueues/{job_queue}:retry", "retry_jobs", Manages, handler!(work::retry)).named(JOBS, "jobQueues.retry", "Retry failed jobs").description("Raises each job's `retry_limit` by one.").body("JobTargetsInput").returns("JobsAffected").codes(&[JobConflict]),
         on_queue("jobQueues/{job_queue}:delete", "delete_jobs", Manages, handler!(work::delete)).named(JOBS, "jobQueues.deleteJobs", "Delete jobs in any state").body("JobTargetsInput").returns("JobsAffected"),

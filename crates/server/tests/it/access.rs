@@ -220,6 +220,22 @@ async fn a_settle_that_also_sends_needs_both_scopes() {
 }
 
 #[tokio::test]
+async fn an_upsert_or_a_commit_that_sends_needs_both_scopes() {
+    let locked = Locked::start().await;
+    locked.bare(ADMIN, "POST /v1/jobQueues?queue_id=q").await.ok();
+    let worker = locked.key(json!({ "scopes": ["events:write"] })).await;
+    let both = locked.key(json!({ "scopes": ["events:write", "events:publish"] })).await;
+    for (request, body) in [
+        ("POST /v1/jobQueues/q:update", json!({ "singleton_key": "k", "upsert": true })),
+        ("POST /v1/jobs:commit", json!({ "steps": [{ "queue": "q", "send": {} }] })),
+    ] {
+        assert_eq!(locked.call(&worker, request, body.clone()).await.status, 403);
+        locked.call(&both, request, body).await.ok();
+    }
+    assert_eq!(locked.bare(ADMIN, "GET /v1/jobQueues/q").await.ok()["status"]["ready_count"], 2);
+}
+
+#[tokio::test]
 async fn invalid_requests_for_a_key_name_the_field_and_an_open_server_creates_none() {
     let locked = Locked::start().await;
     for (field, value) in

@@ -5,6 +5,7 @@ mod dead_letters;
 mod flows;
 mod plain_calls;
 mod policies;
+mod pools;
 mod retries;
 mod schedules;
 mod search;

@@ -21,6 +21,7 @@ fn calls(options: &str) -> Vec<String> {
         format!(r#"send_flow('[{{"ref": "a", "queue": "q"}}]', '{options}')"#),
         format!("publish_job('e', '{{}}', '{options}')"),
         format!("cancel_job('q', '{ID}', '{options}')"),
+        format!("cancel_all_jobs('q', '{options}')"),
         format!("job_queue_uid('q', '{options}')"),
     ];
     settles.into_iter().chain(others).map(|call| format!("select millpond.{call}")).collect()

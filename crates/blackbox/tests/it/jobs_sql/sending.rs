@@ -197,3 +197,24 @@ fn the_uid_of_a_job_queue_matches_http_and_is_null_for_anything_else() {
         assert_eq!(world.sql.value(&format!("select millpond.job_queue_uid({arguments})")), "null");
     }
 }
+
+#[test]
+fn work_pool_options_and_cancellations_commit_with_their_transaction() {
+    let mut world = World::new();
+    world.create("done", &json!({}));
+    let options = r#"'{"on_complete": "done", "rerun_lost": true, "retry_factor_permille": 1500}'"#;
+    let send = format!("select millpond.send_job('q', '1', {options})");
+    let running = world.sql.value(&send);
+    let job = world.fetch("q");
+    assert_eq!((&job["rerun_lost"], &job["retry_factor_permille"]), (&json!(true), &json!(1500)));
+    world.sql.value(&send);
+    world.sql.run("begin; select millpond.cancel_all_jobs('q'); rollback");
+    assert_eq!(world.status("q")["queued_count"], 1);
+
+    let stop = format!(r#"select millpond.cancel_job('q', '{running}', '{{"finish_active": true}}')"#);
+    world.sql.run(&format!("begin; {stop}; select millpond.cancel_all_jobs('q'); commit"));
+    assert_eq!(world.fetch("done")["source"]["state"], "cancelled");
+    assert_eq!(world.job("q", &running)["state"], "active");
+    world.post("jobQueues/q:fail", &json!({"jobs": [{"id": running}]}));
+    assert_eq!(world.status("q")["cancelled_count"], 2);
+}

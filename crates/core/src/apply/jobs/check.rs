@@ -101,6 +101,17 @@ impl Core {
         check_span("retention", options.retention, SECOND, SPAN_MAX)?;
         check_span("delete_after", options.delete_after, Span::ZERO, SPAN_MAX)?;
         check_span("heartbeat", options.heartbeat.flatten(), SECOND, LEASE_MAX)?;
+        check_range(
+            "retry_factor_permille",
+            options.retry_factor_permille.flatten().unwrap_or(1_000),
+            1_000,
+            1_000_000,
+        )?;
+        if let Some(Some(target)) = &options.on_complete
+            && (**target == *name || self.job_queue(target).is_err())
+        {
+            return Err(Rejection::out_of_range("on_complete", target, "another job queue"));
+        }
         let Some(Some(target)) = &options.dead_letter else { return Ok(()) };
         let invalid = |problem| Rejection::DeadLetterQueueInvalid { name: target.clone(), problem };
         if **target == *name {

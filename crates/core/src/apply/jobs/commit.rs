@@ -36,6 +36,9 @@ impl Core {
         for (queue, tally) in writes.tallies {
             self.count_tally(queue, tally, stamp);
         }
+        for (queue, before) in writes.cancels {
+            self.set_cancel_before(queue, Some(before));
+        }
         for queue in queues {
             self.refill_ready(queue);
             self.jobs.stir(queue);

@@ -8,6 +8,7 @@ use crate::apply::claim::next_look;
 use crate::change::LeaseKey;
 use crate::command::LeaseRef;
 use crate::id::{QueueNumber, Sequence};
+use crate::job::limits::RERUNS_MAX;
 use crate::job::{JobKey, JobState};
 use crate::record::RecordKey;
 use crate::row::{DeliveryRow, DeliveryState, DueKey, Hold};
@@ -113,6 +114,11 @@ impl Transaction<'_> {
             return self.release(job);
         }
         let timed_out = delivery.due_at >= delivery.leased_at.plus(job.row.settings.expire_in.duration());
+        if job.row.settings.rerun_lost && !timed_out && delivery.lost_lease_count + 1 < RERUNS_MAX {
+            let mut lost = job.clone();
+            lost.delivery.lost_lease_count += 1;
+            return self.release(&lost);
+        }
         self.fail(job, Some(if timed_out { TIMED_OUT } else { HEARTBEAT_MISSED }), true).map(drop)
     }
 

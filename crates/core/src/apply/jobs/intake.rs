@@ -91,6 +91,10 @@ impl Transaction<'_> {
 
     fn take_job(&mut self, command: &ExternalJob) -> Step<()> {
         match command {
+            ExternalJob::CancelAll(name) => match self.cancel_all(name) {
+                Ok(_) | Err(Halt::Rejected(_)) => Ok(()),
+                Err(missed) => Err(missed),
+            },
             ExternalJob::Flow(jobs) => self.take_flow(jobs),
             ExternalJob::Publish(event, job) => {
                 let queues = self.core.jobs.queues.values().filter(|queue| queue.events.contains(event));

@@ -197,9 +197,13 @@ impl Core {
         since.map_or(Duration::ZERO, |since| stamp.now.since(since))
     }
 
-    /// Returns the job queue that has `name` as its dead-letter queue.
+    /// Returns the job queue that has `name` as its dead-letter or `on_complete` queue.
     pub(crate) fn job_queue_using(&self, name: &str) -> Option<Box<str>> {
-        let user = self.jobs.queues.values().find(|row| row.settings.dead_letter.as_deref() == Some(name));
+        let user = self.jobs.queues.values().find(|row| {
+            [&row.settings.dead_letter, &row.settings.on_complete]
+                .iter()
+                .any(|own| own.as_deref() == Some(name))
+        });
         user.map(|row| self.name_of(row.queue))
     }
 }
@@ -208,7 +212,7 @@ impl Transaction<'_> {
     fn status(&mut self, row: &JobQueueRow) -> Step<Status> {
         let blocked = self.count(&JobKey::new(row.queue, "blocked", ""));
         let last_sample = self.last_sample(row.queue);
-        let mut status = Status::default();
+        let mut status = Status { why: row.cancel_before.map(|_| JobWhy::Cancelling), ..Status::default() };
         match row.policy {
             Policy::Singleton | Policy::Stately => {
                 let keys = self.keys_of_class(row.queue, "active", None, JOBS_MAX)?;

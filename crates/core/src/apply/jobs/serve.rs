@@ -64,7 +64,8 @@ impl Core {
                 continue;
             };
             // A deferred job that is due must take its place in its key before a later one can be fetched.
-            let is_behind = queue.policy == Policy::KeyStrictFifo && self.has_due_jobs(number, asked_at);
+            let is_behind = queue.policy == Policy::KeyStrictFifo && self.has_due_jobs(number, asked_at)
+                || queue.cancel_before.is_some();
             if !is_behind && unserved.as_ref() != Some(&command) {
                 let (jobs, why) = self.maintain(stamp, |own| own.fetch(&queue, fetch))?;
                 self.jobs.held_back.remove(&number);

@@ -7,9 +7,9 @@ use std::time::Duration;
 use super::check::{check_bytes, check_copies, check_count};
 use super::transaction::{Halt, Job, Step, Tally, Transaction};
 use crate::change::LeaseKey;
-use crate::job::limits::{OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
+use crate::job::limits::{FACTOR_DELAY_MAX, OUTPUT_BYTES_MAX, RETRY_LIMIT_MAX, SPAN_MAX};
 use crate::job::{
-    JobAction, JobOutcome, JobQueueRow, JobRejection, JobState, JobTarget, JobValue, SettleJobs, Source, Span,
+    JobAction, JobOutcome, JobQueueRow, JobRejection, JobState, JobTarget, JobValue, SettleJobs, Span,
 };
 use crate::limits::RETENTION_MIN;
 use crate::planted;
@@ -47,7 +47,7 @@ impl Transaction<'_> {
     }
 
     /// Returns the job that a target names, if it passes the target's fences.
-    fn target(&mut self, queue: &Arc<JobQueueRow>, target: &JobTarget) -> Step<Option<Job>> {
+    pub(super) fn target(&mut self, queue: &Arc<JobQueueRow>, target: &JobTarget) -> Step<Option<Job>> {
         let (void_below, claimed) = (self.core.environment.leases_void_below, self.claimed);
         let is_that_attempt = |job: &Job| {
             let generation = job.delivery.lease_generation;
@@ -69,17 +69,25 @@ impl Transaction<'_> {
                 state <= JobState::Active
             }
             JobAction::Delete => true,
+            JobAction::Stop => state <= JobState::Active && !job.row.stopping,
             JobAction::Resume => state == JobState::Cancelled,
             JobAction::Retry => state == JobState::Failed,
         };
         // These cannot lead to another delivery of a job that a SQL transaction is completing.
-        let is_harmless =
-            matches!(action, JobAction::Complete | JobAction::CompleteQueued | JobAction::Touch);
+        let is_harmless = matches!(
+            action,
+            JobAction::Complete | JobAction::CompleteQueued | JobAction::Stop | JobAction::Touch
+        );
         if !allowed || !(is_harmless || self.claim(job)) {
             return Ok(false);
         }
         match action {
-            JobAction::Cancel => self.cancel(job)?,
+            JobAction::Stop if state == JobState::Active => {
+                let mut next = job.clone();
+                next.edit().stopping = true;
+                self.replace(job, &next)?;
+            }
+            JobAction::Cancel | JobAction::Stop => self.cancel(job)?,
             JobAction::Complete | JobAction::CompleteQueued => self.complete(job, output)?,
             JobAction::Delete => self.delete(job)?,
             JobAction::Fail | JobAction::FailTerminal => {
@@ -116,7 +124,7 @@ impl Transaction<'_> {
     pub(super) fn cancel(&mut self, job: &Job) -> Step<()> {
         let mut next = job.clone();
         self.finish_as(&mut next, DeliveryState::Cancelled, Some(DeadReason::Cancelled));
-        self.replace(job, &next)
+        self.replace(job, &next).and(self.notify_end(&next, None))
     }
 
     fn complete(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
@@ -128,7 +136,8 @@ impl Transaction<'_> {
         self.finish_as(&mut next, DeliveryState::Completed, None);
         self.replace(job, &next)?;
         self.tally_finished(&next);
-        if job.row.blocking { self.release_children(job) } else { Ok(()) }
+        let notified = self.notify_end(&next, output);
+        if job.row.blocking { self.release_children(job).and(notified) } else { notified }
     }
 
     pub(super) fn delete(&mut self, job: &Job) -> Step<()> {
@@ -149,13 +158,17 @@ impl Transaction<'_> {
         next.delivery.failure_count = next.delivery.failure_count.saturating_add(1);
         next.edit().output_bytes = output.map_or(0, str::len) as u64;
         let may_retry = may_retry && job.retry_count() < job.row.settings.retry_limit;
+        if may_retry && job.row.stopping {
+            return self.cancel(job).map(|()| true);
+        }
+        next.delivery.lost_lease_count = 0;
         if !(may_retry && self.save(Some(job), Some(&self.retried(&next)))?.is_none()) {
             self.finish_as(&mut next, DeliveryState::Dead, Some(DeadReason::AttemptsSpent));
             if self.save(Some(job), Some(&next))?.is_some() {
                 return Ok(false);
             }
             self.tally_finished(&next);
-            self.dead_letter(&next, output)?;
+            self.notify_end(&next, output)?;
         }
         self.set_output(&mut job.clone(), output);
         Ok(true)
@@ -172,47 +185,31 @@ impl Transaction<'_> {
         next
     }
 
-    /// With backoff: delay × 2^retries × a random factor from 1 to 2, and then the cap.
+    /// With backoff: delay × growth^retries × a random factor, and then the cap.
     fn retry_delay(&self, job: &Job) -> Duration {
         let settings = &job.row.settings;
+        let random = mix(self.stamp.entropy ^ mix(job.delivery.sequence.0));
+        if let Some(factor) = settings.retry_factor_permille {
+            let most = settings.retry_delay_max.unwrap_or(FACTOR_DELAY_MAX).0;
+            let growth = (f64::from(factor) / 1_000.0).powi(job.retry_count().try_into().unwrap_or(i32::MAX));
+            let jitter = 0.5 + (random % 1_001) as f64 / 1_000.0;
+            // The cast saturates, and makes 0 × infinity 0.
+            return Span(((settings.retry_delay.0 as f64 * growth * jitter).round() as u64).min(most))
+                .duration();
+        }
         if !settings.retry_backoff {
             return settings.retry_delay.duration();
         }
         let least = settings.retry_delay.max(Span::seconds(1)).0 << job.retry_count().min(15);
-        let jitter = mix(self.stamp.entropy ^ mix(job.delivery.sequence.0)) % least;
-        Span(least + jitter).min(settings.retry_delay_max.unwrap_or(SPAN_MAX)).duration()
-    }
-
-    /// Copies a failed job to its dead-letter queue, if that exists. A copy that the queue's policy refuses is
-    /// stored as cancelled.
-    fn dead_letter(&mut self, job: &Job, output: Option<&str>) -> Step<()> {
-        let queue = job.row.settings.dead_letter.as_ref().and_then(|name| self.core.job_queue(name).ok());
-        let Some(queue) = queue else { return Ok(()) };
-        let (mut copy, payload) = self.draft_copy(queue, job);
-        let row = copy.edit();
-        // Two queues that are each other's dead-letter queue would otherwise pass a job back and forth forever.
-        row.settings.dead_letter = None;
-        row.root.get_or_insert(job.row.id);
-        row.source = Some(Box::new(Source {
-            queue: self.core.name_of(job.queue.queue),
-            id: job.row.id,
-            created_at: job.delivery.sent_at,
-            retry_count: job.retry_count(),
-            output_bytes: job.row.output_bytes,
-        }));
-        if let Some(output) = output {
-            self.put(copy.entry("source"), Some(JobValue::Text(output.into())));
-        }
-        if let Some(refusal) = self.admit(&copy, &payload)? {
-            self.mark_refused(&mut copy, refusal);
-            self.admit(&copy, &payload)?;
-        }
-        Ok(())
+        Span(least + random % least).min(settings.retry_delay_max.unwrap_or(SPAN_MAX)).duration()
     }
 
     /// Returns an active job to its queue without using an attempt. If a newer job has taken its place under the
     /// policy, it waits as a retry, and fails if that place is taken too.
     pub(super) fn release(&mut self, job: &Job) -> Step<()> {
+        if job.row.stopping {
+            return self.cancel(job);
+        }
         let mut next = job.clone();
         next.delivery.delivery_count = job.retry_count();
         next.enqueue(self.now);
@@ -230,7 +227,7 @@ impl Transaction<'_> {
     fn requeue(&mut self, job: &Job) -> Step<()> {
         let (mut next, has_failed) = (job.clone(), job.state() == JobState::Failed);
         let row = next.edit();
-        row.retrying = has_failed;
+        (row.retrying, row.stopping) = (has_failed, false);
         row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
         next.start_from(job.row.start_at.max(self.now), self.now);
         match self.save(Some(job), Some(&next))? {

@@ -103,6 +103,8 @@ pub(super) struct Writes {
     pub(super) deliveries: BTreeMap<Sequence, Option<DeliveryRow>>,
     pub(super) messages: BTreeMap<Sequence, Payload>,
     pub(super) tallies: Vec<(QueueNumber, Tally)>,
+    /// The new [`JobQueueRow::cancel_before`] of queues.
+    pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
     pub(super) next_sequence: Sequence,
 }
 

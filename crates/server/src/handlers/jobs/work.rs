@@ -5,12 +5,14 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::Response;
+use millpond_api::access::Scope;
 use millpond_api::job as request;
 use millpond_api::shape::Parsed;
-use millpond_core::job::JobAction;
+use millpond_core::job::{JobAction, JobStep};
 use millpond_core::{JobCommand, JobOutcome};
 
 use super::{queue_of, read, submit};
+use crate::access::caller;
 use crate::app::App;
 use crate::convert::job::{self, Object};
 use crate::convert::job_input;
@@ -81,6 +83,38 @@ pub(crate) async fn fail(
     settle(app, target, &body, action).await
 }
 
+pub(crate) async fn cancel(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::CANCEL.parse(&body)?;
+    let action = if body.get("finish_active").flag() { JobAction::Stop } else { JobAction::Cancel };
+    settle(app, target, &body, action).await
+}
+
+pub(crate) async fn commit(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    body: Body,
+) -> Result<Response, ApiError> {
+    let body = read(app, parts, body).await?;
+    let body = request::COMMIT.parse(&body)?;
+    let steps =
+        body.get("steps").items().iter().enumerate().map(|(index, step)| job_input::step(index, step));
+    let steps: Vec<_> = steps.collect::<Result<_, _>>()?;
+    if steps.iter().any(|step| matches!(step, JobStep::Send(..))) {
+        caller().require(Scope::Publish, "a commit with sends")?;
+    }
+    match submit(app, target, JobCommand::Commit(steps)).await? {
+        JobOutcome::Committed(counts) => Ok(json(Object::default().put("affected_counts", counts).end())),
+        other => Err(unexpected(&other)),
+    }
+}
+
 /// Defines the handlers of actions that take only a list of jobs.
 macro_rules! actions {
     ($($name:ident => $action:ident),+) => {$(
@@ -96,4 +130,4 @@ macro_rules! actions {
     )+};
 }
 
-actions!(cancel => Cancel, delete => Delete, release => Release, resume => Resume, retry => Retry, touch => Touch);
+actions!(delete => Delete, release => Release, resume => Resume, retry => Retry, touch => Touch);

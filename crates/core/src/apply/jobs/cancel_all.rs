@@ -1,0 +1,90 @@
+//! Cancels a queue's backlog in pages. Unlike a purge, it ends each job properly, with its notification.
+//!
+//! The request is stored with the queue, so it continues after a crash. Fetches wait until it is done: a job that was
+//! reported as cancelled must not start, and skipping such jobs would make each fetch scan the backlog.
+
+use std::ops::Bound::Excluded;
+use std::sync::Arc;
+
+use super::Unfinished;
+use super::transaction::{Step, Transaction};
+use crate::id::{QueueNumber, Sequence};
+use crate::job::{JobKey, JobQueueRow, JobRef, Policy};
+use crate::outcome::Rejection;
+use crate::record::RecordKey;
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+
+impl Core {
+    pub(super) fn set_cancel_before(&mut self, queue: QueueNumber, before: Option<Sequence>) {
+        let Some(row) = self.jobs.queues.get_mut(&queue) else { return };
+        Arc::make_mut(row).cancel_before = before;
+        self.batch.records.insert(RecordKey::JobQueue(queue));
+        if before.is_some() { self.jobs.tasks.add(Task::Cancel(queue)) } else { self.jobs.stir(queue) }
+    }
+
+    pub(super) fn cancel_queued_jobs(
+        &mut self,
+        number: QueueNumber,
+        stamp: &Stamp,
+    ) -> Result<(), Unfinished> {
+        let Some(queue) = self.jobs.queues.get(&number).cloned() else { return Ok(()) };
+        let (Some(before), most) = (queue.cancel_before, self.step_jobs()) else { return Ok(()) };
+        if self.maintain(stamp, |own| own.cancel_page(&queue, before, most))? > 0 {
+            return Err(Unfinished::Yield);
+        }
+        self.set_cancel_before(number, None);
+        Ok(())
+    }
+}
+
+impl Transaction<'_> {
+    /// Stores the request. Returns the number of jobs that were queued when this transaction began.
+    pub(super) fn cancel_all(&mut self, name: &str) -> Step<u64> {
+        let queue = self.core.job_queue(name)?;
+        // Other policies hold queued jobs outside the indexes that are read here.
+        if queue.policy != Policy::Standard {
+            return Err(Rejection::Unsuited { name: name.into(), wanted: "a standard job queue" }.into());
+        }
+        let blocked = self.count(&JobKey::new(queue.queue, "blocked", ""))?;
+        self.writes.cancels.insert(queue.queue, self.writes.next_sequence);
+        let counters = self.core.queues.get(&queue.queue).map(|queue| queue.counters).unwrap_or_default();
+        Ok((counters.ready + counters.delayed).saturating_sub(blocked))
+    }
+
+    /// Returns the number cancelled. Each cancellation can bring a lane's next job into the ready index.
+    fn cancel_page(&mut self, queue: &Arc<JobQueueRow>, before: Sequence, most: usize) -> Step<usize> {
+        let mut cancelled = 0;
+        for kind in ["ready", "deferred"] {
+            loop {
+                let page = self.indexed_before(queue.queue, kind, before, most - cancelled)?;
+                let ended = self
+                    .each(page, |own, job| own.load(queue, job)?.map(|job| own.cancel(&job)).transpose())?;
+                match ended.iter().flatten().count() {
+                    0 => break,
+                    count => cancelled += count,
+                }
+            }
+        }
+        Ok(cancelled)
+    }
+
+    fn indexed_before(
+        &mut self,
+        queue: QueueNumber,
+        kind: &str,
+        before: Sequence,
+        most: usize,
+    ) -> Step<Vec<JobRef>> {
+        let mut from = JobKey::new(queue, kind, "");
+        let (end, mut found) = (from.end(), Vec::new());
+        while found.len() < most
+            && let Some((key, value)) = self.first(Excluded(&from), &end, most + 1)?
+            && let Some(job) = value.job()
+        {
+            found.extend((job.order < before).then_some(job));
+            from = if job.order < before { key } else { JobKey::ranked(queue, kind, job.priority).end() };
+        }
+        Ok(found)
+    }
+}
