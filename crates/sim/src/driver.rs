@@ -1,4 +1,4 @@
-//! Runs an environment on a faulty store, with delayed reads and tiny caches, for the simulations of jobs and apps.
+//! Runs an environment on a faulty store, with delayed reads and tiny caches, to simulate jobs, pools and apps.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -9,6 +9,7 @@ mod entries;
 mod history;
 mod ledger;
 mod liveness;
+pub(crate) mod pools;
 mod requests;
 mod sql;
 mod statistics;

@@ -114,6 +114,14 @@ pub fn run_jobs(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fai
     simulate::<jobs::World>(seed, trace, "jobs_keep")
 }
 
+/// Runs the simulation of work pools for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_pools(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::pools::World>(seed, trace, "pools_keep")
+}
+
 /// Runs the simulation of apps and alerts for a seed.
 ///
 /// # Errors

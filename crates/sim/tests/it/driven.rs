@@ -1,4 +1,4 @@
-//! Runs the seeds of the simulations of jobs and apps.
+//! Runs the seeds of the simulations of jobs, pools and apps.
 
 use millpond_sim::{EventCounts, Failure, Trace};
 

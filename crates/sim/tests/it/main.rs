@@ -7,6 +7,7 @@ mod fan_out;
 mod jobs;
 #[cfg(feature = "planted-faults")]
 mod planted;
+mod pools;
 #[cfg(feature = "power-cut")]
 mod power_cuts;
 mod seeds;
