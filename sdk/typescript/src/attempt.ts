@@ -17,6 +17,9 @@ export class TerminalError extends Error {
   override readonly name: string = 'TerminalError'
 }
 
+/** Returned by a handler that has settled its job itself, or that lets the lease expire. */
+export const NO_SETTLEMENT = Symbol('no settlement')
+
 export type Outcomes = PromiseSettledResult<unknown>[]
 
 export interface AttemptSettings {
@@ -112,6 +115,7 @@ export class Attempt {
   }
 
   async #settle(job: ActiveJob, outcome: PromiseSettledResult<unknown>): Promise<void> {
+    if (outcome.status === 'fulfilled' && outcome.value === NO_SETTLEMENT) return
     const reason: unknown = outcome.status === 'rejected' ? outcome.reason : undefined
     const verb =
       outcome.status === 'fulfilled' ? 'complete' : reason instanceof TerminalError ? 'terminal' : 'fail'

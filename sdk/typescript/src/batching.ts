@@ -94,7 +94,7 @@ function reference(job: FencedJob): Item {
 }
 
 /** Returns how many leading items fit into a request: at least one, so the server reports an oversized job. */
-function countThatFits(items: readonly Item[]): number {
+export function countThatFits(items: readonly { json: string }[]): number {
   if (items.length === 1) return 1
   let bytes = '{"jobs":[]}'.length
   let count = 0

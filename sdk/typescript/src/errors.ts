@@ -57,6 +57,12 @@ export function invalidField(field: string, value: unknown, expected: string, li
   })
 }
 
+/** Returns `value` if it is an integer in the range, and throws otherwise. */
+export function checkInteger(field: string, value: number, least: number, most: number): number {
+  if (Number.isInteger(value) && value >= least && value <= most) return value
+  throw invalidField(field, value, `an integer from ${least} to ${most}`, value < least ? least : most)
+}
+
 /** Throws unless `options` is an object with only the `known` fields. */
 export function refuseUnknown(options: object, known: readonly string[]): void {
   // Only the type is shown, because a connection string passed by mistake contains a password.

@@ -150,8 +150,9 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return this.#settle('release', jobs)
   }
 
-  cancelJobs(jobs: Targets): Promise<string[]> {
-    return this.#settle('cancel', jobs)
+  /** Cancels jobs. With `finishActive`, an active job keeps its lease and is cancelled only instead of a retry. */
+  cancelJobs(jobs: Targets, options: { finishActive?: boolean } = {}): Promise<string[]> {
+    return this.#settle('cancel', jobs, options)
   }
 
   /** Queues cancelled jobs again. */

@@ -24,6 +24,12 @@ export interface JobOptions {
   heartbeatMs?: number | null
   /** Job queue that receives a copy of a job with no retries left; `null` removes it. Default: none. */
   deadLetter?: string | null
+  /** Replaces `retryBackoff`: the delay's growth per retry in thousandths, 1,000 to 1,000,000, with ±50% jitter. */
+  retryFactorPermille?: number | null
+  /** Job queue that receives a copy of a job that completes, fails or is cancelled; `null` removes it. Default: none. */
+  onComplete?: string | null
+  /** Rerun a job after a missed heartbeat without using an attempt. The tenth in a row fails. Default: false. */
+  rerunLost?: boolean
 }
 
 export interface StoredJobOptions {
@@ -36,6 +42,9 @@ export interface StoredJobOptions {
   deleteAfterMs: number
   heartbeatMs?: number
   deadLetter?: string
+  retryFactorPermille?: number
+  onComplete?: string
+  rerunLost?: boolean
 }
 
 export interface SendOptions extends JobOptions {
@@ -102,8 +111,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   pendingDependencies: number
   /** The result of a completed job, or the error of the last failed attempt. */
   output?: Output | StoredError
-  /** The original of a job in a dead-letter queue. */
-  source?: { queue: string; id: string; createTime: Date; retryCount: number; output?: unknown }
+  /** The original of a job in a dead-letter queue, or with its `state` in an `onComplete` queue. */
+  source?: { queue: string; id: string; createTime: Date; retryCount: number; state?: JobState; output?: unknown }
   /** The first job in a chain of dead letters and redrives. */
   rootId?: string
 }
@@ -185,6 +194,8 @@ export interface FetchOptions extends JobFilter {
   ignoreStartAt?: boolean
   /** Extra time before the jobs expire, up to 60 s. Default: 0. */
   graceMs?: number
+  /** Allow SQL transactions to settle the queue's jobs from now on. Needs PostgreSQL. */
+  settledBySql?: boolean
   /** Cancels the fetch. It still returns jobs that the server had already delivered. */
   signal?: AbortSignal
 }

@@ -4,6 +4,8 @@
 export const JOBS_PER_REQUEST = 1000
 /** The maximum size of one request body. */
 export const BYTES_PER_REQUEST = 16 * 1024 * 1024
+/** The maximum steps in one `jobs:commit`. */
+export const STEPS_PER_COMMIT = 10_000
 
 /** Seconds with up to three decimals, such as `"30s"` or `"1.5s"`. */
 export type Duration = string
@@ -25,6 +27,9 @@ export interface Options {
   delete_after?: Duration
   heartbeat?: Duration | null
   dead_letter?: string | null
+  retry_factor_permille?: number | null
+  on_complete?: string | null
+  rerun_lost?: boolean
 }
 
 /** Options as the server returns them. */
@@ -38,6 +43,9 @@ export interface StoredOptions {
   delete_after: Duration
   heartbeat?: Duration
   dead_letter?: string
+  retry_factor_permille?: number
+  on_complete?: string
+  rerun_lost?: boolean
 }
 
 export interface Group {
@@ -76,6 +84,7 @@ export interface JobSource {
   id: string
   create_time: Time
   retry_count: number
+  state?: JobState
   output?: unknown
 }
 
@@ -223,6 +232,15 @@ export interface SettleRequest {
 
 export interface SettleResponse {
   ids: string[]
+}
+
+/** A step of `jobs:commit`. It has exactly one field besides `queue`. */
+export interface CommitStep {
+  queue: string
+  send?: JobInput
+  cancel?: string
+  cancel_all?: true
+  complete?: JobReference
 }
 
 export interface UpdateRequest {

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 import { Attempt, type AttemptSettings, type Outcomes } from './attempt.js'
 import { endOfTick } from './batching.js'
-import { hasCode, invalidField, messageOf, refuseUnknown } from './errors.js'
+import { checkInteger, hasCode, invalidField, messageOf, refuseUnknown } from './errors.js'
 import type { JobQueue, Session } from './job-queue.js'
 import type { ActiveJob, JobFilter } from './types.js'
 import { JOBS_PER_REQUEST } from './wire.js'
@@ -63,7 +63,7 @@ export interface StopOptions {
   timeoutMs?: number
 }
 
-type Source = AttemptSettings['queue'] & Pick<JobQueue, 'fetch'>
+export type Source = AttemptSettings['queue'] & Pick<JobQueue, 'fetch'>
 
 /** A running worker, from `JobQueue.work` or `JobQueue.workBatches`. It keeps the process alive until it stops. */
 export class Worker {
@@ -198,11 +198,6 @@ export class Worker {
     })
     void attempt.settled.then(() => this.#attempts.delete(attempt))
   }
-}
-
-function checkInteger(field: string, value: number, least: number, most: number): number {
-  if (Number.isInteger(value) && value >= least && value <= most) return value
-  throw invalidField(field, value, `an integer from ${least} to ${most}`, value < least ? least : most)
 }
 
 function checkFunction(field: string, value: unknown): void {

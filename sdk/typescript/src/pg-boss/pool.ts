@@ -38,10 +38,10 @@ export class Pool implements Db {
     return this.#open().query(text, values)
   }
 
-  async beginTransaction(): Promise<TransactionHandle> {
+  async beginTransaction(statement = 'begin'): Promise<TransactionHandle> {
     const transaction = new Transaction(await this.#open().connect())
     try {
-      await transaction.db.executeSql('begin')
+      await transaction.db.executeSql(statement)
     } catch (error) {
       await transaction.rollback()
       throw error

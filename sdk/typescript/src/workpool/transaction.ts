@@ -1,0 +1,146 @@
+/**
+ * One run of a mutation or query. Enqueues and cancellations are buffered as steps. If the function used `ctx.sql`,
+ * they commit in its PostgreSQL transaction, and otherwise in one `jobs:commit` request.
+ */
+
+import type { Connection } from '../connection.js'
+import { hasCode, MillpondError } from '../errors.js'
+import type { Db, TransactionHandle } from '../pg-boss/types/index.js'
+import { BYTES_PER_REQUEST, STEPS_PER_COMMIT, type CommitStep } from '../wire.js'
+import type { Database } from './database.js'
+import type { PoolSettings } from './options.js'
+import type { Pools } from './pools.js'
+
+const CONFLICT = /^(40001|40P01)$/
+const TRANSACTION_ABORTED = '25P02'
+/** SQLSTATEs and system errors of a connection that failed, and node-postgres's messages, which have no code. */
+const DISCONNECTED_CODE = /^(08...|57P0.|53300|E[A-Z]+|EAI_AGAIN)$/
+const DISCONNECTED_MESSAGE = /^(Connection terminated|timeout expired|Client has encountered a connection error)/
+
+export interface Stores {
+  connection: Connection
+  pools: Pools
+  database: Database | undefined
+}
+
+/** Why a run cannot commit through no fault of the function. `stale` is a snapshot that predates a pool. */
+export interface Interruption {
+  reason: 'conflict' | 'stale' | 'disconnected' | 'lease_lost'
+  error: unknown
+}
+
+export class Transaction {
+  readonly steps: CommitStep[] = []
+  /** Set even if the function catches the error. */
+  interruption: Interruption | undefined
+  readonly #stores: Stores
+  readonly #readOnly: boolean
+  readonly #configured = new Map<string, { settings: PoolSettings; uid: string }>()
+  #handle: Promise<TransactionHandle> | undefined
+  #ended = false
+
+  /** The transaction's connection, which is taken from the pool by the first statement. */
+  readonly db: Db = {
+    executeSql: (text, values) => this.#watch(async () => (await this.#begin()).db.executeSql(text, values))
+  }
+
+  constructor(stores: Stores, readOnly: boolean) {
+    this.#stores = stores
+    this.#readOnly = readOnly
+  }
+
+  /** Creates and configures a pool outside the transaction, once per run. */
+  async configure(settings: PoolSettings): Promise<void> {
+    if (this.#configured.get(settings.name)?.settings === settings) return
+    const uid = await this.#watch(() => this.#stores.pools.configure(settings))
+    this.#configured.set(settings.name, { settings, uid })
+  }
+
+  /** Commits the writes and the steps, and with them the `completion` of the task that is running. */
+  async commit(completion?: CommitStep): Promise<void> {
+    if (this.interruption) throw this.interruption.error
+    this.#checkOpen()
+    const steps = completion ? [...this.steps, completion] : this.steps
+    const { connection, database } = this.#stores
+    if (!this.#handle) {
+      if (steps.length === 0) return
+      const json = JSON.stringify({ steps })
+      const bytes = Buffer.byteLength(json)
+      if (steps.length <= STEPS_PER_COMMIT && bytes <= BYTES_PER_REQUEST) {
+        // A repeated cancel_all would cancel later tasks, unless the completion's fence stops the repeat.
+        const idempotent = completion !== undefined || !steps.some((step) => step.cancel_all)
+        await this.#watch(() => connection.request('POST', '/jobs:commit', { json, idempotent }))
+        return
+      }
+      if (!database) throw tooLarge(steps.length, bytes)
+    }
+    await this.#commitInSql(database as Database, steps)
+  }
+
+  /** Rolls back unless the transaction has committed. Later statements fail. */
+  async end(): Promise<void> {
+    this.#ended = true
+    await this.#handle?.then(
+      (handle) => handle.rollback(),
+      () => {}
+    )
+  }
+
+  async #commitInSql(database: Database, steps: CommitStep[]): Promise<void> {
+    try {
+      for (const [name, { uid }] of this.#configured) {
+        if (!(await database.sees(this.db, name, uid)))
+          throw this.#interrupt('stale', new Error(`the pool ${name} was created after the transaction began`))
+      }
+      if (!(await database.apply(this.db, steps)))
+        throw this.#interrupt('lease_lost', new MillpondError('lease_lost', 'the lease of the task has ended'))
+    } catch (cause) {
+      if ((cause as { code?: string }).code !== TRANSACTION_ABORTED) throw cause
+      throw new Error('a statement of the mutation failed: let its error propagate, or use ctx.runMutation', { cause })
+    }
+    await this.#watch(async () => (await this.#begin()).commit())
+    // Reading a queue waits until the server has applied the commit, so that `status` shows the cancellations.
+    const cancelled = new Set(steps.filter((step) => step.cancel ?? step.cancel_all).map((step) => step.queue))
+    await Promise.allSettled([...cancelled].map((name) => this.#stores.pools.find(name)))
+  }
+
+  #begin(): Promise<TransactionHandle> {
+    const { database } = this.#stores
+    if (!database) throw new Error('ctx.sql needs PostgreSQL: run the server on it, and pass its URL as databaseUrl')
+    this.#checkOpen()
+    return (this.#handle ??= database.begin(this.#readOnly))
+  }
+
+  #checkOpen(): void {
+    if (this.#ended) throw new Error('the transaction has already ended')
+  }
+
+  async #watch<T>(operation: () => Promise<T>): Promise<T> {
+    try {
+      return await operation()
+    } catch (error) {
+      const reason = interruptionOf(error)
+      throw reason ? this.#interrupt(reason, error) : error
+    }
+  }
+
+  #interrupt(reason: Interruption['reason'], error: unknown): unknown {
+    this.interruption ??= { reason, error }
+    return error
+  }
+}
+
+function interruptionOf(error: unknown): Interruption['reason'] | undefined {
+  if (hasCode(error, 'lease_stale')) return 'lease_lost'
+  if (error instanceof MillpondError) return error.retryable ? 'disconnected' : undefined
+  const { code = '', message } = error as NodeJS.ErrnoException
+  if (CONFLICT.test(code)) return 'conflict'
+  return DISCONNECTED_CODE.test(code) || DISCONNECTED_MESSAGE.test(message) ? 'disconnected' : undefined
+}
+
+function tooLarge(steps: number, bytes: number): Error {
+  return new Error(
+    `the mutation has ${steps} enqueues, cancellations and completions in ${bytes} bytes, but without PostgreSQL ` +
+      `the limit is ${STEPS_PER_COMMIT} in ${BYTES_PER_REQUEST} bytes; enqueue from an action instead`
+  )
+}
