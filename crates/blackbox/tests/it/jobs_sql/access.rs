@@ -88,6 +88,8 @@ fn an_upgrade_grants_the_new_objects_only_to_roles_that_had_access() {
     fill(&mut world, "");
     let mut app = Session::of(&world.cluster, "app");
     assert_granted(&mut app);
+    // Those calls have cancelled every earlier job.
+    app.run("select millpond.send_job('q', '2')");
     let id = text(&world.fetch("q")["id"]);
     assert_eq!(
         app.value(&format!(r#"select millpond.complete_job('q', '{id}', '7', '{{"retry_count": 0}}')"#)),
