@@ -17,9 +17,10 @@ const SIGNALLED = 128
 const COMMANDS_HELP = `
 Commands of the npm package:
   deploy          Deploy a Workers-style app (without --app)
-  dev             Run a Workers-style app and its queues locally
-  host            Run the deployed version of a Workers-style app
-  import-pg-boss  Import the queues and waiting jobs of a pg-boss schema`
+  dev             Run a Workers-style app or a convex/ folder locally, with its queues
+  host            Run the deployed version of a Workers-style app, or a convex/ folder
+  import-pg-boss  Import the queues and waiting jobs of a pg-boss schema
+  run             Run a function of a convex/ folder`
 
 /** Commands that never use the server of `dev`. */
 const NOT_CLIENTS = ['bench', 'completions', 'config', 'help', 'restore', 'serve']
@@ -97,6 +98,9 @@ async function run(all: string[]): Promise<number> {
       return (await import('./app/host/main.js')).main(args)
     case 'import-pg-boss':
       return (await import('./import/main.js')).main(args)
+    case 'run':
+      await useDevServer(args)
+      return (await import('./convex/run.js')).main(args)
   }
   if (/^\w/.test(command) && !NOT_CLIENTS.includes(command)) await useDevServer(args)
   const code = await runCli(all)

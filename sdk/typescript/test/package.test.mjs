@@ -9,6 +9,7 @@ import { before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 
 import { exerciseCrawler } from './app/example-crawler.mjs'
+import { exerciseEmails } from './convex/example-emails.mjs'
 import { startMock } from './support/mock.mjs'
 import { referenceNode } from './support/node22.mjs'
 import { startPostgres } from './support/postgres.mjs'
@@ -111,6 +112,15 @@ describe('the packed SDK', () => {
     assert.equal((await run(project, referenceNode(), '-e', script)).stdout, 'function function\n')
   })
 
+  async function typeCheck(...args) {
+    const options = '--noEmit --strict --skipLibCheck --target es2023 --types node --typeRoots'.split(' ')
+    const tsc = join(sdk, 'node_modules/.bin/tsc')
+    const { stdout } = await run(project, tsc, ...options, join(sdk, 'node_modules/@types'), ...args).catch(
+      (error) => assert.fail(error.stdout || error)
+    )
+    assert.equal(stdout, '')
+  }
+
   test('has types that accept the crawler and the examples of the reference', async () => {
     const page = readFileSync(join(repository, 'docs/reference/typescript.md'), 'utf8')
     const examples = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code)
@@ -120,18 +130,7 @@ describe('the packed SDK', () => {
       await reports.send({ month: 11 })`
     writeFileSync(join(project, 'reference.ts'), examples.join('') + rest)
     cpSync(join(repository, 'examples/crawler/src'), join(project, 'crawler-src'), { recursive: true })
-    const options =
-      '--noEmit --strict --skipLibCheck --target es2023 --module nodenext --types node --typeRoots'
-    const tsc = join(sdk, 'node_modules/.bin/tsc')
-    const { stdout } = await run(
-      project,
-      tsc,
-      ...options.split(' '),
-      join(sdk, 'node_modules/@types'),
-      'reference.ts',
-      'crawler-src/index.ts'
-    )
-    assert.equal(stdout, '')
+    await typeCheck('--module', 'nodenext', 'reference.ts', 'crawler-src/index.ts')
   })
 
   test('runs the example of its README', async () => {
@@ -147,6 +146,12 @@ describe('the packed SDK', () => {
 
   test('deploys, drains, redrives and rolls back the crawler, whose host is killed mid-batch', (t) =>
     exerciseCrawler(t, project, env))
+
+  test('runs the emails example, whose types check with the declarations that dev writes', async (t) => {
+    await exerciseEmails(t, project, env)
+    const modules = readdirSync(join(project, 'emails/convex')).filter((name) => name.endsWith('.ts'))
+    await typeCheck('--module', 'preserve', ...modules.map((name) => `emails/convex/${name}`))
+  })
 
   async function assertDemoSurvives(store) {
     const { stdout, stderr } = await run(project, process.execPath, 'demo.mjs', store)

@@ -1,21 +1,15 @@
-/** Builds a project into one ES module with esbuild. */
+/** Builds a Workers-style app into one ES module. */
 
-import { realpath } from 'node:fs/promises'
 import { join, relative, resolve } from 'node:path'
-import * as esbuild from 'esbuild'
+import type * as esbuild from 'esbuild'
 
 import { messageOf } from '../errors.js'
+import { buildFailed, buildOnce, buildOnChange, ENTRY, locate, type OnBuild } from './bundler.js'
 import { UsageError } from './command.js'
 import { CONFIG_FILES } from './config/files.js'
 import { loadProject, type Project } from './config/index.js'
 
 const BUNDLE_BYTES_MAX = 8 * 1024 * 1024
-const ERRORS_SHOWN_MAX = 10
-/** The namespace of the generated entry point. */
-const ENTRY = 'millpond'
-/** Lets bundled CommonJS packages load Node's built-in modules. */
-const BANNER =
-  "import { createRequire as __millpondCreateRequire } from 'node:module'; const require = __millpondCreateRequire(import.meta.url);"
 
 export interface Build {
   project: Project
@@ -25,47 +19,17 @@ export interface Build {
 }
 
 /** Loads and bundles the project. Throws a {@link UsageError} that names the file and the key or line. */
-export async function build(directory: string): Promise<Build> {
-  const result = await new Promise<Build | UsageError>((resolve, reject) => {
-    // A failed build resolves with our error before esbuild rejects with its own.
-    options(directory, resolve).then(esbuild.build).catch(reject)
-  })
-  if (result instanceof UsageError) throw result
-  return result
+export function build(directory: string): Promise<Build> {
+  return buildOnce(directory, projectPlugin)
 }
 
 /** Builds now, and again whenever the config file or a bundled file changes. Returns a function that stops. */
-export async function watch(directory: string, onBuild: OnBuild): Promise<() => Promise<void>> {
-  const context = await esbuild.context(await options(directory, onBuild))
-  await context.watch()
-  return () => context.dispose()
-}
-
-/** The next build waits for the returned promise. */
-type OnBuild = (result: Build | UsageError) => void | Promise<void>
-
-async function options(directory: string, onBuild: OnBuild): Promise<esbuild.BuildOptions> {
-  // Paths in the bundle are relative to this directory, so its bytes do not depend on where the project is.
-  const root = await realpath(directory)
-  return {
-    absWorkingDir: root,
-    entryPoints: ['app'],
-    outfile: 'app.mjs',
-    write: false,
-    bundle: true,
-    platform: 'node',
-    format: 'esm',
-    target: 'node20',
-    sourcemap: 'inline',
-    sourcesContent: false,
-    banner: { js: BANNER },
-    logLevel: 'silent',
-    plugins: [projectPlugin(directory, root, onBuild)]
-  }
+export function watch(directory: string, onBuild: OnBuild<Build>): Promise<() => Promise<void>> {
+  return buildOnChange(directory, projectPlugin, onBuild)
 }
 
 /** Loads the config file as part of each build, so that esbuild's watcher covers it too. */
-function projectPlugin(directory: string, root: string, onBuild: OnBuild): esbuild.Plugin {
+function projectPlugin(directory: string, root: string, onBuild: OnBuild<Build>): esbuild.Plugin {
   let project: Project | UsageError
   return {
     name: 'project',
@@ -92,12 +56,9 @@ function projectPlugin(directory: string, root: string, onBuild: OnBuild): esbui
 
 function finish(directory: string, project: Project, result: esbuild.BuildResult): Build | UsageError {
   const main = JSON.stringify(relative(resolve(directory), project.main))
-  function describe({ location, text }: esbuild.Message): string {
-    if (!location) return text
-    if (!location.file.startsWith(`${ENTRY}:`)) {
-      return `${join(directory, location.file)}:${location.line}:${location.column + 1}: ${text}`
-    }
-    const problem = text
+  function describe(message: esbuild.Message): string {
+    if (!message.location?.file.startsWith(`${ENTRY}:`)) return locate(directory, message)
+    const problem = message.text
       .replace(/^Could not resolve.*/s, 'that file does not exist')
       .replace(/^No matching export.*/s, 'that file has no default export')
     return `${project.file}: main is ${main}, but ${problem}`
@@ -105,11 +66,7 @@ function finish(directory: string, project: Project, result: esbuild.BuildResult
 
   const { errors, warnings, outputFiles } = result
   const output = outputFiles?.[0]
-  if (errors.length > 0 || !output) {
-    const more =
-      errors.length > ERRORS_SHOWN_MAX ? [`and ${errors.length - ERRORS_SHOWN_MAX} more errors`] : []
-    return new UsageError([...errors.slice(0, ERRORS_SHOWN_MAX).map(describe), ...more].join('\n'))
-  }
+  if (errors.length > 0 || !output) return buildFailed(errors.map(describe))
   const bytes = output.contents.length
   if (bytes > BUNDLE_BYTES_MAX) {
     return new UsageError(

@@ -7,15 +7,32 @@ import { once } from 'node:events'
 import { realpath, rm } from 'node:fs/promises'
 import { createConnection, createServer, type Socket } from 'node:net'
 import { dirname } from 'node:path'
+import { text } from 'node:stream/consumers'
 
 import { socketDirectory, socketName, socketPath } from '../attached/host.js'
+import { hasFunctions } from '../convex/project.js'
 import { configFiles } from './config/files.js'
 
-/** Forwards the directory's socket to `server`. Returns a function that stops. */
-export async function openDevSocket(directory: string, server: { readonly socketPath: string }) {
+/** The PostgreSQL database of a server. Both fields are undefined on SQLite. */
+export interface Database {
+  databaseUrl: string | undefined
+  databaseSchema: string | undefined
+}
+
+/**
+ * Forwards the directory's socket to `server`. A second socket returns `database`, which keeps its password off
+ * the disk. Returns the first socket's path, and a function that stops.
+ */
+export async function openDevSocket(
+  directory: string,
+  server: { readonly socketPath: string },
+  database: Database
+) {
   const path = await pathFor(directory)
   if (await isAlive(path)) throw new Error(`millpond dev is already running in ${directory}`)
-  await rm(path, { force: true })
+  for (const stale of [path, await databasePath(path)]) await rm(stale, { force: true })
+  const announcer = createServer((client) => client.on('error', () => {}).end(JSON.stringify(database)))
+  await once(announcer.unref().listen(await databasePath(path)), 'listening')
   const clients = new Set<Socket>()
   // Clients cancel a long poll by half-closing the connection, and still read the response.
   const listener = createServer({ allowHalfOpen: true }, (client) => {
@@ -31,15 +48,22 @@ export async function openDevSocket(directory: string, server: { readonly socket
     client.pipe(upstream).pipe(client)
   })
   await once(listener.listen(path), 'listening')
-  return () => {
+  function close(): void {
     listener.close()
+    announcer.close()
     for (const client of clients) client.destroy()
   }
+  return { path, close }
+}
+
+/** Returns the database of the `dev` that listens on this socket. */
+export async function devDatabase(path: string): Promise<Database> {
+  return JSON.parse(await text(createConnection(await databasePath(path)))) as Database
 }
 
 /** Returns the socket of the project that contains `directory`, if `dev` is running there. */
 export async function findDevSocket(directory: string): Promise<string | undefined> {
-  if (configFiles(directory).length === 0) {
+  if (configFiles(directory).length === 0 && !hasFunctions(directory)) {
     return dirname(directory) === directory ? undefined : findDevSocket(dirname(directory))
   }
   // `dev` cannot be running if the socket directory is unusable.
@@ -49,6 +73,10 @@ export async function findDevSocket(directory: string): Promise<string | undefin
 
 async function pathFor(directory: string): Promise<string> {
   return socketPath(await socketDirectory(), socketName('dev', await realpath(directory)))
+}
+
+async function databasePath(path: string): Promise<string> {
+  return socketPath(await socketDirectory(), socketName('database', path))
 }
 
 function isAlive(path: string): Promise<boolean> {

@@ -1,11 +1,13 @@
-/** `millpond dev`: an attached server, a host, and a deploy after every save. */
+/** `millpond dev`: an attached server, a host, and a reload after every save. */
 
 import { mkdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 
 import { attach } from '../attached/index.js'
-import { connect, type Connection, type ConnectOptions } from '../connection.js'
+import { connect, type Connection } from '../connection.js'
+import { watchFunctions } from '../convex/dev.js'
+import { selectFunctions } from '../convex/project.js'
 import { AppApi } from './api.js'
 import { watch, type Build } from './bundle.js'
 import { EXIT, report, stopOnSignal, UsageError } from './command.js'
@@ -16,24 +18,24 @@ import { DEFAULT_LISTEN, startHost, type Host } from './host/host.js'
 import { parseAddress } from './host/http/server.js'
 import { trialLoad } from './trial-load.js'
 
-const HELP = `Run a Workers-style app and its queues locally, and reload it on every save
+const HELP = `Run a Workers-style app or a convex/ folder locally with its queues, and reload it on every save
 
 Usage: millpond dev [OPTIONS] [DIR]
 
 While it runs, other millpond commands in DIR use its server, unless --server or MILLPOND_URL is set.
 
 Arguments:
-  [DIR]  Project directory, containing runlot.json or a Wrangler file [default: .]
+  [DIR]  Project directory, containing runlot.json, a Wrangler file or convex/ [default: .]
 
 Options:
-      --listen <HOST:PORT>      Address of the fetch handler [default: ${DEFAULT_LISTEN}]
+      --listen <HOST:PORT>      Address of an app's fetch handler [default: ${DEFAULT_LISTEN}]
       --data-dir <DIR>          SQLite data directory [default: DIR/.millpond/data]
-      --database-url <URL>      Store the data in this PostgreSQL database
+      --database-url <URL>      Store the data in this PostgreSQL database, which is also that of ctx.sql
       --database-schema <NAME>  Its schema [default: millpond]
   -h, --help                    Print help`
 
 const OPTIONS = {
-  listen: { type: 'string', default: DEFAULT_LISTEN },
+  listen: { type: 'string' },
   'data-dir': { type: 'string' },
   'database-url': { type: 'string' },
   'database-schema': { type: 'string' },
@@ -42,9 +44,11 @@ const OPTIONS = {
 
 interface Settings {
   directory: string
+  /** Whether the project is a `convex/` folder instead of a Workers-style app. */
+  functions: boolean
   listen: string
   /** Undefined for the project's own data directory. */
-  store: ConnectOptions | undefined
+  store: { dataDir?: string; database?: string; databaseSchema?: string } | undefined
 }
 
 /** Runs the command until a signal stops it, and returns its exit code. */
@@ -74,12 +78,17 @@ function parse(args: string[]): Settings | undefined {
   }
   if (dataDir && database) throw new UsageError('--data-dir and --database-url are both set: pass only one')
   if (databaseSchema && !database) throw new UsageError('--database-schema needs --database-url')
-  parseAddress(values.listen)
-  if (configFiles(directory).length === 0) {
-    throw new UsageError(`${directory} has none of ${CONFIG_FILES.join(', ')}`)
+  const { listen = DEFAULT_LISTEN } = values
+  parseAddress(listen)
+  const project = selectFunctions(directory)
+  if (project === undefined && configFiles(directory).length === 0) {
+    throw new UsageError(`${directory} has none of ${CONFIG_FILES.join(', ')}, convex/`)
+  }
+  if (project !== undefined && values.listen) {
+    throw new UsageError('--listen does not apply to a convex/ folder, which serves no HTTP')
   }
   const store = (dataDir ?? database) ? { dataDir, database, databaseSchema } : undefined
-  return { directory, listen: values.listen, store }
+  return { directory: project ?? directory, functions: project !== undefined, listen, store }
 }
 
 async function run(settings: Settings, cleanups: (() => unknown)[]): Promise<void> {
@@ -87,6 +96,8 @@ async function run(settings: Settings, cleanups: (() => unknown)[]): Promise<voi
   if (process.env.MILLPOND_URL)
     console.error('millpond: dev runs its own server and does not use MILLPOND_URL')
   delete process.env.MILLPOND_URL
+  if (settings.functions && process.env.MILLPOND_DATABASE_URL && !settings.store?.database)
+    console.error('millpond: dev does not use MILLPOND_DATABASE_URL; pass --database-url for ctx.sql')
 
   const store = settings.store ?? { dataDir: await ownDataDirectory(settings.directory) }
   const connection = await connect({ ...store, environment: process.env.MILLPOND_ENVIRONMENT || undefined })
@@ -94,7 +105,12 @@ async function run(settings: Settings, cleanups: (() => unknown)[]): Promise<voi
   await connection.ensureEnvironment()
   const attachment = await attach(store)
   cleanups.push(() => attachment.release())
-  cleanups.push(await openDevSocket(settings.directory, attachment.server))
+  const database = { databaseUrl: settings.store?.database, databaseSchema: settings.store?.databaseSchema }
+  const socket = await openDevSocket(settings.directory, attachment.server, database)
+  cleanups.push(socket.close)
+  if (settings.functions) {
+    return watchFunctions(settings.directory, { server: { url: `unix:${socket.path}` }, database })
+  }
 
   const reloader = new Reloader(connection, settings)
   cleanups.push(() => reloader.stop())

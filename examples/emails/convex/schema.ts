@@ -1,0 +1,4 @@
+import { defineSchema } from 'convex/server'
+import { queueTables } from 'notusbase-modules/queue/schema'
+
+export default defineSchema({ ...queueTables })

@@ -1,0 +1,75 @@
+/** Turns a bundle's exports into pool functions. This is the only module that uses internals of `convex`. */
+
+import { messageOf } from '../errors.js'
+import type { PoolFunction } from '../workpool/index.js'
+import { mismatch, type Validator } from './validate.js'
+import { unsupported, type Convex } from './values.js'
+
+const TESTED_VERSION = '1.51.0'
+const KINDS = { isQuery: 'query', isMutation: 'mutation', isAction: 'action' } as const
+const UNSUPPORTED = { isCrons: 'cron jobs', isRouter: 'HTTP routes', isHttp: 'HTTP actions' }
+
+/** The exports of a bundle. */
+export interface Bundle extends Convex {
+  version: string
+  /** Each module's path and exports. */
+  modules: [string, Record<string, unknown>][]
+}
+
+/** What Convex's function builders return. */
+interface Registered {
+  _handler(ctx: unknown, args: unknown): unknown
+  exportArgs(): string
+  exportReturns(): string
+}
+
+export function register(bundle: Bundle): { functions: Record<string, PoolFunction>; warnings: string[] } {
+  const functions: Record<string, PoolFunction> = {}
+  const warnings: string[] = []
+  if (bundle.version !== TESTED_VERSION) {
+    warnings.push(`convex ${bundle.version} is untested; Millpond uses internals of convex ${TESTED_VERSION}`)
+  }
+  for (const [path, exports] of bundle.modules) {
+    for (const [key, value] of Object.entries(exports)) {
+      const name = `${path}:${key}`
+      const feature = marked(value, UNSUPPORTED)
+      if (feature) warnings.push(`${name} does not run: ${feature} are not supported`)
+      const kind = marked(value, KINDS)
+      try {
+        if (kind) functions[name] = { kind, handler: validated(name, value as Registered, bundle) }
+      } catch (cause) {
+        throw new Error(`${name}: ${messageOf(cause)}`, { cause })
+      }
+    }
+  }
+  return { functions, warnings }
+}
+
+/** Returns the meaning of the first marker that is set on an export. */
+function marked<T>(value: unknown, markers: Record<string, T>): T | undefined {
+  return Object.entries(markers).find(
+    ([key]) => (value as Record<string, unknown> | null)?.[key] === true
+  )?.[1]
+}
+
+function validated(name: string, registered: Registered, convex: Convex): PoolFunction['handler'] {
+  if (typeof registered._handler !== 'function') {
+    throw new Error(`this version of convex is not supported; install convex@${TESTED_VERSION}`)
+  }
+  const parse = (json: string) =>
+    JSON.parse(json, (_key, part: Validator | null) =>
+      part?.type === 'literal' ? { ...part, value: convex.jsonToConvex(part.value) } : part
+    ) as Validator | null
+  const args = parse(registered.exportArgs())
+  const returns = parse(registered.exportReturns())
+
+  return async (ctx, values: unknown) => {
+    const badArgument = args && mismatch(args, values, 'args')
+    if (badArgument) throw new TypeError(`invalid arguments for ${name}: ${badArgument}`)
+    const result = (await registered._handler(ctx, values)) ?? null
+    const badResult =
+      unsupported(convex, result, 'result') ?? (returns && mismatch(returns, result, 'result'))
+    if (badResult) throw new TypeError(`invalid result from ${name}: ${badResult}`)
+    return result
+  }
+}
