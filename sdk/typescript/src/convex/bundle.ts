@@ -7,7 +7,7 @@ import type * as esbuild from 'esbuild'
 
 import { buildFailed, buildOnce, buildOnChange, ENTRY, locate, type OnBuild } from '../app/bundler.js'
 import { withSourceRoot } from '../app/host/thread/source-map.js'
-import { FOLDER } from './project.js'
+import { FOLDER, hasFunctions } from './project.js'
 
 /** The stand-ins for NotusBase's modules and for generated code. */
 const SUPPLIED = fileURLToPath(new URL('./modules', import.meta.url))
@@ -47,10 +47,14 @@ function functionsPlugin(directory: string, root: string, onBuild: OnBuild<Build
         kind === 'entry-point' ? { path: 'app', namespace: ENTRY } : undefined
       )
       plugin.onLoad({ filter: /^app$/, namespace: ENTRY }, async () => {
+        // The watched directories let `dev` recover once the problem is fixed.
+        const refuse = (text: string) => ({
+          errors: [{ text }],
+          watchDirs: [root, join(root, 'node_modules')]
+        })
+        if (!hasFunctions(root)) return refuse(`${root} has no ${FOLDER}/ folder`)
         if ((await find('convex/values', root)).errors.length === 0) return entryPoint(root)
-        return {
-          errors: [{ text: `the convex package is not installed in ${root}: run \`npm install convex\`` }]
-        }
+        return refuse(`the convex package is not installed in ${root}: run \`npm install convex\``)
       })
       plugin.onResolve({ filter: /^notusbase-modules(\/|$)/ }, ({ path }) => {
         const file = ALIASES[path]
