@@ -8,7 +8,7 @@ import { MillpondError } from './errors.js'
 import { newJobId } from './ids.js'
 import { jobQueuePath } from './paths.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from './wire.js'
-import type { JobInput, JobReference, SendResult, SettleResponse } from './wire.js'
+import type { JobInput, JobReference, SendResult, SettleResponse, SettleVerb } from './wire.js'
 
 /** A job, serialized when the call is made so that later changes to the caller's objects are not sent. */
 interface Item {
@@ -28,12 +28,14 @@ export class JobBatcher {
   readonly #sends: Coalescer<NewJob, SendResult>
   readonly #completes: Coalescer<Item, boolean>
   readonly #fails: Coalescer<Item, boolean>
+  readonly #touches: Coalescer<Item, boolean>
 
   constructor(connection: Connection) {
     this.#connection = connection
     this.#sends = new Coalescer((queue, jobs) => this.#postSend(queue, jobs))
     this.#completes = new Coalescer((queue, jobs) => this.#postSettle(queue, 'complete', jobs))
     this.#fails = new Coalescer((queue, jobs) => this.#postSettle(queue, 'fail', jobs))
+    this.#touches = new Coalescer((queue, jobs) => this.#postSettle(queue, 'touch', jobs))
   }
 
   /** Sends one job. Leave `id` unset to get a generated one, which makes retries after a lost response exact. */
@@ -60,6 +62,11 @@ export class JobBatcher {
     return this.#fails.add(queue, reference(job))
   }
 
+  /** Renews one attempt's lease. Returns false if that attempt is not active. */
+  async touch(queue: string, job: FencedJob): Promise<boolean> {
+    return this.#touches.add(queue, reference(job))
+  }
+
   /** Waits for the coalesced calls made so far. Call it before closing the connection. */
   async drain(): Promise<void> {
     await Promise.all([this.#sends.drain(), this.#completes.drain(), this.#fails.drain()])
@@ -73,7 +80,7 @@ export class JobBatcher {
     )
   }
 
-  async #postSettle(queue: string, verb: 'complete' | 'fail', jobs: Item[]): Promise<boolean[]> {
+  async #postSettle(queue: string, verb: SettleVerb, jobs: Item[]): Promise<boolean[]> {
     const settled = new Set((await this.#post<SettleResponse>(queue, verb, jobs)).ids)
     return jobs.map((job) => settled.has(job.id))
   }

@@ -26,7 +26,7 @@ export interface JobOptions {
   deadLetter?: string | null
   /** Replaces `retryBackoff`: the delay's growth per retry in thousandths, 1,000 to 1,000,000, with ±50% jitter. */
   retryFactorPermille?: number | null
-  /** Job queue that receives a copy of a job that completes, fails or is cancelled; `null` removes it. Default: none. */
+  /** Job queue that receives a copy of a job when it ends in any way; `null` removes it. Default: none. */
   onComplete?: string | null
   /** Rerun a job after a missed heartbeat without using an attempt. The tenth in a row fails. Default: false. */
   rerunLost?: boolean
@@ -112,7 +112,14 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   /** The result of a completed job, or the error of the last failed attempt. */
   output?: Output | StoredError
   /** The original of a job in a dead-letter queue, or with its `state` in an `onComplete` queue. */
-  source?: { queue: string; id: string; createTime: Date; retryCount: number; state?: JobState; output?: unknown }
+  source?: {
+    queue: string
+    id: string
+    createTime: Date
+    retryCount: number
+    state?: JobState
+    output?: unknown
+  }
   /** The first job in a chain of dead letters and redrives. */
   rootId?: string
 }

@@ -80,7 +80,8 @@ export class Handlers {
       if (!(error instanceof Interrupted)) throw error
       // Unless the commit went through, the lease expires and the server reruns the job, up to its limit.
       const { reason, error: cause } = error.interruption
-      if (reason === 'disconnected') this.#log(`queue ${queue}: ${id} was interrupted: ${forLog(messageOf(cause))}`)
+      if (reason === 'disconnected')
+        this.#log(`queue ${queue}: ${id} was interrupted: ${forLog(messageOf(cause))}`)
     }
     return NO_SETTLEMENT
   }

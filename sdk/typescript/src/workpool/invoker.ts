@@ -2,12 +2,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
-import type { CommitStep } from '../wire.js'
 import type { ActionCtx, FunctionKind, FunctionReference, MutationCtx, PoolFunction } from './functions.js'
 import { RUNTIME } from './queue.js'
 import { MutationRuntime, queryRuntime, type ActionRuntime } from './runtime.js'
 import { Scope } from './scope.js'
-import { Transaction, type Interruption, type Stores } from './transaction.js'
+import { Transaction, type Completion, type Interruption, type Stores } from './transaction.js'
 import { deserialize, functionName, serialize } from './values.js'
 
 /** Reruns after conflicts of a call that has a caller waiting. A task reruns for as long as it holds its lease. */
@@ -36,7 +35,7 @@ export interface Call {
   args: () => unknown
   signal: AbortSignal
   /** Returns the step that completes the mutation's task. */
-  completion?: (result: unknown) => CommitStep
+  completion?: (result: unknown) => Completion
 }
 
 export class Invoker {
@@ -53,7 +52,8 @@ export class Invoker {
   find(name: string, kind?: FunctionKind): PoolFunction {
     const fn = this.#functions.get(name)
     if (!fn) throw new Error(`the function ${name} does not exist; it may have been renamed or removed`)
-    if (kind && fn.kind !== kind) throw new Error(`the function ${name} is ${KINDS[fn.kind]}, expected ${KINDS[kind]}`)
+    if (kind && fn.kind !== kind)
+      throw new Error(`the function ${name} is ${KINDS[fn.kind]}, expected ${KINDS[kind]}`)
     return fn
   }
 
@@ -106,7 +106,9 @@ export class Invoker {
     const abort = () => void transaction.end()
     signal.addEventListener('abort', abort)
     try {
-      const result = await new Scope(transaction, call.fn.kind === 'query').run((scope) => this.#enter(scope, call))
+      const result = await new Scope(transaction, call.fn.kind === 'query').run((scope) =>
+        this.#enter(scope, call)
+      )
       await transaction.commit(call.completion?.(result))
       return result
     } finally {

@@ -46,7 +46,10 @@ export class Runner {
   async stop(timeoutMs: number): Promise<void> {
     this.#stopping.abort()
     this.wake()
-    await Promise.all([this.#discovery, ...[...this.#session.workers].map((worker) => worker.stop({ timeoutMs }))])
+    await Promise.all([
+      this.#discovery,
+      ...[...this.#session.workers].map((worker) => worker.stop({ timeoutMs }))
+    ])
   }
 
   async #run(): Promise<void> {
@@ -92,7 +95,12 @@ export class Runner {
     const source: Source = {
       name,
       fetch: (options) => queue.fetch({ ...options, settledBySql }),
-      touch: (jobs) => queue.touch(jobs),
+      touch: async (jobs) => {
+        const [{ id, leaseGeneration }] = jobs as [ActiveJob]
+        return (await this.#session.batcher.touch(name, { id, lease_generation: leaseGeneration }))
+          ? [id]
+          : []
+      },
       fail: (jobs, options) => queue.fail(jobs, options),
       // An action that a stop abandons may have had its effect, so it uses its attempt.
       release: async (jobs) => {

@@ -48,7 +48,8 @@ export class ActionRuntime implements Runtime {
     if (!(await this.pools.find(pool))) return 0
     const request = { body: { steps: [{ queue: pool, cancelAll: true }] } }
     const { connection } = this.#session
-    return (await call<{ affectedCounts: [number] }>(connection, 'POST', '/jobs:commit', request)).affectedCounts[0]
+    return (await call<{ affectedCounts: [number] }>(connection, 'POST', '/jobs:commit', request))
+      .affectedCounts[0]
   }
 
   async setPaused(pool: PoolSettings, paused: boolean): Promise<void> {
@@ -71,7 +72,7 @@ export class MutationRuntime implements Runtime {
 
   enqueue(pool: PoolSettings, tasks: NewTasks): Promise<string[]> {
     const jobs = taskJobs(this.#server.values, pool, tasks).map((job) => ({ ...job, id: newJobId() }))
-    return this.#scope.inTurn(async () => {
+    return this.#inTurn(async () => {
       await this.#scope.transaction.configure(pool)
       for (const send of jobs) this.#steps.push({ queue: pool.name, send })
       return jobs.map((job) => job.id)
@@ -79,11 +80,11 @@ export class MutationRuntime implements Runtime {
   }
 
   status(pool: string, id: string): Promise<TaskStatus | null> {
-    return this.#scope.inTurn(() => this.#status(pool, id))
+    return this.#inTurn(() => this.#status(pool, id))
   }
 
   cancel(pool: string, id: string): Promise<boolean> {
-    return this.#scope.inTurn(async () => {
+    return this.#inTurn(async () => {
       if (this.#steps.some((step) => step.queue === pool && step.cancel === id)) return false
       const state = (await this.#status(pool, id))?.state
       if ((state !== 'pending' && state !== 'running') || !(await this.#server.pools.find(pool))) return false
@@ -93,7 +94,7 @@ export class MutationRuntime implements Runtime {
   }
 
   cancelAll(pool: string): Promise<number> {
-    return this.#scope.inTurn(async () => {
+    return this.#inTurn(async () => {
       const queue = await this.#server.pools.find(pool)
       if (!queue) return 0
       const steps = this.#steps.filter((step) => step.queue === pool)
@@ -111,12 +112,17 @@ export class MutationRuntime implements Runtime {
   }
 
   setPaused(pool: PoolSettings, paused: boolean): Promise<void> {
-    return this.#scope.inTurn(() => this.#server.setPaused(pool, paused))
+    return this.#inTurn(() => this.#server.setPaused(pool, paused))
+  }
+
+  #inTurn<T>(operation: () => Promise<T>): Promise<T> {
+    return this.#scope.inTurn(() => this.#scope.transaction.watch(operation))
   }
 
   async #status(pool: string, id: string): Promise<TaskStatus | null> {
     const sent = this.#steps.findIndex((step) => step.queue === pool && step.send?.id === id)
-    const status = sent < 0 ? await this.#server.status(pool, id) : ({ state: 'pending', attempts: 0 } as const)
+    const status =
+      sent < 0 ? await this.#server.status(pool, id) : ({ state: 'pending', attempts: 0 } as const)
     if (status?.state !== 'pending') return status
     const cancelled = this.#steps.some(
       (step, index) => index > sent && step.queue === pool && (step.cancel === id || step.cancel_all)

@@ -45,7 +45,7 @@ export class Scope {
     try {
       return await body(this)
     } finally {
-      for (let last; last !== this.#last; ) await (last = this.#last)
+      for (let last; last !== this.#last;) await (last = this.#last)
       this.#closed = true
     }
   }

@@ -75,7 +75,10 @@ export function taskOf(job: Job): TaskData {
 
 export function statusOf(values: Values, job: Job): TaskStatus {
   const started = job.state !== 'created' && job.startTime !== undefined
-  const status = { state: STATES[job.state], attempts: started || job.state === 'retry' ? job.retryCount + 1 : 0 }
+  const status = {
+    state: STATES[job.state],
+    attempts: started || job.state === 'retry' ? job.retryCount + 1 : 0
+  }
   if (job.state === 'completed') return { ...status, returnValue: returnValueOf(values, job.output) }
   return job.state === 'failed' || job.state === 'retry' ? { ...status, error: errorOf(job.output) } : status
 }
@@ -95,8 +98,16 @@ export function errorOf(output: unknown): string {
 
 /** Returns the error to store for a thrown value, without its other properties, which may hold the arguments. */
 export function storedError(thrown: unknown): Error {
-  const { [NON_RETRYABLE]: nonRetryable, name, message, stack } = Object(thrown) as Record<PropertyKey, unknown>
-  const text = storable(typeof message === 'string' && message ? message : messageOf(thrown), MESSAGE_LENGTH_MAX)
+  const {
+    [NON_RETRYABLE]: nonRetryable,
+    name,
+    message,
+    stack
+  } = Object(thrown) as Record<PropertyKey, unknown>
+  const text = storable(
+    typeof message === 'string' && message ? message : messageOf(thrown),
+    MESSAGE_LENGTH_MAX
+  )
   const error = nonRetryable || thrown instanceof TerminalError ? new TerminalError(text) : new Error(text)
   return Object.assign(error, {
     name: typeof name === 'string' ? storable(name, LOGGED_CHARACTERS) : 'Error',

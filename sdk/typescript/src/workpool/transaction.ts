@@ -3,6 +3,7 @@
  * they commit in its PostgreSQL transaction, and otherwise in one `jobs:commit` request.
  */
 
+import type { FencedJob, JobBatcher } from '../batching.js'
 import type { Connection } from '../connection.js'
 import { hasCode, MillpondError } from '../errors.js'
 import type { Db, TransactionHandle } from '../pg-boss/types/index.js'
@@ -15,12 +16,19 @@ const CONFLICT = /^(40001|40P01)$/
 const TRANSACTION_ABORTED = '25P02'
 /** SQLSTATEs and system errors of a connection that failed, and node-postgres's messages, which have no code. */
 const DISCONNECTED_CODE = /^(08...|57P0.|53300|E[A-Z]+|EAI_AGAIN)$/
-const DISCONNECTED_MESSAGE = /^(Connection terminated|timeout expired|Client has encountered a connection error)/
+const DISCONNECTED_MESSAGE =
+  /^(Connection terminated|timeout expired|Client has encountered a connection error)/
 
 export interface Stores {
   connection: Connection
+  batcher: JobBatcher
   pools: Pools
   database: Database | undefined
+}
+
+/** The step that completes the task of a mutation. */
+export interface Completion extends CommitStep {
+  complete: FencedJob
 }
 
 /** Why a run cannot commit through no fault of the function. `stale` is a snapshot that predates a pool. */
@@ -41,7 +49,7 @@ export class Transaction {
 
   /** The transaction's connection, which is taken from the pool by the first statement. */
   readonly db: Db = {
-    executeSql: (text, values) => this.#watch(async () => (await this.#begin()).db.executeSql(text, values))
+    executeSql: (text, values) => this.watch(async () => (await this.#begin()).db.executeSql(text, values))
   }
 
   constructor(stores: Stores, readOnly: boolean) {
@@ -52,29 +60,39 @@ export class Transaction {
   /** Creates and configures a pool outside the transaction, once per run. */
   async configure(settings: PoolSettings): Promise<void> {
     if (this.#configured.get(settings.name)?.settings === settings) return
-    const uid = await this.#watch(() => this.#stores.pools.configure(settings))
+    const uid = await this.#stores.pools.configure(settings)
     this.#configured.set(settings.name, { settings, uid })
   }
 
   /** Commits the writes and the steps, and with them the `completion` of the task that is running. */
-  async commit(completion?: CommitStep): Promise<void> {
+  async commit(completion?: Completion): Promise<void> {
     if (this.interruption) throw this.interruption.error
     this.#checkOpen()
     const steps = completion ? [...this.steps, completion] : this.steps
     const { connection, database } = this.#stores
     if (!this.#handle) {
-      if (steps.length === 0) return
+      if (this.steps.length === 0) return completion && this.#completeOnly(completion)
       const json = JSON.stringify({ steps })
       const bytes = Buffer.byteLength(json)
       if (steps.length <= STEPS_PER_COMMIT && bytes <= BYTES_PER_REQUEST) {
         // A repeated cancel_all would cancel later tasks, unless the completion's fence stops the repeat.
         const idempotent = completion !== undefined || !steps.some((step) => step.cancel_all)
-        await this.#watch(() => connection.request('POST', '/jobs:commit', { json, idempotent }))
+        await this.watch(() => connection.request('POST', '/jobs:commit', { json, idempotent }))
         return
       }
       if (!database) throw tooLarge(steps.length, bytes)
     }
     await this.#commitInSql(database as Database, steps)
+  }
+
+  /** Runs a call to the server or the database, and records a failure that is not the function's fault. */
+  async watch<T>(operation: () => Promise<T>): Promise<T> {
+    try {
+      return await operation()
+    } catch (error) {
+      const reason = interruptionOf(error)
+      throw reason ? this.#interrupt(reason, error) : error
+    }
   }
 
   /** Rolls back unless the transaction has committed. Later statements fail. */
@@ -86,27 +104,39 @@ export class Transaction {
     )
   }
 
+  /** A completion with nothing else to commit can share a request with others. */
+  async #completeOnly({ queue, complete }: Completion): Promise<void> {
+    if (!(await this.watch(() => this.#stores.batcher.complete(queue, complete)))) throw this.#leaseLost()
+  }
+
   async #commitInSql(database: Database, steps: CommitStep[]): Promise<void> {
     try {
       for (const [name, { uid }] of this.#configured) {
         if (!(await database.sees(this.db, name, uid)))
-          throw this.#interrupt('stale', new Error(`the pool ${name} was created after the transaction began`))
+          throw this.#interrupt(
+            'stale',
+            new Error(`the pool ${name} was created after the transaction began`)
+          )
       }
-      if (!(await database.apply(this.db, steps)))
-        throw this.#interrupt('lease_lost', new MillpondError('lease_lost', 'the lease of the task has ended'))
+      if (!(await database.apply(this.db, steps))) throw this.#leaseLost()
     } catch (cause) {
       if ((cause as { code?: string }).code !== TRANSACTION_ABORTED) throw cause
-      throw new Error('a statement of the mutation failed: let its error propagate, or use ctx.runMutation', { cause })
+      throw new Error('a statement of the mutation failed: let its error propagate, or use ctx.runMutation', {
+        cause
+      })
     }
-    await this.#watch(async () => (await this.#begin()).commit())
+    await this.watch(async () => (await this.#begin()).commit())
     // Reading a queue waits until the server has applied the commit, so that `status` shows the cancellations.
-    const cancelled = new Set(steps.filter((step) => step.cancel ?? step.cancel_all).map((step) => step.queue))
+    const cancelled = new Set(
+      steps.filter((step) => step.cancel ?? step.cancel_all).map((step) => step.queue)
+    )
     await Promise.allSettled([...cancelled].map((name) => this.#stores.pools.find(name)))
   }
 
   #begin(): Promise<TransactionHandle> {
     const { database } = this.#stores
-    if (!database) throw new Error('ctx.sql needs PostgreSQL: run the server on it, and pass its URL as databaseUrl')
+    if (!database)
+      throw new Error('ctx.sql needs PostgreSQL: run the server on it, and pass its URL as databaseUrl')
     this.#checkOpen()
     return (this.#handle ??= database.begin(this.#readOnly))
   }
@@ -115,13 +145,8 @@ export class Transaction {
     if (this.#ended) throw new Error('the transaction has already ended')
   }
 
-  async #watch<T>(operation: () => Promise<T>): Promise<T> {
-    try {
-      return await operation()
-    } catch (error) {
-      const reason = interruptionOf(error)
-      throw reason ? this.#interrupt(reason, error) : error
-    }
+  #leaseLost(): unknown {
+    return this.#interrupt('lease_lost', new MillpondError('lease_lost', 'the lease of the task has ended'))
   }
 
   #interrupt(reason: Interruption['reason'], error: unknown): unknown {

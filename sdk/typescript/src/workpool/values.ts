@@ -48,7 +48,11 @@ export function serializeLimited(values: Values, field: string, value: unknown):
 }
 
 export function deserialize(values: Values, text: string): unknown {
-  return values.decode(JSON.parse(text))
+  try {
+    return values.decode(JSON.parse(text))
+  } catch {
+    throw new Error("the arguments or the context cannot be decoded with this process's values option")
+  }
 }
 
 /** Returns the output of a job whose task returned `value`. */

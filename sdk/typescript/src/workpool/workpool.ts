@@ -78,7 +78,7 @@ export class Workpool {
     this.#session = { connection, batcher: new JobBatcher(connection), workers: new Set() }
     const pools = new Pools(this.#session)
     pools.onNewPool = () => this.#runner?.wake()
-    this.#stores = { connection, pools, database: openDatabase(pools, options, log) }
+    this.#stores = { ...this.#session, pools, database: openDatabase(pools, options, log) }
     const functions = new Map(Object.entries({ 'queue:dispatch': this.#dispatch(), ...options.functions }))
     this.#invoker = new Invoker(functions, this.#stores, new ActionRuntime(this.#session, pools, values))
     this.#handlers = new Handlers(this.#invoker, values, log)
@@ -130,7 +130,8 @@ export class Workpool {
   #dispatch(): PoolFunction {
     return mutation(async (_ctx, args: { queue?: unknown } | null) => {
       const queue = checkPoolName('queue', args?.queue)
-      if (!(await this.#stores.pools.find(queue))) throw invalidField('queue', queue, 'the name of an existing pool')
+      if (!(await this.#stores.pools.find(queue)))
+        throw invalidField('queue', queue, 'the name of an existing pool')
       await call(this.#session.connection, 'POST', '/jobs:supervise', { body: { queue }, idempotent: true })
       this.#runner?.wake()
       return null
@@ -142,7 +143,11 @@ function closed(): MillpondError {
   return new MillpondError('closed', 'the work pool has stopped')
 }
 
-function openDatabase(pools: Pools, options: WorkpoolOptions, log: (line: string) => void): Database | undefined {
+function openDatabase(
+  pools: Pools,
+  options: WorkpoolOptions,
+  log: (line: string) => void
+): Database | undefined {
   const config = options.databaseUrl ?? options.database
   if (config === undefined) return undefined
   return new Database(pools, {
@@ -155,7 +160,13 @@ function openDatabase(pools: Pools, options: WorkpoolOptions, log: (line: string
 
 function checkOptions(options: WorkpoolOptions): void {
   refuseUnknown(options, [...(options?.connection ? [] : SERVER_OPTIONS), 'connection', ...OWN_OPTIONS])
-  const { databaseUrl, databaseConnections, functions = {}, values = JSON_VALUES, log = console.error } = options
+  const {
+    databaseUrl,
+    databaseConnections,
+    functions = {},
+    values = JSON_VALUES,
+    log = console.error
+  } = options
   if (databaseUrl !== undefined && (typeof databaseUrl !== 'string' || databaseUrl === ''))
     throw invalidField('typeof databaseUrl', typeof databaseUrl, 'a connection string that is not empty')
   for (const field of ['databaseSchema', 'databaseConnections'] as const) {
@@ -165,9 +176,11 @@ function checkOptions(options: WorkpoolOptions): void {
   if (databaseConnections !== undefined) checkInteger('databaseConnections', databaseConnections, 1, 1000)
   if (typeof log !== 'function') throw invalidField('log', log, 'a function')
   for (const method of ['encode', 'decode', 'nameOf'] as const) {
-    if (typeof values?.[method] !== 'function') throw invalidField('values', values, `an object with ${method}()`)
+    if (typeof values?.[method] !== 'function')
+      throw invalidField('values', values, `an object with ${method}()`)
   }
-  if (typeof functions !== 'object' || functions === null) throw invalidField('functions', functions, 'an object')
+  if (typeof functions !== 'object' || functions === null)
+    throw invalidField('functions', functions, 'an object')
   for (const [name, fn] of Object.entries(functions)) {
     if (!['query', 'mutation', 'action'].includes(fn?.kind) || typeof fn.handler !== 'function')
       throw invalidField(`functions.${name}`, fn, 'the result of query(), mutation() or action()')

@@ -104,6 +104,24 @@ export function inputTests(store) {
     await assert.rejects(workpool.run('read'), { code: 'closed' })
   })
 
+  test('custom values convert arguments, results and references, and their errors stay out of the log', async (t) => {
+    const values = {
+      encode: (value) => (typeof value === 'bigint' ? `${value}n` : value),
+      decode: (json) => (typeof json === 'string' ? BigInt(json.slice(0, -1)) : json),
+      nameOf: (reference) => reference.name
+    }
+    const functions = { double: action((ctx, n) => 2n * n) }
+    const { workpool, ctx, until, drained, lines } = await setUp(t, store, functions, { values })
+    workpool.start()
+    const queue = new Queue('q')
+    const enqueue = (args) => queue.enqueueAction(ctx, { name: 'double' }, args)
+    assert.equal((await until(queue, await enqueue(21n), 'success')).returnValue, 42n)
+    await until(queue, await enqueue('secret!'), 'failed')
+    await drained('workpool~failures')
+    assert.match(lines.join(), /cannot be decoded/)
+    assert.doesNotMatch(lines.join(), /secret/)
+  })
+
   test('a second copy of the Queue module works with the same ctx', async (t) => {
     const copy = await import('../../dist/workpool/queue.js?copy')
     const { workpool, ctx, until } = await setUp(t, store, {

@@ -65,13 +65,22 @@ export function mutationTests(store) {
     const [queue, next] = [new Queue('q'), new Queue('next')]
     const { workpool, ctx, until, counts, millpond } = await setUp(t, store, {
       step: transactional(async (ctx, { outcome }) => {
-        const id = await next.enqueueAction(ctx, 'f', { text: 'nul \0' }, { ...LATER, retry: true, onComplete: 'g' })
+        const id = await next.enqueueAction(
+          ctx,
+          'f',
+          { text: 'nul \0' },
+          { ...LATER, retry: true, onComplete: 'g' }
+        )
         if (outcome === 'throw') fail('broken')
         return outcome === 'big' ? 'x'.repeat(1_000_000) : id
       })
     })
     workpool.start()
-    const [thrown, big, ok] = await queue.enqueueMutationBatch(ctx, 'step', [{ outcome: 'throw' }, { outcome: 'big' }, {}])
+    const [thrown, big, ok] = await queue.enqueueMutationBatch(ctx, 'step', [
+      { outcome: 'throw' },
+      { outcome: 'big' },
+      {}
+    ])
     assert.equal((await until(queue, thrown, 'failed')).error, 'broken')
     assert.match((await until(queue, big, 'failed')).error, /over the limit/)
     const job = await millpond.jobQueue('next').getJob((await until(queue, ok, 'success')).returnValue)
@@ -83,7 +92,9 @@ export function mutationTests(store) {
     const queue = new Queue('q')
     let leaked
     const { workpool, counts } = await setUp(t, store, {
-      inner: transactional((ctx, { throws }) => queue.enqueueAction(ctx, 'f').then(() => throws && fail('no'))),
+      inner: transactional((ctx, { throws }) =>
+        queue.enqueueAction(ctx, 'f').then(() => throws && fail('no'))
+      ),
       outer: transactional(async (ctx) => {
         leaked = ctx
         await Promise.allSettled([

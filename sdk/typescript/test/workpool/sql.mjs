@@ -12,7 +12,9 @@ export function sqlTests(store) {
     const { workpool, ctx, until } = await setUp(t, store, {
       write: mutation(async (ctx, { note, throws }) => {
         await insert(ctx, note)
-        return throws ? fail('no') : ctx.sql.query('select current_setting($1) as level', ['transaction_isolation'])
+        return throws
+          ? fail('no')
+          : ctx.sql.query('select current_setting($1) as level', ['transaction_isolation'])
       })
     })
     workpool.start()
@@ -47,7 +49,9 @@ export function sqlTests(store) {
 
   test('nested calls share one connection, with a savepoint each', async (t) => {
     const functions = {
-      count: query(async (ctx, { n }) => (await ctx.sql`select from notes where note like ${`nested ${n} %`}`).length),
+      count: query(
+        async (ctx, { n }) => (await ctx.sql`select from notes where note like ${`nested ${n} %`}`).length
+      ),
       inner: mutation(async (ctx, { note, twice }) => {
         await insert(ctx, note)
         if (twice) await insert(ctx, note)
@@ -90,14 +94,18 @@ export function sqlTests(store) {
   })
 
   test('a mutation commits after its lease was renewed during the transaction', async (t) => {
-    const finish = gate()
+    const [written, finish] = [gate(), gate()]
     const { workpool, ctx, millpond, until } = await setUp(t, store, {
-      slow: mutation((ctx) => insert(ctx, 'renewed').then(() => finish))
+      slow: mutation((ctx) =>
+        insert(ctx, 'renewed')
+          .then(written.open)
+          .then(() => finish)
+      )
     })
     workpool.start()
     const queue = new Queue('q')
     const id = await queue.enqueueMutation(ctx, 'slow')
-    await until(queue, id, 'running')
+    await written
     await millpond.jobQueue('q').touch(id)
     finish.open()
     await until(queue, id, 'success')

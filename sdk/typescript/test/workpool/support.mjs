@@ -22,7 +22,12 @@ export async function setUp(t, store, functions = {}, options = {}) {
   t.after(() => Promise.all(cleanups.map((cleanup) => cleanup())))
 
   async function connect(functions) {
-    const workpool = await Workpool.connect({ ...settings, ...options, functions, log: (line) => lines.push(line) })
+    const workpool = await Workpool.connect({
+      ...settings,
+      ...options,
+      functions,
+      log: (line) => lines.push(line)
+    })
     cleanups.push(() => workpool.stop({ graceMs: 0 }))
     return workpool
   }
