@@ -3,7 +3,6 @@
 import { parseArgs } from 'node:util'
 
 import type { Connection } from '../../connection.js'
-import { hostFunctions } from '../../convex/host.js'
 import { selectFunctions } from '../../convex/project.js'
 import { DATABASE_HELP, databaseOptions } from '../../convex/settings.js'
 import {
@@ -62,7 +61,8 @@ export async function main(args: string[]): Promise<number> {
       if (values.listen !== undefined) {
         throw new UsageError('--listen does not apply to a convex/ folder, which serves no HTTP')
       }
-      await hostFunctions(project, values)
+      // Imported here so that the host of an app does not load esbuild.
+      await (await import('../../convex/host.js')).hostFunctions(project, values)
       return EXIT.done
     }
     // Usage errors are reported even if the server is down.
