@@ -2,6 +2,7 @@
 
 import { messageOf } from '../errors.js'
 import type { PoolFunction } from '../workpool/index.js'
+import { NonRetryableError } from '../workpool/queue.js'
 import { mismatch, type Validator } from './validate.js'
 import { unsupported, type Convex } from './values.js'
 
@@ -69,7 +70,7 @@ function validated(name: string, registered: Registered, convex: Convex): PoolFu
     const result = (await registered._handler(ctx, values)) ?? null
     const badResult =
       unsupported(convex, result, 'result') ?? (returns && mismatch(returns, result, 'result'))
-    if (badResult) throw new TypeError(`invalid result from ${name}: ${badResult}`)
+    if (badResult) throw new NonRetryableError(`invalid result from ${name}: ${badResult}`)
     return result
   }
 }

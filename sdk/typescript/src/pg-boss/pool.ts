@@ -38,8 +38,8 @@ export class Pool implements Db {
     return this.#open().query(text, values)
   }
 
-  async beginTransaction(statement = 'begin'): Promise<TransactionHandle> {
-    const transaction = new Transaction(await this.#open().connect())
+  async beginTransaction(statement = 'begin'): Promise<PoolTransaction> {
+    const transaction = new PoolTransaction(await this.#open().connect())
     try {
       await transaction.db.executeSql(statement)
     } catch (error) {
@@ -60,19 +60,12 @@ export class Pool implements Db {
   }
 }
 
-class Transaction implements TransactionHandle {
+export class PoolTransaction implements TransactionHandle {
   readonly #client: pg.PoolClient
   #ended = false
   #lost: Error | undefined
 
-  readonly db: Db = {
-    executeSql: async (text, values) => {
-      // After the end, the connection may belong to another job's transaction.
-      assert(!this.#ended, 'the transaction has already ended')
-      if (this.#lost) throw this.#lost
-      return this.#client.query(text, values)
-    }
-  }
+  readonly db: Db = { executeSql: async (text, values) => this.#usable().query(text, values) }
 
   /** Without a listener, a connection that PostgreSQL terminates between statements would crash the process. */
   readonly #onError = (error: Error): void => {
@@ -81,6 +74,19 @@ class Transaction implements TransactionHandle {
 
   constructor(client: pg.PoolClient) {
     this.#client = client.on('error', this.#onError)
+  }
+
+  /** Uses the extended protocol, in which PostgreSQL refuses a text with several statements. */
+  async executeOne(text: string, values?: unknown[]): Promise<pg.QueryResult> {
+    const statement = { text, values, queryMode: 'extended' }
+    return this.#usable().query(statement)
+  }
+
+  #usable(): pg.PoolClient {
+    // After the end, the connection may belong to another job's transaction.
+    assert(!this.#ended, 'the transaction has already ended')
+    if (this.#lost) throw this.#lost
+    return this.#client
   }
 
   async commit(): Promise<void> {

@@ -6,8 +6,8 @@ import { countThatFits } from '../batching.js'
 import type { DatabaseConfig } from '../connection.js'
 import { MillpondError } from '../errors.js'
 import { quoteIdentifier } from '../pg-boss/names.js'
-import { Pool } from '../pg-boss/pool.js'
-import type { Db, TransactionHandle } from '../pg-boss/types/index.js'
+import { Pool, type PoolTransaction } from '../pg-boss/pool.js'
+import type { Db } from '../pg-boss/types/index.js'
 import type { CommitStep } from '../wire.js'
 import { FAILURE_QUEUE, type Pools } from './pools.js'
 
@@ -74,7 +74,7 @@ export class Database {
   }
 
   /** Waits for a free connection and begins a serializable transaction. */
-  async begin(readOnly: boolean): Promise<TransactionHandle> {
+  async begin(readOnly: boolean): Promise<PoolTransaction> {
     return this.#pool.beginTransaction(`begin isolation level serializable${readOnly ? ' read only' : ''}`)
   }
 

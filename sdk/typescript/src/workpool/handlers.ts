@@ -2,7 +2,7 @@
 
 import { setMaxListeners } from 'node:events'
 
-import { NO_SETTLEMENT } from '../attempt.js'
+import { NO_SETTLEMENT, TerminalError } from '../attempt.js'
 import { messageOf } from '../errors.js'
 import type { ActiveJob } from '../types.js'
 import { Interrupted, type Call, type Invoker } from './invoker.js'
@@ -28,7 +28,7 @@ export class Handlers {
       const task = taskOf(job)
       const fn = this.#invoker.find(task.function, task.kind)
       const call = { fn, args: () => deserialize(this.#values, task.args), signal }
-      const output = (result: unknown) => resultOutput(this.#values, result)
+      const output = (result: unknown) => this.#output(result)
       if (task.kind === 'action') return output(await this.#invoker.invoke(call))
       return await this.#commit(job, call, output)
     } catch (error) {
@@ -65,6 +65,15 @@ export class Handlers {
       `after ${source.retryCount + 1} attempts: ${forLog(errorOf(source.output))}`
     this.#log(line)
     throw Object.assign(new Error(line), { name: 'queue:reportFailure', stack: undefined })
+  }
+
+  /** A result that cannot be stored ends the task, since a retry would repeat work that has succeeded. */
+  #output(result: unknown): unknown {
+    try {
+      return resultOutput(this.#values, result)
+    } catch (error) {
+      throw new TerminalError(messageOf(error))
+    }
   }
 
   /** Runs a mutation that completes `job` when it commits. */

@@ -1,11 +1,11 @@
 /** One function's part of a transaction. A nested function gets a scope of its own, with a savepoint. */
 
-import type { Db } from '../pg-boss/types/index.js'
 import type { Sql } from './functions.js'
 import type { Transaction } from './transaction.js'
 
 /** Catches the mistake of committing by hand, which would separate the writes from the task's completion. */
-const TRANSACTION_CONTROL = /^\s*(begin|start\s+transaction|commit|end|abort|rollback(?!(\s+\w+)?\s+to\b))\b/i
+const TRANSACTION_CONTROL =
+  /^(?:[\s;]|--.*\n|\/\*(?:(?!\*\/)[^])*\*\/)*(begin|start\s+transaction|commit|end|abort|rollback(?!(\s+\w+)?\s+to\b))\b/i
 
 export class Scope {
   readonly transaction: Transaction
@@ -73,19 +73,17 @@ export class Scope {
     if (typeof text !== 'string') throw new TypeError('ctx.sql.query takes a statement as a string')
     if (TRANSACTION_CONTROL.test(text))
       throw new Error('ctx.sql cannot begin or end a transaction: return to commit, or throw to roll back')
-    // A text with several statements has one result for each.
-    const results = [await (await this.#enter()).executeSql(text, params)].flat()
-    return results.at(-1)?.rows as Row[]
+    await this.#enter()
+    return this.transaction.query(text, params)
   }
 
-  async #enter(): Promise<Db> {
+  async #enter(): Promise<void> {
     const { db } = this.transaction
     if (this.#parent && !this.#hasSavepoint) {
       await this.#parent.#enter()
       await db.executeSql(`savepoint workpool${this.#readOnly ? '; set transaction read only' : ''}`)
       this.#hasSavepoint = true
     }
-    return db
   }
 
   async #leave(undo: boolean): Promise<void> {

@@ -6,7 +6,8 @@
 import type { FencedJob, JobBatcher } from '../batching.js'
 import type { Connection } from '../connection.js'
 import { hasCode, MillpondError } from '../errors.js'
-import type { Db, TransactionHandle } from '../pg-boss/types/index.js'
+import type { PoolTransaction } from '../pg-boss/pool.js'
+import type { Db } from '../pg-boss/types/index.js'
 import { BYTES_PER_REQUEST, STEPS_PER_COMMIT, type CommitStep } from '../wire.js'
 import type { Database } from './database.js'
 import type { PoolSettings } from './options.js'
@@ -14,6 +15,7 @@ import type { Pools } from './pools.js'
 
 const CONFLICT = /^(40001|40P01)$/
 const TRANSACTION_ABORTED = '25P02'
+const ATTEMPT_NOT_VISIBLE = 'MP011'
 /** SQLSTATEs and system errors of a connection that failed, and node-postgres's messages, which have no code. */
 const DISCONNECTED_CODE = /^(08...|57P0.|53300|E[A-Z]+|EAI_AGAIN)$/
 const DISCONNECTED_MESSAGE =
@@ -44,7 +46,7 @@ export class Transaction {
   readonly #stores: Stores
   readonly #readOnly: boolean
   readonly #configured = new Map<string, { settings: PoolSettings; uid: string }>()
-  #handle: Promise<TransactionHandle> | undefined
+  #handle: Promise<PoolTransaction> | undefined
   #ended = false
 
   /** The transaction's connection, which is taken from the pool by the first statement. */
@@ -55,6 +57,11 @@ export class Transaction {
   constructor(stores: Stores, readOnly: boolean) {
     this.#stores = stores
     this.#readOnly = readOnly
+  }
+
+  /** Runs one of the function's own statements, and returns its rows. */
+  query<Row>(text: string, values?: unknown[]): Promise<Row[]> {
+    return this.watch(async () => (await (await this.#begin()).executeOne(text, values)).rows as Row[])
   }
 
   /** Creates and configures a pool outside the transaction, once per run. */
@@ -133,12 +140,17 @@ export class Transaction {
     await Promise.allSettled([...cancelled].map((name) => this.#stores.pools.find(name)))
   }
 
-  #begin(): Promise<TransactionHandle> {
+  #begin(): Promise<PoolTransaction> {
     const { database } = this.#stores
     if (!database)
-      throw new Error('ctx.sql needs PostgreSQL: run the server on it, and pass its URL as databaseUrl')
+      throw new Error(
+        'ctx.sql needs PostgreSQL: run the server on it, and pass its URL as databaseUrl or --database-url'
+      )
     this.#checkOpen()
-    return (this.#handle ??= database.begin(this.#readOnly))
+    // A wrong password or certificate is no more the function's fault than a refused connection.
+    return (this.#handle ??= database.begin(this.#readOnly).catch((error: unknown) => {
+      throw this.#interrupt('disconnected', error)
+    }))
   }
 
   #checkOpen(): void {
@@ -159,6 +171,7 @@ function interruptionOf(error: unknown): Interruption['reason'] | undefined {
   if (hasCode(error, 'lease_stale')) return 'lease_lost'
   if (error instanceof MillpondError) return error.retryable ? 'disconnected' : undefined
   const { code = '', message } = error as NodeJS.ErrnoException
+  if (code === ATTEMPT_NOT_VISIBLE) return 'lease_lost'
   if (CONFLICT.test(code)) return 'conflict'
   return DISCONNECTED_CODE.test(code) || DISCONNECTED_MESSAGE.test(message) ? 'disconnected' : undefined
 }

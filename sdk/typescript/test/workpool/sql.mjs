@@ -79,6 +79,7 @@ export function sqlTests(store) {
       nestedQuery: mutation((ctx) => ctx.runQuery('query')),
       string: mutation((ctx) => ctx.sql('select 1')),
       commit: mutation((ctx) => insert(ctx, 'misuse').then(() => ctx.sql`commit`)),
+      script: mutation((ctx, { text }) => insert(ctx, 'misuse').then(() => ctx.sql.query(text))),
       swallow: mutation(async (ctx) => {
         await insert(ctx, 'misuse')
         await new Queue('q').enqueueAction(ctx, 'f')
@@ -89,6 +90,8 @@ export function sqlTests(store) {
     await assert.rejects(workpool.run('nestedQuery'), /read-only transaction/)
     await assert.rejects(workpool.run('string'), /template tag/)
     await assert.rejects(workpool.run('commit'), /cannot begin or end a transaction/)
+    await assert.rejects(workpool.run('script', { text: 'select 1; commit' }), /multiple commands/)
+    await assert.rejects(workpool.run('script', { text: '-- a\n/* b */ commit' }), /cannot begin or end/)
     await assert.rejects(workpool.run('swallow'), /a statement of the mutation failed/)
     assert.deepEqual(await notes(store, 'misuse'), [])
   })

@@ -274,6 +274,8 @@ export function taskTests(store) {
         expected
       )
     }
+    const oversized = await queue.enqueueAction(ctx, 'big', {}, { retry: true })
+    assert.equal((await until(queue, oversized, 'failed')).attempts, 1)
     const deepest = await until(queue, await queue.enqueueAction(ctx, 'deep', { levels: 59 }), 'success')
     assert.equal(JSON.stringify(deepest.returnValue).length, 118)
     const { id } = await millpond.jobQueue('q').send({ not: 'a task' })
