@@ -104,7 +104,9 @@ fn string(schema: &Value) -> Value {
     if schema["format"] == "uuid" {
         return schema["examples"][0].clone();
     }
-    let Some(pattern) = schema["pattern"].as_str() else { return json!("x") };
+    let Some(pattern) = schema["pattern"].as_str() else {
+        return json!("x".repeat(schema["minLength"].as_u64().unwrap_or(1) as usize));
+    };
     if let Some(example) = schema.pointer("/examples/0") {
         return example.clone();
     }
@@ -116,6 +118,7 @@ fn string(schema: &Value) -> Value {
     let known = [
         ("^[0-9]+$", "7"),
         ("^(orgs/", "dead"),
+        ("^[a-z0-9](", "jobs"),
         ("^[A-Za-z0-9_-]+$", "Own_1"),
         ("^[!-.0-~]", "application/json"),
         ("^([A-Za-z0-9+/]{4})*", "aGk="),
@@ -262,7 +265,7 @@ fn what_fits_a_schema_is_taken() {
         let schema = resolve(&components[name], &components);
         for whole in [false, true] {
             let mut body = sample(&schema, whole);
-            if name.ends_with("SettleInput") && !whole {
+            if matches!(name, "SettleInput" | "GroupSettleInput") && !whole {
                 body["acks"] = json!([sample(
                     &resolve(&components[&name.replace("Settle", "LeaseId")], &components),
                     false
