@@ -1,7 +1,7 @@
 //! Operations on the app, its batches and alerts.
 
 use millpond_api::ErrorCode::{self, *};
-use millpond_api::schema::id;
+use millpond_api::schema::text;
 use serde_json::json;
 
 use super::Mount::Environment;
@@ -85,7 +85,7 @@ fn messages() -> Vec<Operation> {
             .codes(&[LeaseStale, QueueNotFound]),
         newest(read("app/batches", "list_batches", Reads, handler!(app::list_batches)))
             .named(APP, "app.batches.list", "List recent batches, newest first")
-            .query("queue", id(), "Lists only this queue's batches.")
+            .query("queue", text(0..=63), "Lists only this queue's batches.")
             .returns("AppBatchList")
             .codes(&[QueueNotFound]),
     ]
