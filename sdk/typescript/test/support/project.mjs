@@ -2,7 +2,7 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, renameSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 
 import { temporaryDirectory } from './server.mjs'
@@ -16,7 +16,9 @@ export function writeProject(files, directory = temporaryDirectory()) {
     const path = join(directory, name)
     mkdirSync(dirname(path), { recursive: true })
     const raw = typeof content === 'string' || Buffer.isBuffer(content)
-    writeFileSync(path, raw ? content : JSON.stringify(content, null, 2))
+    // A write in place empties the file first, and `dev` could build it in that state.
+    writeFileSync(`${path}.part`, raw ? content : JSON.stringify(content, null, 2))
+    renameSync(`${path}.part`, path)
   }
   return directory
 }
