@@ -13,7 +13,7 @@ pub struct Mailer {
     from: Mailbox,
 }
 
-/// An invalid setting. The URL is not repeated, because it may hold a password.
+/// An invalid setting. The error omits the URL, because it may hold a password.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MailSettingsError {
     /// The URL of the server.

@@ -43,12 +43,7 @@ pub(crate) async fn get(
     _: Body,
 ) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, if path.kind == Kind::Queue { &[IN_QUERY] } else { &[] })?;
-    let in_query = query.text(IN_QUERY).map(|text| {
-        let invalid =
-            |_| ApiError::field(IN_QUERY, text, format!("{IN_QUERY} is {text}, expected an integer"));
-        text.parse().map(LeaseGeneration).map_err(invalid)
-    });
-    let generation = lease_generation(&parts.headers)?.or(in_query.transpose()?);
+    let generation = lease_generation(&parts.headers)?.or(generation_in(&query)?);
     // A topic's message is there for every group, whoever else holds it.
     let generation = generation.filter(|_| path.kind == Kind::Queue);
     if generation.is_none() && path.kind == Kind::Queue {
@@ -107,6 +102,12 @@ pub(crate) async fn get(
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
     Ok(response)
+}
+
+fn generation_in(query: &Query<'_>) -> Result<Option<LeaseGeneration>, ApiError> {
+    let Some(text) = query.text(IN_QUERY) else { return Ok(None) };
+    let invalid = |_| ApiError::field(IN_QUERY, text, format!("{IN_QUERY} is {text}, expected an integer"));
+    text.parse().map(|number| Some(LeaseGeneration(number))).map_err(invalid)
 }
 
 fn lease_generation(headers: &HeaderMap) -> Result<Option<LeaseGeneration>, ApiError> {

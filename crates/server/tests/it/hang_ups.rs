@@ -183,7 +183,7 @@ async fn start_pair(
 
 #[tokio::test]
 async fn every_spent_delivery_belongs_to_an_answer_that_was_taken_whole() {
-    const CLIENTS: u64 = 3_000;
+    const CLIENTS: u64 = 10_000;
     const AT_ONCE: usize = 256;
     const SEND_EACH: u64 = 8;
     let server = Server::with_queue(json!({ "visibility_timeout": "43200s", "max_deliveries": 5 })).await;
