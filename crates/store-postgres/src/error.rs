@@ -4,7 +4,7 @@
 
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Error;
-use tokio_postgres::error::Severity;
+use tokio_postgres::error::{DbError, Severity};
 
 /// Raised by the statement that moves the fence.
 pub(crate) const STATE_FENCED: &str = "MP001";
@@ -19,9 +19,25 @@ pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> Stor
 /// What the server says, with the connection's part left out.
 fn told(error: Error) -> Box<dyn std::error::Error + Send + Sync> {
     match error.as_db_error() {
-        Some(database) => format!("{} (SQLSTATE {})", database.message(), database.code().code()).into(),
+        Some(database) => describe(database).into(),
         None => Box::new(error),
     }
+}
+
+/// Formats an error from PostgreSQL on one line.
+pub(crate) fn describe(error: &DbError) -> String {
+    format!("{} (SQLSTATE {})", error.message(), error.code().code())
+}
+
+/// Returns whether a connection failed in the TLS handshake or was rejected by `pg_hba.conf`.
+pub(crate) fn may_depend_on_tls(error: &Error) -> bool {
+    error.code().is_some_and(|state| state.code() == "28000")
+        || error.to_string().starts_with("error performing TLS handshake")
+}
+
+/// Returns whether a function is forbidden, missing, unsupported or disabled, as on some hosted databases.
+pub(crate) fn is_restricted(error: &Error) -> bool {
+    error.code().is_some_and(|state| ["42501", "42883", "0A000", "55000"].contains(&state.code()))
 }
 
 /// Whether the server itself refused: then it is known that nothing happened. What ends the connection tells nothing about a

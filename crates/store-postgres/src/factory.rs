@@ -13,6 +13,7 @@ use millpond_store::{
 };
 use tokio_postgres::Row;
 
+use crate::connection::Target;
 use crate::lineage::{Identity, Seen, Stored, judge};
 use crate::pool::Pool;
 use crate::presence::Presence;
@@ -20,7 +21,6 @@ use crate::row::{self, QUEUE_COLUMNS, get, newest_counters, unsigned};
 use crate::session::Session;
 use crate::settings::PostgresSettings;
 use crate::store::PostgresStore;
-use crate::target::Target;
 use crate::upkeep::Upkeep;
 use crate::watcher::Watcher;
 use crate::{deletion, pooling, schema, text};

@@ -3,7 +3,7 @@
 //! | Module | Purpose |
 //! | --- | --- |
 //! | `factory`, `schema` | Opening environments; migrations |
-//! | `target`, `password` | Connection strings, TLS and password files |
+//! | `connection`, `password` | Connection strings, TLS and password files |
 //! | `session`, `pool`, `pooling` | Connections, the pool, and rejecting transaction-mode poolers |
 //! | `presence`, `lineage` | The ownership lease; distinguishing a restart from a restore |
 //! | `store`, `write` | Commits |
@@ -20,6 +20,7 @@
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
+mod connection;
 mod deletion;
 mod error;
 mod external;
@@ -43,14 +44,13 @@ mod settings;
 mod snapshot;
 mod store;
 mod sweep;
-mod target;
 mod text;
 mod upkeep;
 mod watcher;
 mod write;
 
+pub use connection::database_of;
 pub use factory::PostgresFactory;
 pub use password::with_password;
 pub use settings::PostgresSettings;
 pub use snapshot::PostgresSnapshots;
-pub use target::database_of;

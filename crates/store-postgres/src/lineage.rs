@@ -6,12 +6,24 @@
 //!
 //! Cluster files restored in place keep their identity. A running server detects this from the commits it
 //! remembers. Without one the restore looks like a restart, and its leases last until they expire.
+//!
+//! Some hosted databases restrict the functions that return the identifier and the timeline. The start time of
+//! the PostgreSQL process then stands in for both, so a new server treats any database restart as a restore.
 
 use millpond_core::id::CommitSequence;
 use millpond_store::{Lineage, StoreError};
 
+use crate::error::is_restricted;
 use crate::row::get;
 use crate::session::Session;
+
+/// Also calls `pg_control_checkpoint`, so that success shows that the ownership lease can use it.
+const BY_CONTROL_DATA: &str = "select (select system_identifier::text from pg_control_system()), \
+     ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::bigint, \
+     (select oid from pg_database where datname = current_database()) from pg_control_checkpoint()";
+/// Returns timeline 0, which no cluster has.
+const BY_START_TIME: &str = "select 'started ' || extract(epoch from pg_postmaster_start_time()), 0::bigint, \
+     (select oid from pg_database where datname = current_database())";
 
 /// Where a database is.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -42,12 +54,22 @@ impl Identity {
         self.system == other.system && self.database == other.database
     }
 
-    /// Of the database that a session is connected to.
+    /// Returns whether the WAL and control data functions were available.
+    pub(crate) fn has_control_data(&self) -> bool {
+        self.timeline != 0
+    }
+
+    /// Identifies a session's database. The session must not be in a transaction, which a restricted function
+    /// would abort.
     pub(crate) fn of(session: &Session) -> Result<Self, StoreError> {
-        let sql = "select (select system_identifier::text from pg_control_system()), \
-                   ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::bigint, \
-                   (select oid from pg_database where datname = current_database())";
-        let rows = session.query(sql, &[], "identifying the database")?;
+        let client = session.client();
+        let identify = async {
+            match client.query(BY_CONTROL_DATA, &[]).await {
+                Err(error) if is_restricted(&error) => client.query(BY_START_TIME, &[]).await,
+                result => result,
+            }
+        };
+        let rows = session.wait(identify, "identifying the database")?;
         match rows.first() {
             Some(row) => Ok(Self { system: get(row, 0)?, timeline: get(row, 1)?, database: get(row, 2)? }),
             None => Ok(Self::default()),

@@ -11,28 +11,27 @@ use std::path::Path;
 
 use millpond_store::StoreError;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio_postgres::Config;
-use tokio_postgres::config::Host;
 
-use crate::target::{PORT, invalid, is_url, read_config};
+use crate::connection::{Endpoint, Parameters, invalid, is_url};
 
 /// Directories of sockets that libpq is built with; in the password file `localhost` stands for them.
 const SOCKETS: [&str; 2] = ["/tmp", "/var/run/postgresql"];
 
 /// Adds a password to a connection string that has none: `given` if present, otherwise the match in `file`.
-/// Returns the string unchanged if there is neither, or if it cannot be parsed.
+/// Returns the string unchanged if there is neither, or if it cannot be parsed. A `passfile` in the string
+/// replaces `file`, and is read when the store is opened.
 ///
 /// # Errors
 /// Fails if the password file is unreadable or other users can read it.
 pub fn with_password(url: &str, given: Option<&str>, file: Option<&Path>) -> Result<String, StoreError> {
-    let Ok(config) = read_config(url) else { return Ok(url.to_owned()) };
-    if config.get_password().is_some_and(|password| !password.is_empty()) {
+    let Ok(parameters) = Parameters::parse(url) else { return Ok(url.to_owned()) };
+    if parameters.password().is_some() {
         return Ok(url.to_owned());
     }
     let password = match (given, file) {
         (Some(given), _) => Some(given.to_owned()),
-        (None, Some(file)) => in_file(&config, file)?,
-        (None, None) => None,
+        (None, Some(file)) if parameters.get("passfile").is_none() => in_file(&parameters, file)?,
+        (None, _) => None,
     };
     Ok(password.map_or_else(|| url.to_owned(), |password| add(url, &password)))
 }
@@ -46,7 +45,7 @@ fn add(url: &str, password: &str) -> String {
 }
 
 /// What the password file has for this connection.
-fn in_file(config: &Config, file: &Path) -> Result<Option<String>, StoreError> {
+pub(crate) fn in_file(parameters: &Parameters, file: &Path) -> Result<Option<String>, StoreError> {
     let unreadable =
         |error| invalid(&format!("the password file {} cannot be read: {error}", file.display()));
     let about = match fs::metadata(file) {
@@ -59,7 +58,7 @@ fn in_file(config: &Config, file: &Path) -> Result<Option<String>, StoreError> {
         Err(error) => return Err(unreadable(error)),
     };
     let text = fs::read(file).map_err(unreadable)?;
-    let found = find(config, &String::from_utf8_lossy(&text));
+    let found = find(parameters, &String::from_utf8_lossy(&text));
     // libpq passes over such a file with a warning, and people then look for the password that they have written down.
     if found.is_some() && about.permissions().mode() & 0o077 != 0 {
         let file = file.display();
@@ -70,13 +69,11 @@ fn in_file(config: &Config, file: &Path) -> Result<Option<String>, StoreError> {
     Ok(found)
 }
 
-/// Of several hosts the first that has a line counts: the driver takes one password for all.
-fn find(config: &Config, text: &str) -> Option<String> {
-    let user = config.get_user().unwrap_or_default();
-    let database = config.get_dbname().unwrap_or(user);
-    let ports = config.get_ports();
-    config.get_hosts().iter().enumerate().find_map(|(index, host)| {
-        let port = ports.get(index).or(ports.first()).unwrap_or(&PORT).to_string();
+/// Returns the password of the first host that has a line. It is used for all hosts.
+fn find(parameters: &Parameters, text: &str) -> Option<String> {
+    let (user, database) = (parameters.get("user").unwrap_or_default(), parameters.database());
+    parameters.endpoints().ok()?.iter().find_map(|host| {
+        let port = host.port.to_string();
         let lines = text.lines().filter(|line| !line.starts_with('#'));
         lines.map(fields).find_map(|fields| match fields.as_slice() {
             [of_host, of_port, of_database, of_user, password, ..]
@@ -92,14 +89,9 @@ fn find(config: &Config, text: &str) -> Option<String> {
     })
 }
 
-fn fits_host(field: &str, host: &Host) -> bool {
-    match host {
-        Host::Tcp(name) => fits(field, name),
-        Host::Unix(path) => {
-            let is_usual = SOCKETS.iter().any(|usual| Path::new(usual) == path);
-            fits(field, &path.to_string_lossy()) || (is_usual && fits(field, "localhost"))
-        }
-    }
+fn fits_host(field: &str, endpoint: &Endpoint) -> bool {
+    let is_usual = |directory| SOCKETS.iter().any(|usual| Path::new(usual) == Path::new(directory));
+    fits(field, &endpoint.host) || (endpoint.socket().is_some_and(is_usual) && fits(field, "localhost"))
 }
 
 fn fits(field: &str, value: &str) -> bool {
@@ -131,8 +123,8 @@ mod tests {
     use super::*;
 
     fn password(url: &str) -> Option<String> {
-        let config = read_config(url).expect("it is a connection string");
-        config.get_password().map(|password| String::from_utf8_lossy(password).into_owned())
+        let parameters = Parameters::parse(url).expect("it is a connection string");
+        parameters.password().map(|password| String::from_utf8_lossy(password).into_owned())
     }
 
     #[test]
@@ -163,7 +155,7 @@ mod tests {
                     /run/own:*:u:u:5\n\
                     short:*\n\
                     h:*:*:*:6:rest\r\n";
-        let found = |url: &str| find(&read_config(url).expect("it is a connection string"), file);
+        let found = |url: &str| find(&Parameters::parse(url).expect("it is a connection string"), file);
         for (url, expected) in [
             ("postgres://u@h/d", Some("6")),
             ("postgres://u@h/other", Some("1")),

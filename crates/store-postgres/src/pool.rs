@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use millpond_store::{StoreError, StoreErrorKind};
 
+use crate::connection::Target;
 use crate::row::get;
 use crate::session::Session;
 use crate::settings::PostgresSettings;
-use crate::target::Target;
 
 /// Where connections come from.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ struct Free {
 
 impl Pool {
     pub(crate) fn new(target: Target, settings: PostgresSettings) -> Self {
-        let target = target.for_writing(settings.connect_timeout);
+        let target = target.for_writing();
         Self { target, settings, free: Mutex::default() }
     }
 

@@ -93,7 +93,10 @@ impl Presence {
         let mut first_seen: Option<String> = None;
         loop {
             match presence.ask(pool)? {
-                Asked::Taken { .. } => {
+                Asked::Taken { identity, .. } => {
+                    if !identity.has_control_data() {
+                        tracing::warn!("{NO_CONTROL_DATA}");
+                    }
                     let mut clock = ClockSamples::default();
                     for _ in 0..CLOCK_SAMPLES_FIRST {
                         let offset = pool.with(|session| clock.add(session))?;
@@ -291,9 +294,11 @@ impl Presence {
 
     fn ask_in_transaction(&self, session: &Session) -> Result<Asked, StoreError> {
         let context = "acquiring the ownership lease";
+        let identity = Identity::of(session)?;
+        let others = if identity.has_control_data() { OTHERS } else { OTHERS_NEVER_OLD };
         session.batch("begin; lock table server in exclusive mode", context)?;
         let mut youngest = f64::INFINITY;
-        for row in session.query(OTHERS, &[&self.id], context)? {
+        for row in session.query(others, &[&self.id], context)? {
             let (process, seen_at): (String, String) = (get(&row, 1)?, get(&row, 2)?);
             let (age, is_old): (f64, bool) = (get(&row, 3)?, get(&row, 4)?);
             youngest = youngest.min(age);
@@ -303,7 +308,6 @@ impl Presence {
                 return Ok(Asked::Busy { name: get(&row, 0)?, seen_at, age });
             }
         }
-        let identity = Identity::of(session)?;
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let name = format!("{} process {}", host.trim(), std::process::id());
         let sql = "insert into server values ($1::text::uuid, $2, $3, clock_timestamp(), clock_timestamp()) \
@@ -342,6 +346,15 @@ const OTHERS: &str = "select name, process, seen_at::text, extract(epoch from cl
      clock_timestamp() - greatest(seen_at, pg_postmaster_start_time(), c.checkpoint_time) > interval '5 seconds' \
      and c.timeline_id = ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int \
      from server, pg_control_checkpoint() c where id <> $1::text::uuid order by seen_at desc";
+
+/// The same without control data. A promotion cannot be ruled out, so a row has to be watched.
+const OTHERS_NEVER_OLD: &str = "select name, process, seen_at::text, \
+     extract(epoch from clock_timestamp() - seen_at)::float8, false \
+     from server where id <> $1::text::uuid order by seen_at desc";
+
+const NO_CONTROL_DATA: &str = "cannot run pg_control_system, pg_control_checkpoint, pg_current_wal_insert_lsn or \
+     pg_walfile_name: a database restart or failover while this server is stopped will count as a restore, \
+     which invalidates leases";
 
 /// A server that was there within this time counts as having been there lately.
 const LATELY_MICROS: i64 = 60_000_000;

@@ -15,9 +15,9 @@ use tokio_postgres::error::Severity;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{AsyncMessage, Client, Error, Row, Statement, ToStatement};
 
+use crate::connection::Target;
 use crate::error::before_commit;
 use crate::settings::PostgresSettings;
-use crate::target::Target;
 
 /// Parameters of a statement.
 pub(crate) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
@@ -195,12 +195,7 @@ async fn connect(
     settings: &PostgresSettings,
     heard: &Arc<Heard>,
 ) -> Result<Client, StoreError> {
-    let connecting = target.config.connect(target.tls.clone());
-    let connected = timeout(settings.connect_timeout, connecting).await;
-    let Ok(connected) = connected else {
-        return Err(StoreError::new(StoreErrorKind::Unavailable, "connecting: no response"));
-    };
-    let (client, mut connection) = connected.map_err(before_commit(target.connecting))?;
+    let (client, mut connection) = target.connect(settings.connect_timeout).await?;
     let heard = Arc::clone(heard);
     let drive = async move {
         while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {

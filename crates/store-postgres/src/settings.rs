@@ -10,7 +10,8 @@ pub struct PostgresSettings {
     /// Treats this start as a restart, not a restore, so existing leases stay valid. Use it after moving a
     /// cluster. Default: `false`.
     pub assume_restart: bool,
-    /// The timeout for establishing a connection. Default: 5 s.
+    /// The timeout for establishing a connection, divided among several hosts. A `connect_timeout` in the
+    /// connection string overrides it. Default: 5 s.
     pub connect_timeout: Duration,
     /// The timeout for a statement or commit, after which its connection is discarded. Default: 30 s.
     pub answer_timeout: Duration,

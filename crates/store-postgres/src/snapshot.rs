@@ -14,13 +14,13 @@ use millpond_store::{
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
+use crate::connection::Target;
 use crate::row::{
     self, QUEUE_COLUMNS, dedup_columns, delivery_columns, get, known, narrow, newest_counters, sequence,
     text, unsigned,
 };
 use crate::session::Session;
 use crate::settings::PostgresSettings;
-use crate::target::Target;
 use crate::{schema, text as texts};
 
 type Value = Box<dyn ToSql + Sync + Send>;

@@ -10,16 +10,17 @@ use millpond_test_postgres::Cluster;
 use crate::failures::{DATABASE, sql};
 
 const PASSWORD: &str = "correct-horse";
+const RULES: &str = "hostssl all millpond 127.0.0.1/32 scram-sha-256";
 
 /// Runs `openssl` in a directory.
-fn openssl(directory: &Path, arguments: &str) {
+pub(crate) fn openssl(directory: &Path, arguments: &str) {
     let output = Command::new("openssl").current_dir(directory).args(arguments.split(' ')).output();
     let output = output.expect("openssl is installed");
     assert!(output.status.success(), "{arguments}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// An authority of this name, and its certificate for 127.0.0.1 that is good for so many days.
-fn certify(directory: &Path, authority: &str, name: &str, days: i32) {
+pub(crate) fn certify(directory: &Path, authority: &str, name: &str, days: i32) {
     let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
     if !directory.join(format!("{authority}.crt")).exists() {
         openssl(
@@ -36,8 +37,8 @@ fn certify(directory: &Path, authority: &str, name: &str, days: i32) {
     openssl(directory, &format!("x509 -req -in {name}.csr -out {name}.crt {signs}"));
 }
 
-/// Makes the cluster speak TLS with this certificate, and take nothing else from anybody but who sets it up.
-fn protect(cluster: &mut Cluster, directory: &Path, name: &str) {
+/// Restarts the cluster with this certificate and these `pg_hba.conf` rules.
+pub(crate) fn protect(cluster: &mut Cluster, directory: &Path, name: &str, rules: &str) {
     for (end, to) in [("crt", "server.crt"), ("key", "server.key")] {
         let text = fs::read_to_string(directory.join(format!("{name}.{end}"))).expect("it was made");
         // By the server itself, which has to own its key.
@@ -50,7 +51,7 @@ fn protect(cluster: &mut Cluster, directory: &Path, name: &str) {
         sql(cluster, &made);
     }
     sql(cluster, "alter system set ssl = on");
-    let rules = "hostssl all millpond 127.0.0.1/32 scram-sha-256\nhost all postgres 127.0.0.1/32 trust\n";
+    let rules = format!("{rules}\nhost all postgres 127.0.0.1/32 trust\n");
     fs::write(cluster.data_dir().join("pg_hba.conf"), rules).expect("it can be written");
     // A reload would be taken in some time later.
     cluster.stop().expect("it runs");
@@ -89,7 +90,7 @@ fn a_connection_is_protected_as_sslmode_says() {
     let refused = open(&cluster, "sslmode=require").expect_err("the server has no TLS");
     assert!(refused.to_lowercase().contains("tls") && refused.contains("sslmode=require"), "{refused}");
 
-    protect(&mut cluster, directory, "good");
+    protect(&mut cluster, directory, "good", RULES);
     let ours = format!("sslrootcert={}", directory.join("ours.crt").display());
     let theirs = format!("sslrootcert={}", directory.join("theirs.crt").display());
     for options in ["sslmode=prefer", "sslmode=require", ""] {
@@ -101,9 +102,7 @@ fn a_connection_is_protected_as_sslmode_says() {
             open(&cluster, &format!("sslmode={mode}&{theirs}")).expect_err("nobody knows the authority");
         assert!(refused.contains("UnknownIssuer") && refused.contains("sslmode="), "{refused}");
     }
-    // Unsupported security options must be rejected, not silently ignored.
-    let refused = open(&cluster, "sslmode=require&channel_binding=require").expect_err("it is not supported");
-    assert!(refused.contains("channel binding"), "{refused}");
+    open(&cluster, "sslmode=require&channel_binding=require").expect("SCRAM is bound to the channel");
     assert!(open(&cluster, "sslmode=disable").expect_err("it takes TLS only").contains("pg_hba.conf"));
     assert!(
         open(&cluster, "sslmode=verify-full").expect_err("no public authority").contains("UnknownIssuer")
@@ -113,9 +112,9 @@ fn a_connection_is_protected_as_sslmode_says() {
         open_url(&format!("postgres://millpond:{PASSWORD}@localhost:{port}/{DATABASE}?sslmode={mode}&{ours}"))
     };
     named("verify-ca").expect("the name is not looked at");
-    assert!(named("verify-full").expect_err("the name is another one").contains("NotValidForName"));
+    assert!(named("verify-full").expect_err("the name is another one").contains("not valid for name"));
 
-    protect(&mut cluster, directory, "old");
+    protect(&mut cluster, directory, "old", RULES);
     open(&cluster, "sslmode=require").expect("nobody looks at it");
     assert!(
         open(&cluster, &format!("sslmode=verify-ca&{ours}")).expect_err("it is over").contains("Expired")

@@ -1,0 +1,195 @@
+//! Tries each host, and each of its addresses, until one provides a suitable session.
+//!
+//! The driver's own loop limits only the TCP connect, so a host that accepts and then stays silent would block
+//! the others. Here the timeout covers TLS, authentication and the `target_session_attrs` check too.
+
+use std::error::Error as _;
+use std::net::IpAddr;
+use std::pin::pin;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::{Either, select};
+use millpond_store::{StoreError, StoreErrorKind};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{Client, Connection, SimpleQueryMessage, Socket};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::{Endpoint, Target, tls};
+use crate::error::{describe, may_depend_on_tls};
+
+type Connected = (Client, Connection<Socket, <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream>);
+
+/// A value of `target_session_attrs`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Wanted {
+    Any,
+    ReadWrite,
+    ReadOnly,
+    Primary,
+    Standby,
+    PreferStandby,
+}
+
+impl Wanted {
+    pub(super) const NAMES: [(&str, Self); 6] = [
+        ("any", Self::Any),
+        ("read-write", Self::ReadWrite),
+        ("read-only", Self::ReadOnly),
+        ("primary", Self::Primary),
+        ("standby", Self::Standby),
+        ("prefer-standby", Self::PreferStandby),
+    ];
+
+    /// Returns the query that is true in a suitable session, and the error for other sessions.
+    fn check(self) -> Option<(&'static str, &'static str)> {
+        Some(match self {
+            Self::Any => return None,
+            Self::ReadWrite => {
+                ("select current_setting('transaction_read_only') = 'off'", "the database is read-only")
+            }
+            Self::ReadOnly => {
+                ("select current_setting('transaction_read_only') = 'on'", "the database is not read-only")
+            }
+            Self::Primary => ("select not pg_is_in_recovery()", "the database is a standby"),
+            Self::Standby | Self::PreferStandby => {
+                ("select pg_is_in_recovery()", "the database is not a standby")
+            }
+        })
+    }
+}
+
+/// One pass over the hosts.
+struct Pass<'a> {
+    target: &'a Target,
+    connector: &'a MakeRustlsConnect,
+    timeout: Duration,
+    wanted: Wanted,
+}
+
+impl Target {
+    /// Connects to the first suitable host. Without `connect_timeout`, the hosts share `default_timeout`.
+    pub(crate) async fn connect(&self, default_timeout: Duration) -> Result<Connected, StoreError> {
+        let hosts = u32::try_from(self.endpoints.len()).unwrap_or(u32::MAX);
+        let timeout = self.connect_timeout.unwrap_or(default_timeout / hosts);
+        let connector = &tls::connector(self.tls.as_ref())?;
+        let pass = Pass { target: self, connector, timeout, wanted: self.wanted };
+        let result = match pass.run().await {
+            Err(_) if self.wanted == Wanted::PreferStandby => {
+                Pass { wanted: Wanted::Any, ..pass }.run().await
+            }
+            result => result,
+        };
+        result.map_err(|failures| {
+            let context = self.tls.as_ref().map_or("connecting", tls::Tls::context);
+            StoreError::new(StoreErrorKind::Unavailable, context).with_source(failures)
+        })
+    }
+}
+
+impl Pass<'_> {
+    /// Starts with the host that worked last. Otherwise every new connection would wait for a dead first host,
+    /// for longer than the ownership lease lasts.
+    async fn run(&self) -> Result<Connected, String> {
+        let Target { endpoints, current, .. } = self.target;
+        let mut order: Vec<_> = endpoints.iter().enumerate().collect();
+        order.rotate_left(current.load(Ordering::Relaxed));
+        let mut failures = Vec::new();
+        for (index, endpoint) in order {
+            match self.host(endpoint).await {
+                Ok(connected) => {
+                    current.store(index, Ordering::Relaxed);
+                    return Ok(connected);
+                }
+                Err(failure) if endpoints.len() == 1 => failures.push(failure),
+                Err(failure) => failures.push(format!("{endpoint}: {failure}")),
+            }
+        }
+        Err(failures.join("; "))
+    }
+
+    async fn host(&self, endpoint: &Endpoint) -> Result<Connected, String> {
+        let mut failures = Vec::new();
+        for address in self.limited(self.addresses(endpoint)).await? {
+            match self.limited(self.session(endpoint, address)).await {
+                Ok(connected) => return Ok(connected),
+                Err(failure) if failures.contains(&failure) => {}
+                Err(failure) => failures.push(failure),
+            }
+        }
+        Err(failures.join("; "))
+    }
+
+    async fn limited<T>(&self, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+        let result = timeout(self.timeout, work).await;
+        result.unwrap_or_else(|_| Err(format!("no response within {:?}", self.timeout)))
+    }
+
+    /// Returns the IP addresses of a host, or a single `None` for a Unix socket.
+    async fn addresses(&self, endpoint: &Endpoint) -> Result<Vec<Option<IpAddr>>, String> {
+        if endpoint.address.is_some() || endpoint.socket().is_some() {
+            return Ok(vec![endpoint.address]);
+        }
+        let found = lookup_host((endpoint.host.as_str(), endpoint.port)).await;
+        let found = found.map_err(|error| format!("cannot resolve {:?}: {error}", endpoint.host))?;
+        let mut addresses: Vec<_> = found.map(|address| Some(address.ip())).collect();
+        if self.target.shuffles_addresses {
+            fastrand::shuffle(&mut addresses);
+        }
+        Ok(addresses)
+    }
+
+    async fn session(&self, endpoint: &Endpoint, address: Option<IpAddr>) -> Result<Connected, String> {
+        let (client, mut connection) = self.authenticate(endpoint, address).await?;
+        if let Some((sql, unsuitable)) = self.wanted.check() {
+            let messages = match select(pin!(client.simple_query(sql)), &mut connection).await {
+                Either::Left((messages, _)) => messages.map_err(|error| causes(&error))?,
+                Either::Right(_) => return Err("the connection was closed".to_owned()),
+            };
+            let is_true =
+                |message| matches!(message, SimpleQueryMessage::Row(row) if row.get(0) == Some("t"));
+            if !messages.into_iter().any(is_true) {
+                return Err(format!("{unsuitable} (target_session_attrs)"));
+            }
+        }
+        Ok((client, connection))
+    }
+
+    async fn authenticate(&self, endpoint: &Endpoint, address: Option<IpAddr>) -> Result<Connected, String> {
+        let mut config = self.target.config.clone();
+        config.port(endpoint.port).ssl_mode(SslMode::Disable);
+        match address {
+            // TLS needs a name, which a directory is not.
+            Some(address) if endpoint.host.starts_with('/') => {
+                config.host(address.to_string()).hostaddr(address)
+            }
+            Some(address) => config.host(&endpoint.host).hostaddr(address),
+            None => config.host_path(&endpoint.host),
+        };
+        if let (Some(tls), Some(_)) = (&self.target.tls, address) {
+            tls.apply(&mut config);
+        }
+        match config.connect(self.connector.clone()).await {
+            Err(first) if config.get_ssl_mode() == SslMode::Prefer && may_depend_on_tls(&first) => {
+                let second = config.ssl_mode(SslMode::Disable).connect(self.connector.clone()).await;
+                second.map_err(|second| match (causes(&first), causes(&second)) {
+                    (first, second) if first == second => first,
+                    (first, second) => format!("{first}; without TLS: {second}"),
+                })
+            }
+            result => result.map_err(|error| causes(&error)),
+        }
+    }
+}
+
+/// Formats an error and its causes on one line.
+fn causes(error: &tokio_postgres::Error) -> String {
+    match (error.as_db_error(), error.source()) {
+        (Some(database), _) => describe(database),
+        (None, Some(source)) => format!("{error}: {source}"),
+        (None, None) => error.to_string(),
+    }
+}
