@@ -38,24 +38,39 @@ pub(crate) use claims::{CLAIM, CLAIMED};
 pub(crate) use reach::{HORIZON, Horizon, Reach, Reached};
 pub(crate) use together::{REST, REST_MAX, SIZE, fits, of_transaction};
 
+/// Whether the rows before this one weigh less than 4 MiB. A job command weighs four times its size, plus 1 KiB
+/// for each job, because it expands into several records per job.
+macro_rules! within_budget {
+    ($order:literal) => {
+        concat!(
+            "coalesce(sum(coalesce(case kind when 7 then 4 * octet_length(data) + 1024 * data_kind \
+             else octet_length(data) end, 0) + coalesce(octet_length(attributes), 0) \
+             + coalesce(octet_length(output), 0)) over (",
+            $order,
+            " rows between unbounded preceding and 1 preceding), 0) < 4194304"
+        )
+    };
+}
+
 /// Columns of the intake that [`commands`] reads, in its order.
 macro_rules! intake_columns {
     () => {
-        intake_columns!("data")
+        intake_columns!("true")
     };
-    // Omits the data of job commands after the first MiB of them, counting 256 bytes more per job; see `fitting`.
+    // Omits the large values of rows beyond the page's byte budget; see `fitting`.
     (in_order $order:literal) => {
-        intake_columns!(concat!(
-            "case when kind <> 7 or sum(octet_length(data) + 256 * data_kind) filter (where kind = 7) over (",
-            $order,
-            " rows unbounded preceding) - octet_length(data) - 256 * data_kind < 1048576 then data end"
-        ))
+        intake_columns!(within_budget!($order))
     };
-    ($data:expr) => {
+    ($is_whole:expr) => {
         concat!(
-            "id, transaction::text::bigint, kind, queue, partition, sequence, sent_at, nonce, attributes, data_kind, ",
-            $data,
-            ", delay, visible_at, priority, time_to_live, key, delivery, generation, output, extend_by"
+            "id, transaction::text::bigint, kind, queue, partition, sequence, sent_at, nonce, case when ",
+            $is_whole,
+            " then attributes end, data_kind, case when ",
+            $is_whole,
+            " then data end, delay, visible_at, priority, time_to_live, key, delivery, generation, case when ",
+            $is_whole,
+            " then output end, extend_by, ",
+            $is_whole
         )
     };
 }
@@ -110,11 +125,11 @@ pub(crate) fn early_cancels(rows: &[Row]) -> Result<Vec<i64>, StoreError> {
     Ok(ids)
 }
 
-/// Returns how many rows of a page were read with their data. One job command can hold 1,000 jobs and 16 MiB, so a
-/// limit on rows alone would not bound the memory or the duration of a commit.
+/// Returns how many rows of a page were read whole, which always includes the first. A send can hold 256 KiB and a
+/// job command 16 MiB, so a limit on rows alone would not bound the memory or the duration of a commit.
 pub(crate) fn fitting(rows: &[Row]) -> Result<usize, StoreError> {
-    for (position, row) in rows.iter().enumerate().skip(1) {
-        if get::<i16>(row, 2)? == JOB && get::<Option<&[u8]>>(row, 10)?.is_none() {
+    for (position, row) in rows.iter().enumerate() {
+        if !get::<bool>(row, 20)? {
             return Ok(position);
         }
     }

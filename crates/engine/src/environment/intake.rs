@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_core::external::{External, ExternalId};
+use millpond_core::external::{External, ExternalCommand, ExternalId};
 use millpond_core::id::CommitSequence;
 use millpond_core::outcome::Rejection;
 use millpond_core::time::Timestamp;
@@ -23,6 +23,9 @@ use super::{Action, Environment, Mail, ReadId, Request, Ticket};
 
 /// Commands of one page, beside those that commits under way take, and the rest of the transactions that they are of.
 const PAGE_COMMANDS: usize = 256;
+/// After a page with more payload than this, the next read waits for its commit. An earlier read would return the
+/// same payloads again, and use up the store's byte budget for a page on them.
+const OVERLAP_BYTES_MAX: usize = 1 << 20;
 /// After an opening leases wait for the intake to be read to its end, but no longer than this: it may be filled faster than it is
 /// read. Settlements are safe all the same, by their claims.
 const LEASES_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -43,6 +46,8 @@ pub(super) struct Intake {
     last: bool,
     /// What commits take that a read may not have seen.
     taken: BTreeMap<ExternalId, CommitSequence>,
+    /// The next read waits until everything in `taken` is durable.
+    awaits_commits: bool,
     /// Nothing was known to be behind the page that was applied last.
     at_end: bool,
     /// Leases wait until then; `None`: they do not any more.
@@ -66,6 +71,7 @@ impl Intake {
             last: false,
             at_end: false,
             taken: BTreeMap::new(),
+            awaits_commits: false,
             leases_wait_until: Some(now.plus(LEASES_WAIT_MAX)),
             is_shared: true,
             to_look: Vec::new(),
@@ -143,7 +149,7 @@ impl Intake {
     /// Not while commits under way take a lot: a page would have all that again.
     fn may_read(&self) -> bool {
         self.wanted
-            && self.taken.len() <= PAGE_COMMANDS
+            && self.taken.len() <= if self.awaits_commits { 0 } else { PAGE_COMMANDS }
             && self.reading.is_none()
             && self.page.is_none()
             && !self.applying
@@ -225,6 +231,9 @@ impl Environment {
     pub(super) fn external_applied(&mut self, page: &[External]) {
         let commit = self.core.next_commit();
         self.intake.taken.extend(page.iter().map(|external| (external.id, commit)));
+        // If the store's byte budget ended a page before its first new command, another read would do the same.
+        let is_stalled = page.is_empty() && !self.intake.last;
+        self.intake.awaits_commits = is_stalled || payload_bytes(page) > OVERLAP_BYTES_MAX;
         self.intake.applying = false;
         self.intake.at_end = self.intake.last;
         for mail in std::mem::take(&mut self.intake.looking).into_iter().rev() {
@@ -249,6 +258,14 @@ impl Environment {
         let leases = matches!(command, Command::Lease(_) | Command::LeaseMessage(_));
         leases && self.intake.leases_wait_until.is_some()
     }
+}
+
+fn payload_bytes(page: &[External]) -> usize {
+    let bytes = |external: &External| match &external.command {
+        ExternalCommand::Send(send) => send.content.content.data.held().len(),
+        _ => 0,
+    };
+    page.iter().map(bytes).sum()
 }
 
 /// Whether an answer would be another after more of the intake: it says that something is not there, or counts.

@@ -7,6 +7,7 @@ mod conformance;
 mod connection_strings;
 mod documented;
 mod failures;
+mod intake_pages;
 mod lineages;
 mod pooler;
 mod provoked;
