@@ -240,11 +240,17 @@ describe('an attached server', () => {
       text
     ])
     execFileSync('openssl', [...request.split(' '), ...extensions], { ...account, stdio: 'ignore' })
-    writeFileSync(file('hba'), 'host all postgres all trust\nhostssl all all all scram-sha-256\n')
+    const rules = [
+      'host all postgres all trust',
+      'hostssl all localhost all cert',
+      'hostssl all all all scram-sha-256'
+    ]
+    writeFileSync(file('hba'), rules.join('\n'))
     const secure = await startPostgres({
       ssl: 'on',
       ssl_cert_file: file('cert'),
       ssl_key_file: file('key'),
+      ssl_ca_file: file('cert'),
       hba_file: file('hba')
     })
     const password = "it's a \\ pass=word"
@@ -264,6 +270,15 @@ describe('an attached server', () => {
       }
       await assert.rejects(Millpond.connect({ database: { ...database, ssl: true } }), /certificate/)
       await assertRefused({ database: { ...database, ssl: { key: 'key' } } }, /ssl\.key is not supported/)
+
+      await query(secure.url, 'create role localhost login in role app')
+      const url = (user, parameters) =>
+        `postgres://${user}@localhost:${secure.port}/postgres?sslmode=verify-full&sslrootcert=${file('cert')}&${parameters}`
+      const bound = 'channel_binding=require'
+      const identity = `sslcert=${file('cert')}&sslkey=${file('key')}`
+      await (await connect(t, { database: url(`app:${encodeURIComponent(password)}`, bound) })).close()
+      await (await connect(t, { database: url('localhost', identity) })).close()
+      await assertRefused({ database: url('postgres', bound) }, /did not use channel binding/)
     } finally {
       await secure.stop()
     }

@@ -18,6 +18,25 @@ import type { Store } from './store.js'
 const CONNECTIONS_NEEDED = 12
 const CONNECT_TIMEOUT_MS = 10_000
 
+/** libpq keywords of a URL that are not among node-postgres's resolved settings. The server honours or rejects each. */
+const FORWARDED = [
+  'channel_binding',
+  'connect_timeout',
+  'gssencmode',
+  'require_auth',
+  'requirepeer',
+  'ssl_max_protocol_version',
+  'ssl_min_protocol_version',
+  'sslcert',
+  'sslcertmode',
+  'sslcrl',
+  'sslcrldir',
+  'sslkey',
+  'sslnegotiation',
+  'sslsni',
+  'target_session_attrs'
+]
+
 /** Free connections under each limit, not counting this session or a server that is starting on this schema. */
 const FREE_CONNECTIONS = `
   with used as (
@@ -55,7 +74,8 @@ export function postgresStore(database: string | DatabaseConfig, schema: string,
   const config = clientConfig(database)
   const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved })
     .connectionParameters
-  const sslmode = sslMode(resolved, config)
+  const forwarded = forwardedParameters(config.connectionString)
+  const sslmode = sslMode(resolved, config, forwarded)
   const { host, port, user, database: dbname, password, options } = resolved
   // Two addresses can lead to one database, so a server also announces its socket in its application_name.
   const prefix = `millpond ${createHash('sha256').update(schema).digest('hex').slice(0, 16)} `
@@ -84,6 +104,7 @@ export function postgresStore(database: string | DatabaseConfig, schema: string,
         ? await writeAuthorities(resolved, directory, name)
         : undefined
       const all = {
+        ...forwarded,
         host,
         port,
         user,
@@ -125,19 +146,28 @@ function clientConfig(database: string | DatabaseConfig): pg.ClientConfig {
   }
 }
 
-function sslMode({ ssl, host }: Resolved, config: pg.ClientConfig): string {
+function forwardedParameters(connectionString = ''): Record<string, string> {
+  const query = new URLSearchParams(/\?([^#]*)/.exec(connectionString)?.[1])
+  return Object.fromEntries([...query].filter(([keyword]) => FORWARDED.includes(keyword)))
+}
+
+function sslMode({ ssl, host }: Resolved, config: pg.ClientConfig, forwarded: Record<string, string>): string {
   if (!ssl) return 'disable'
   if (typeof ssl !== 'object') return 'verify-full'
   // For a libpq-style sslmode=verify-ca, node-postgres itself installs a checkServerIdentity that accepts any name.
   const anyName = ssl.checkServerIdentity !== undefined && ssl !== config.ssl
   const honoured = ['ca', 'rejectUnauthorized', 'require', anyName && 'checkServerIdentity']
   if (ssl.servername === host) honoured.push('servername')
+  if (forwarded.sslcert) honoured.push('cert')
+  if (forwarded.sslkey) honoured.push('key')
   // node-postgres makes `key` non-enumerable.
   const unsupported = Object.getOwnPropertyNames(ssl).find(
     (name) => !honoured.includes(name) && ssl[name as keyof ConnectionOptions] !== undefined
   )
-  if (unsupported)
-    throw attachFailed(`ssl.${unsupported} is not supported, only ssl.ca and ssl.rejectUnauthorized`)
+  if (unsupported) {
+    const supported = 'only ssl.ca and ssl.rejectUnauthorized, and sslcert and sslkey in a connection string'
+    throw attachFailed(`ssl.${unsupported} is not supported, ${supported}`)
+  }
   return ssl.rejectUnauthorized === false ? 'require' : anyName ? 'verify-ca' : 'verify-full'
 }
 
