@@ -404,8 +404,8 @@ pub struct MoveMessages {
     pub queue: Box<str>,
     /// Up to 1,000 message IDs. Duplicates are ignored, and an empty list only validates the command.
     pub messages: Vec<MessageId>,
-    /// The destination, which must differ from `queue`. `None` returns each message to its source queue,
-    /// skipping those whose source is unknown or deleted.
+    /// The destination, which must differ from `queue`. `None` returns each message to its source queue
+    /// or group, skipping those whose source is unknown or deleted.
     pub to: Option<Box<str>>,
     /// The totals from earlier steps of the same bulk operation, to include in its idempotency record.
     pub before: Tally,

@@ -102,6 +102,14 @@ impl Incarnation {
     }
 }
 
+impl LeaseGeneration {
+    /// Returns roughly how many earlier leases the delivery had in the same incarnation, including revoked ones.
+    #[must_use]
+    pub const fn earlier_leases(self) -> u64 {
+        self.0 % Incarnation(1).generation_floor().0
+    }
+}
+
 const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
 fn encode_base32(value: u128, out: &mut fmt::Formatter<'_>) -> fmt::Result {

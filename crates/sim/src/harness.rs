@@ -277,7 +277,8 @@ impl World {
         self.submit(command);
     }
 
-    fn submit(&mut self, command: Command) -> Ticket {
+    fn submit(&mut self, mut command: Command) -> Ticket {
+        self.auditor.keep_copies_from_groups(&mut command);
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.index += 1;

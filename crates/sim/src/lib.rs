@@ -20,6 +20,7 @@ mod jobs;
 mod names;
 mod opening;
 pub mod random;
+mod redrive;
 pub mod settings;
 pub mod trace;
 pub mod workload;
@@ -120,6 +121,14 @@ pub fn run_jobs(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fai
 /// The broken guarantee.
 pub fn run_pools(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
     simulate::<jobs::pools::World>(seed, trace, "pools_keep")
+}
+
+/// Runs the simulation of redrives to a group for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_redrives(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<redrive::World>(seed, trace, "redrives_keep")
 }
 
 /// Runs the simulation of apps and alerts for a seed.

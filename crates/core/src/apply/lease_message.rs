@@ -31,11 +31,12 @@ impl Core {
         let message = lease.message;
         let not_found = || Stop::Rejected(Rejection::MessageNotFound { message });
         self.demand_messages(std::slice::from_ref(&message))?;
-        let lanes = self.lanes_read(number, &self.reading_by_id(&lease.reading));
+        let lanes = self.lanes(number, None);
         let row = self.rows.live(message.sequence).filter(|row| row.message_id() == message);
         let lane = row.and_then(|row| lanes.iter().find(|lane| lane.log == row.queue).copied());
         let (Some(row), Some(lane)) = (row.cloned(), lane) else { return Err(not_found()) };
-        if !self.queues.get(&lane.log).is_some_and(|log| log.shows(&row, stamp.now)) {
+        let is_shown = self.queues.get(&lane.log).is_some_and(|log| log.shows(&row, stamp.now));
+        if !is_shown || !self.may_take(number, lane, &row, &lease.reading, stamp.now)? {
             return Err(not_found());
         }
         if row.state == DeliveryState::Delayed && row.due_at > stamp.now {
@@ -72,6 +73,24 @@ impl Core {
         Ok(Outcome::Leased(self.hand_out(number, pick, until, stamp).into_iter().collect()))
     }
 
+    /// Returns whether a request can reach a message of the group's topic.
+    fn may_take(
+        &self,
+        group: QueueNumber,
+        lane: Lane,
+        row: &DeliveryRow,
+        reading: &Reading,
+        now: Timestamp,
+    ) -> Result<bool, Stop> {
+        if self.lanes_read(group, &self.reading_by_id(reading)).contains(&lane) {
+            // A redriven dead letter exists only for the group that has a delivery of it.
+            return Ok(row.state != DeliveryState::Completed || self.delivery_of(lane, row)?.is_some());
+        }
+        // The target of a push can fetch it, whichever deployment it claims to be.
+        let own = if reading.look { None } else { self.progress_with(lane, row)?.flatten() };
+        Ok(own.is_some_and(|own| self.is_reserved(&own, now)))
+    }
+
     /// A handler of a deployment may have been told of a message of no partition.
     fn reading_by_id(&self, reading: &Reading) -> Reading {
         let deployed = reading.partition.as_deref().is_some_and(|id| self.triggers.has_deployment(id));
@@ -89,19 +108,24 @@ impl Core {
     /// A group's delivery of a message; `None`: it never had the message; `Some(None)`: it settled it, or it was purged.
     fn progress_with(&self, lane: Lane, row: &DeliveryRow) -> Result<Option<Option<DeliveryRow>>, Stop> {
         let number = row.log_number();
-        let Some((key, state)) = lane.cursor.and_then(|key| Some((key, self.queues.get(&key)?))) else {
-            return Ok(None);
-        };
+        let Some(state) = lane.cursor.and_then(|key| self.queues.get(&key)) else { return Ok(None) };
         let Role::Cursor { start, .. } = state.row.role else { return Ok(None) };
         // What was there when the group was purged counts as if it had been handed out.
         let purged = LogNumber(state.row.purged_through.0);
         let passed = number <= state.counters.position && (number > start || number <= purged);
-        if !passed && !state.cursor().is_some_and(|cursor| cursor.in_run(number)) {
+        let is_redriven = row.state == DeliveryState::Completed;
+        if !passed && !is_redriven && !state.cursor().is_some_and(|cursor| cursor.in_run(number)) {
             return Ok(None);
         }
-        let key = ProgressKey { cursor: key, message: row.sequence };
+        self.delivery_of(lane, row).map(Some)
+    }
+
+    /// Returns the group's unsettled delivery of a message.
+    fn delivery_of(&self, lane: Lane, row: &DeliveryRow) -> Result<Option<DeliveryRow>, Stop> {
+        let Some(state) = lane.cursor.and_then(|key| self.queues.get(&key)) else { return Ok(None) };
+        let key = ProgressKey { cursor: state.number(), message: row.sequence };
         match self.rows.progress(&key) {
-            Some(known) => Ok(Some(known.filter(|own| !state.is_gone(own)).cloned())),
+            Some(known) => Ok(known.filter(|own| !state.is_gone(own)).cloned()),
             None => Err(Stop::Needs(vec![RowKey::Progress(key)])),
         }
     }

@@ -3,6 +3,10 @@
 //! They arrive like newly sent messages and are no longer dead letters. They keep their ID, and also their
 //! lease generation so that an old lease cannot match a new one.
 //!
+//! A trigger's dead letter returns to its group alone. It is stored in the topic as a completed message, which no
+//! group reads from the log, and its group gets a ready delivery of it, as for a retry. Its partition is not
+//! recorded, so it returns unpartitioned, and the current deployment receives it.
+//!
 //! Validation order: source queue, destination queue, message count.
 
 use crate::apply::Stop;
@@ -11,9 +15,9 @@ use crate::command::MoveMessages;
 use crate::id::QueueNumber;
 use crate::outcome::{Outcome, Rejection};
 use crate::planted;
-use crate::row::{DeliveryRow, DeliveryState};
+use crate::row::{DeliveryRow, DeliveryState, Role};
 use crate::stamp::Stamp;
-use crate::state::Core;
+use crate::state::{Core, Lane};
 
 impl Core {
     pub(super) fn move_messages(&mut self, moves: &MoveMessages, stamp: &Stamp) -> Result<Outcome, Stop> {
@@ -39,16 +43,30 @@ impl Core {
             if planted!(MoveLosesGeneration) {
                 row.lease_generation = crate::id::LeaseGeneration::default();
             }
-            self.move_row(row, target, stamp.now);
+            match self.queues.get(&target).map(|queue| queue.row.role) {
+                Some(Role::Group { topic }) => self.return_to_group(row, target, topic, stamp),
+                _ => self.move_row(row, target, stamp.now),
+            }
             moved.push((message, target));
         }
         self.batch.stirred.push(number);
         Ok(Outcome::Moved { moved, skipped })
     }
 
-    /// The queue from which a dead letter came. One that died where it is came from nowhere.
+    fn return_to_group(&mut self, row: DeliveryRow, group: QueueNumber, topic: QueueNumber, stamp: &Stamp) {
+        let sequence = row.sequence;
+        // Passing through the log gives it an offset, which is how purges tell older deliveries from newer ones.
+        self.move_row(row, topic, stamp.now);
+        let Some(message) = self.rows.live(sequence).cloned() else { return };
+        let cursor = self.cursor_of(group, Lane { log: topic, cursor: None }, stamp);
+        let delivery = self.first_delivery(cursor, &message);
+        self.write_row(DeliveryRow { state: DeliveryState::Completed, ..message });
+        self.write_row(delivery);
+    }
+
+    /// The queue or group from which a dead letter came. One that died where it is came from nowhere.
     fn home(&self, row: &DeliveryRow) -> Option<QueueNumber> {
-        let home = *self.names.get(&row.dead_letter.as_ref()?.queue)?;
+        let home = self.number_of(&row.dead_letter.as_ref()?.queue)?;
         (home != row.queue).then_some(home)
     }
 }

@@ -67,7 +67,7 @@ impl Core {
     }
 
     /// A purged or expired message does not come back from its lease.
-    fn leaves_for_good(&mut self, row: &DeliveryRow, now: Timestamp) -> bool {
+    pub(super) fn leaves_for_good(&mut self, row: &DeliveryRow, now: Timestamp) -> bool {
         let Some(queue) = self.queues.get_mut(&row.queue) else { return false };
         let purged = row.entered <= queue.row.purged_through;
         let expired = row.expires_at <= now;
@@ -118,13 +118,19 @@ impl Core {
         };
         match rest {
             Gone::Drop => self.erase_row(row.sequence, true),
-            Gone::DeadLetterSet => {
-                row.entered = self.draw_sequence();
-                row.state = DeliveryState::Dead;
-                row.due_at = stamp.now;
-                self.write_row(row);
-            }
+            Gone::DeadLetterSet => self.keep_dead(row, stamp.now),
         }
+    }
+
+    /// Puts a delivery into its queue's own dead-letter set.
+    pub(super) fn keep_dead(&mut self, mut row: DeliveryRow, now: Timestamp) {
+        row.entered = self.draw_sequence();
+        row.state = DeliveryState::Dead;
+        row.due_at = now;
+        if let Some(queue) = self.queues.get(&row.queue) {
+            row.expires_at = row.expires_at.max(retained_until(&row, &queue.row.spec, now));
+        }
+        self.write_row(row);
     }
 
     /// Puts a delivery into another queue, to start afresh there under the same id.
@@ -135,9 +141,7 @@ impl Core {
         let spec = &queue.row.spec;
         row.queue = target;
         start_afresh(&mut row, spec, entered, now);
-        // Retention counts from the send, but nobody should lose a dead letter before it can be seen.
-        let by_retention = spec.retention.map_or(Timestamp::NEVER, |retention| row.sent_at.plus(retention));
-        row.expires_at = by_retention.max(now.plus(limits::RETENTION_MIN));
+        row.expires_at = retained_until(&row, spec, now);
         self.write_row(row);
     }
 
@@ -242,6 +246,13 @@ impl Core {
         take_place(&mut row, &queue.row.spec);
         self.write_row(row);
     }
+}
+
+/// Returns the expiry of a dead letter or redriven message. Its TTL no longer applies. The retention counts from the
+/// send, but leaves at least a minute, so that the message does not expire before it can be seen.
+fn retained_until(row: &DeliveryRow, spec: &QueueSpec, now: Timestamp) -> Timestamp {
+    let by_retention = spec.retention.map_or(Timestamp::NEVER, |retention| row.sent_at.plus(retention));
+    by_retention.max(now.plus(limits::RETENTION_MIN))
 }
 
 /// Whether a delivery has another attempt, looked at when its lease has ended: a lower limit never ends a lease.

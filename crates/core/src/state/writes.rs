@@ -77,7 +77,8 @@ impl Core {
         let Some(queue) = self.queues.get_mut(&row.queue).filter(|queue| queue.row.role.is_log()) else {
             return;
         };
-        let old = self.rows.live(row.sequence).map(|old| (old.state, old.order_at));
+        let old = self.rows.live(row.sequence).filter(|old| old.queue == row.queue);
+        let old = old.map(|old| (old.state, old.order_at));
         match old {
             Some((DeliveryState::Ready, place)) => row.order_at = place,
             Some((_, place)) if planted!(PositionPastDelayed) => row.order_at = place,

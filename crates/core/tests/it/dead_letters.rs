@@ -148,3 +148,30 @@ fn a_moved_message_lives_for_a_minute_at_least() {
         -> why=empty",
     );
 }
+
+#[test]
+fn a_dead_letter_outlives_its_ttl_until_the_end_of_the_retention() {
+    check(
+        "create graves retention=500
+        create moves deliveries_max=1 at_limit=move:graves
+        create jobs deliveries_max=1 retention=1000
+        send a ttl=3
+        -> sent
+        send b ttl=3 queue=moves
+        -> sent
+        lease
+        -> a#1 deliveries=1 until=30
+        lease queue=moves
+        -> b#1 deliveries=1 until=30
+        nack a#1 b#1
+        after 400
+        reopen
+        get a
+        -> a dead counts=1/1/0 due=0 expires=1000 dead_of=jobs reason=attemptsspent
+        get b queue=graves
+        -> b ready counts=0/0/0 due=0 expires=500 dead_of=moves reason=attemptsspent
+        after 600
+        show
+        -> why=empty",
+    );
+}

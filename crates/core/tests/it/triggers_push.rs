@@ -527,3 +527,96 @@ fn a_group_that_a_trigger_feeds_stays_although_nobody_polls_it() {
         -> topics/t/groups/g why=empty",
     );
 }
+
+#[test]
+fn a_reservation_can_be_taken_from_any_deployment() {
+    check(
+        "create topics/t
+        create topics/t/partitions/d
+        create topics/t/groups/g
+        send a queue=topics/t/partitions/d
+        -> sent
+        lease queue=topics/t/groups/g pushes
+        -> a#1 deliveries=1 until=60
+        take a queue=topics/t/groups/g partition=e
+        -> refused: message_not_found
+        reserve a#1
+        take a queue=topics/t/groups/g partition=e
+        -> a#1 as before deliveries=1 until=60",
+    );
+}
+
+/// Leaves `copy1` in `failed`: the dead letter of group `g` for a message that has expired in its topic.
+const DEAD_LETTER: &str = "create failed
+    create topics/t retention=1000
+    trigger x topic=t group=g deliveries_max=1 dead=failed
+    -> x t>g
+    -> pushers look again
+    create topics/t/groups/g
+    create topics/t/groups/h
+    send a queue=topics/t bytes=70000 ttl=60
+    -> sent
+    lease queue=topics/t/groups/g pushes
+    -> a#1 deliveries=1 until=60
+    nack a#1
+    after 100
+    lease queue=failed
+    -> copy1#1 deliveries=1 until=130 dead_of=topics/t/groups/g reason=attemptsspent
+    nack copy1#1";
+
+#[test]
+fn a_redrive_returns_a_dead_letter_to_its_group_only() {
+    check(&format!(
+        "{DEAD_LETTER}
+        move copy1 queue=failed
+        -> copy1 to topics/t/groups/g
+        show queue=failed
+        -> why=empty
+        show queue=topics/t/groups/h
+        -> why=empty
+        lease queue=topics/t/groups/h
+        -> nothing
+        take copy1 queue=topics/t/groups/h
+        -> refused: message_not_found
+        take copy1 queue=topics/t/groups/g timeout=10
+        -> copy1#2 deliveries=1 until=110
+        take copy1 queue=topics/t/groups/g
+        -> refused: message_leased
+        nack copy1#2
+        show queue=topics/t/groups/g
+        -> why=empty
+        lease queue=failed
+        -> copy2#1 deliveries=1 until=130 dead_of=topics/t/groups/g reason=attemptsspent
+        after 1000
+        show queue=topics/t
+        -> why=empty"
+    ));
+}
+
+#[test]
+fn only_a_purge_after_the_redrive_removes_it_from_its_group() {
+    check(&format!(
+        "{DEAD_LETTER}
+        purge queue=topics/t/groups/g
+        -> purged 0
+        move copy1 queue=failed
+        -> copy1 to topics/t/groups/g
+        show queue=topics/t/groups/g
+        -> ready=1 why=delivering
+        purge queue=topics/t/groups/g
+        -> purged 1
+        lease queue=topics/t/groups/g
+        -> nothing"
+    ));
+}
+
+#[test]
+fn a_dead_letter_whose_group_was_deleted_is_skipped() {
+    check(&format!(
+        "{DEAD_LETTER}
+        delete topics/t/groups/g
+        -> deleted
+        move copy1 queue=failed
+        -> nothing, skipped copy1"
+    ));
+}

@@ -30,6 +30,12 @@ impl Auditor {
             || queue.specs_since(message.last_asked()).any(|spec| message.may_be_out(spec))
     }
 
+    /// Returns the latest possible expiry of a message. Its TTL ends when it is dead-lettered, which no client sees.
+    pub(super) fn latest_expiry(&self, message: &Message) -> Timestamp {
+        let is_open = message.dead_at.is_none() && self.may_have_died(message);
+        if is_open { Timestamp::NEVER } else { message.expires.1 }
+    }
+
     /// Whether a message is in the dead-letter set of a queue for sure.
     fn is_dead_in(&self, id: &MessageId, number: QueueNumber, now: Timestamp) -> bool {
         self.message(id).is_some_and(|message| {
@@ -64,7 +70,7 @@ impl Auditor {
         demand!(self.may_have_died(message), "{id} was brought back with attempts left");
         let held = message.grants.values().any(|grant| grant.is_held(answered.stamp));
         demand!(!held, "{id} was brought back while it was held");
-        let over = message.queue == number && message.expires.1 <= answered.submitted.stamp;
+        let over = message.queue == number && self.latest_expiry(message) <= answered.submitted.stamp;
         demand!(!over, "{id} was brought back after it had expired at {:?}", message.expires.1);
         Ok(())
     }
@@ -88,12 +94,13 @@ impl Auditor {
         let range = (answered.submitted.stamp.plus(RETENTION_MIN), answered.stamp.plus(RETENTION_MIN));
         for &id in revived {
             self.check_dead_letter(id, number, answered)?;
+            let latest = self.message(&id).map_or(Timestamp::NEVER, |message| self.latest_expiry(message));
             let unseen = self.unseen_of(None, id).unwrap_or_default();
             let Some(message) = self.by_id.get(&id).and_then(|token| self.messages.get_mut(token)) else {
                 continue;
             };
             message.expires = if message.queue == number {
-                (message.expires.0.max(range.0), message.expires.1.max(range.1))
+                (message.expires.0.max(range.0), latest.max(range.1))
             } else {
                 message.moved = true;
                 (range.0, Timestamp::NEVER)

@@ -99,6 +99,9 @@ impl Auditor {
             (Some(pinned), Some(log)) => **pinned == *log || unpinned && log == topic,
             (None, Some(log)) => log == topic || names::topic_of(log) == Some(topic),
         };
+        // A reservation can be taken from any partition.
+        let own = self.delivery(self.reader_named(&lease.queue), &known.id).filter(|_| !lease.reading.look);
+        let reads = reads || own.is_some_and(|own| self.is_surely_reserved(own, answered));
         reads && known.life == Life::Alive && known.expires.0 > answered.stamp
     }
 

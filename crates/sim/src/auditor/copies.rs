@@ -8,7 +8,7 @@ use millpond_core::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
 use millpond_core::row::{DeliveryRow, DeliveryState, MessageContent};
 use millpond_core::spec::AtLimit;
 use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_core::{ChangeSet, Command, DeliveryChange};
 use millpond_store::MemoryDump;
 
 use crate::auditor::doubt::{Doubt, Stored};
@@ -36,12 +36,23 @@ impl Auditor {
     /// Names a message that is granted or stored: a copy has a name of its own.
     #[must_use]
     pub fn token_named(&self, sequence: Sequence, content: &MessageContent) -> Token {
-        if self.copies.contains_key(&sequence)
+        if self.is_copy(sequence) { COPIES | sequence.0 } else { token_of(content) }
+    }
+
+    fn is_copy(&self, sequence: Sequence) -> bool {
+        self.copies.contains_key(&sequence)
             || self.copies_told.iter().any(|(_, row, _)| row.sequence == sequence)
-        {
-            COPIES | sequence.0
-        } else {
-            token_of(content)
+    }
+
+    /// Removes copies from a redrive without a destination. In this model every message of a topic is for all its groups,
+    /// so redrives to a group have a simulation of their own.
+    pub fn keep_copies_from_groups(&self, command: &mut Command) {
+        match command {
+            Command::Once(once) => self.keep_copies_from_groups(&mut once.command),
+            Command::MoveMessages(moves) if moves.to.is_none() => {
+                moves.messages.retain(|id| !self.is_copy(id.sequence));
+            }
+            _ => {}
         }
     }
 

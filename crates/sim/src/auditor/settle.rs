@@ -147,7 +147,8 @@ impl Auditor {
         demand!(!alive || self.may_be_in(message, number), "{id} was removed from {}", wanted.queue);
         let held = message.grants.values().any(|grant| grant.is_held(answered.stamp));
         demand!(!held, "{id} was removed while it was held");
-        let over = alive && message.queue == number && message.expires.1 <= answered.submitted.stamp;
+        let over =
+            alive && message.queue == number && self.latest_expiry(message) <= answered.submitted.stamp;
         demand!(!over, "{id} was removed after it had expired at {:?}", message.expires.1);
         let unseen = self.unseen_of(None, id).unwrap_or_default();
         if let Some(message) = self.by_id.get(&id).and_then(|token| self.messages.get_mut(token)) {

@@ -1,6 +1,9 @@
 //! The model against what is stored: at rest, and after every failure, when it also learns what became of the commands
 //! that were lost.
 
+use std::borrow::Cow;
+
+use millpond_core::limits::RETENTION_MIN;
 use millpond_core::remembered::Remembered;
 use millpond_core::row::{DeliveryRow, DeliveryState};
 use millpond_core::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
@@ -136,7 +139,7 @@ impl Auditor {
             return Ok(());
         }
         demand!(
-            message.moved || place != message.queue || within(row.expires_at, message.expires),
+            place != message.queue || expires_as_it_should(message, row, &specs),
             "{id} is to expire at {:?}, stored is {:?}",
             message.expires,
             row.expires_at
@@ -330,4 +333,17 @@ impl Auditor {
             }
         }
     }
+}
+
+/// Returns whether a row has the expected expiry. A new dead letter gets its queue's retention, whatever its TTL was.
+fn expires_as_it_should(message: &Message, row: &DeliveryRow, specs: &[Cow<'_, QueueSpec>]) -> bool {
+    if row.state != DeliveryState::Dead || message.dead_at == Some(row.due_at) {
+        return message.moved || within(row.expires_at, message.expires);
+    }
+    specs.iter().any(|spec| {
+        let by_retention = spec.retention.map_or(Timestamp::NEVER, |age| row.sent_at.plus(age));
+        let least = by_retention.max(row.due_at.plus(RETENTION_MIN));
+        let range = (message.expires.0.max(least), message.expires.1.max(least));
+        if message.moved { row.expires_at >= least } else { within(row.expires_at, range) }
+    })
 }

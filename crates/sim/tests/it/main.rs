@@ -10,4 +10,5 @@ mod planted;
 mod pools;
 #[cfg(feature = "power-cut")]
 mod power_cuts;
+mod redrive;
 mod seeds;
