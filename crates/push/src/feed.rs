@@ -13,10 +13,12 @@ use crate::circuit::Circuit;
 use crate::lane;
 use crate::pusher::{Pushed, Shared};
 use crate::record::{Record, Records, Statistics};
+use crate::slots::Owner;
 
 pub(crate) struct Feed {
     pub(crate) environment: Arc<Pushed>,
     pub(crate) standing: Arc<Standing>,
+    pub(crate) owner: Owner,
     view: TriggerView,
     lanes: Mutex<HashMap<Box<str>, JoinHandle<()>>>,
     stopped: watch::Sender<bool>,
@@ -68,7 +70,15 @@ impl Standing {
 impl Feed {
     pub(crate) fn new(environment: Arc<Pushed>, view: &TriggerView, standing: Arc<Standing>) -> Self {
         let view = TriggerView { trouble: None, ..view.clone() };
-        Self { environment, standing, view, lanes: Mutex::default(), stopped: watch::Sender::new(false) }
+        let owner = Owner { environment: environment.name().into(), trigger: view.trigger.uid };
+        Self {
+            environment,
+            standing,
+            owner,
+            view,
+            lanes: Mutex::default(),
+            stopped: watch::Sender::new(false),
+        }
     }
 
     pub(crate) fn trigger(&self) -> &TriggerRow {

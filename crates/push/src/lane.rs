@@ -11,20 +11,21 @@ use millpond_core::spec::QueueSpec;
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome};
 use millpond_engine::{Answer, EngineError};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::circuit::Admission;
 use crate::delivery::{self, Delivery};
 use crate::feed::Feed;
 use crate::patience::Patience;
 use crate::pusher::Shared;
+use crate::slots::Slot;
 
 /// Most messages of one lease call.
 const MESSAGES_PER_LEASE: usize = 32;
 
 /// Room for one push under way.
 pub(crate) struct Room {
-    _of_all: OwnedSemaphorePermit,
+    _of_all: Slot,
     _of_trigger: OwnedSemaphorePermit,
 }
 
@@ -113,12 +114,11 @@ async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
             }
         };
         // Nobody holds room while it waits for a message: somebody else may have one.
-        for calls in [&feed.standing.calls, &shared.calls] {
-            drop(calls.acquire().await);
-        }
-        let free = feed.standing.calls.available_permits().min(shared.calls.available_permits());
+        drop(feed.standing.calls.acquire().await);
+        let free =
+            shared.slots.available(&feed.owner, most).await.min(feed.standing.calls.available_permits());
         if free > 0 {
-            return most.min(free);
+            return free;
         }
     }
 }
@@ -155,8 +155,8 @@ fn hand_on(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answ
 }
 
 fn take_room(shared: &Shared, feed: &Feed) -> Option<Room> {
-    let take = |calls: &Arc<Semaphore>| Arc::clone(calls).try_acquire_owned().ok();
-    Some(Room { _of_trigger: take(&feed.standing.calls)?, _of_all: take(&shared.calls)? })
+    let of_trigger = Arc::clone(&feed.standing.calls).try_acquire_owned().ok()?;
+    Some(Room { _of_trigger: of_trigger, _of_all: shared.slots.take(&feed.owner)? })
 }
 
 /// Until the engine's clock shows a time.

@@ -29,6 +29,7 @@ mod pusher;
 pub mod record;
 mod secrets;
 pub mod signature;
+mod slots;
 pub mod target;
 pub mod token;
 

@@ -15,7 +15,7 @@ use millpond_core::command::{Listed, SetSecret};
 use millpond_core::id::Uid;
 use millpond_core::{Command, Outcome};
 use millpond_engine::{Engine, EngineError, PushNotice};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 use crate::call::{CallSettings, Caller};
 use crate::feed::{Feed, Standing};
@@ -23,6 +23,7 @@ use crate::patience::Patience;
 use crate::record::Statistics;
 use crate::secrets::Secrets;
 use crate::signature::Secret;
+use crate::slots::Slots;
 use crate::target::AllowList;
 use crate::token::{Claims, TokenError};
 
@@ -57,8 +58,7 @@ pub struct Pusher {
 pub(crate) struct Shared {
     pub(crate) engine: Engine,
     pub(crate) caller: Caller,
-    /// Room for pushes under way.
-    pub(crate) calls: Arc<Semaphore>,
+    pub(crate) slots: Arc<Slots>,
     settings: PushSettings,
     environments: Mutex<HashMap<Box<str>, Arc<Pushed>>>,
     stopped: watch::Sender<bool>,
@@ -91,12 +91,12 @@ impl Pusher {
     /// Begins to push, on the runtime that this is called in.
     #[must_use]
     pub fn start(engine: Engine, settings: PushSettings) -> Self {
-        let calls = settings.calls.unwrap_or(CALLS).clamp(1, Semaphore::MAX_PERMITS);
+        let slots = Arc::new(Slots::new(settings.calls.unwrap_or(CALLS).max(1)));
         let notices = engine.watch_pushes();
         let shared = Arc::new(Shared {
             engine,
             caller: Caller::new(settings.call.clone()),
-            calls: Arc::new(Semaphore::new(calls)),
+            slots,
             settings,
             environments: Mutex::default(),
             stopped: watch::Sender::new(false),
@@ -160,9 +160,7 @@ impl Pusher {
                 feed.stop().await;
             }
         }
-        let all = self.shared.settings.calls.unwrap_or(CALLS).clamp(1, Semaphore::MAX_PERMITS);
-        let all = u32::try_from(all).unwrap_or(u32::MAX);
-        if tokio::time::timeout(patience, self.shared.calls.acquire_many(all)).await.is_err() {
+        if tokio::time::timeout(patience, self.shared.slots.idle()).await.is_err() {
             tracing::warn!(
                 "pushes still in flight {patience:?} after shutdown began; their leases will expire"
             );

@@ -144,10 +144,13 @@ impl World {
     }
 
     async fn send(&self, queue: &str, data: &str) -> MessageId {
+        self.send_as(queue, "text/plain", data).await
+    }
+
+    async fn send_as(&self, queue: &str, content_type: &str, data: &str) -> MessageId {
+        let attributes = r#""specversion":"1.0","id":"1","source":"/s","type":"t""#;
         let content = MessageContent {
-            attributes:
-                r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","datacontenttype":"text/plain"}"#
-                    .into(),
+            attributes: format!(r#"{{{attributes},"datacontenttype":"{content_type}"}}"#).into(),
             data_kind: if data.is_empty() { DataKind::None } else { DataKind::Text },
             data: data.as_bytes().into(),
         };
@@ -416,4 +419,37 @@ async fn no_more_are_in_flight_than_the_trigger_allows() {
     assert!(world.settle(lease_of(&one), SettleAction::Ack).await);
     let _three = world.pushed().await;
     one.reply(OK);
+}
+
+#[tokio::test]
+async fn a_content_type_that_is_no_header_value_is_pushed_as_bytes() {
+    let mut world = World::new().await;
+    world.make("topics/t").await;
+    world.put(None, "t", spec()).await;
+    world.send_as("topics/t", "text/é", "hello").await;
+    let push = world.pushed().await;
+    assert_eq!((push.header("content-type"), push.body()), (Some("application/octet-stream"), "hello"));
+}
+
+#[tokio::test]
+async fn a_stuck_trigger_leaves_slots_for_another() {
+    const SLOTS: usize = 16;
+    let mut world = World::new().await;
+    world.pusher.stop(Duration::ZERO).await;
+    let settings = PushSettings { calls: Some(SLOTS), ..PushSettings::default() };
+    world.pusher = Pusher::start(world.engine.clone(), settings);
+    for name in ["topics/t", "topics/other"] {
+        world.make(name).await;
+    }
+    for _ in 0..2 * SLOTS {
+        world.send("topics/t", "slow").await;
+    }
+    world.put(None, "t", spec()).await;
+    let _stuck = world.pushed().await;
+    let _slow_target = std::mem::replace(&mut world.target, Target::bind().await);
+    // Its leases outlast the test, so no slot is released.
+    world.put(Some("d"), "other", spec()).await;
+    world.send("topics/other", "quick").await;
+    let push = eventually_async("a push", async || world.target.pushes.try_recv().ok()).await;
+    assert_eq!(push.body(), "quick");
 }
