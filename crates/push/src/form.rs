@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
-use millpond_api::vercel::handle::{ReceiptHandle, group_tag};
+use millpond_api::vercel::handle::{ReceiptHandle, push_tag};
 use millpond_api::vercel::{self, EVENT_TYPE};
 use millpond_api::{DataKind, Event, time};
 use millpond_core::outcome::Grant;
@@ -166,7 +166,7 @@ fn put_inline(headers: &mut HeaderMap, push: &Push<'_>, event: &Event) -> Result
     let grant = push.grant;
     let handle = ReceiptHandle {
         message_id: grant.message.to_string(),
-        group_tag: group_tag(push.group),
+        group_tag: push_tag(push.group),
         delivery: grant.delivery.0,
         generation: grant.generation.0,
     };

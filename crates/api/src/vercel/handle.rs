@@ -20,7 +20,7 @@ const LEASE_BYTES: usize = 4 + 6 + 8;
 pub struct ReceiptHandle {
     /// The message's id.
     pub message_id: String,
-    /// Of the group that it was leased to: [`group_tag`].
+    /// Of the group that it was leased to: [`group_tag`] or [`push_tag`].
     pub group_tag: u32,
     /// The delivery. Below 2^48.
     pub delivery: u64,
@@ -59,6 +59,12 @@ impl ReceiptHandle {
 /// known.
 pub fn group_tag(group: &str) -> u32 {
     group.bytes().fold(0x811c_9dc5, |tag: u32, byte| (tag ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+}
+
+/// Returns the group's tag for a handle that is valid from any deployment. A push can reach an app whose deployment is
+/// not that of the message, or is not registered at all.
+pub fn push_tag(group: &str) -> u32 {
+    !group_tag(group)
 }
 
 /// The id of a message that was not stored because its key was known: it names the one that was, and is the only one with

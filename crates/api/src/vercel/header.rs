@@ -12,9 +12,11 @@ use crate::limits::{
 use crate::send::SendOptions;
 use crate::time;
 
+const CONCURRENCY_KEY: &str = "Vqs-Experimental-Concurrency-Key";
 const CURSOR_FALLBACK: &str = "Vqs-Cursor-Fallback";
 const DELAY: &str = "Vqs-Delay-Seconds";
 const DEPLOYMENT: &str = "Vqs-Deployment-Id";
+const HANDOFF: &str = "Vqs-Experimental-Handoff";
 const IDEMPOTENCY_KEY: &str = "Vqs-Idempotency-Key";
 const MAX_CONCURRENCY: &str = "Vqs-Max-Concurrency";
 const MAX_MESSAGES: &str = "Vqs-Max-Messages";
@@ -33,6 +35,11 @@ pub struct SendHeaders<'h> {
 impl<'h> SendHeaders<'h> {
     /// Reads the headers of a send, or of a part of a batch.
     pub fn read(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Self, InputError> {
+        if let Some(key) = header("vqs-experimental-concurrency-key") {
+            let expected =
+                "no such header: concurrency keys are not supported; limit the group's concurrency instead";
+            return Err(Fault::new(expected).at(CONCURRENCY_KEY, &String::from_utf8_lossy(key)));
+        }
         let retention = VERCEL_RETENTION_MIN.as_secs()..=VERCEL_RETENTION_MAX.as_secs();
         let retention = number(&header, RETENTION, retention)?.unwrap_or(VERCEL_RETENTION_DEFAULT.as_secs());
         let delay = number(&header, DELAY, 0..=VERCEL_DELAY_MAX.as_secs())?;
@@ -129,6 +136,11 @@ pub fn deployment<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Optio
     let text = std::str::from_utf8(value).unwrap_or_default();
     check_name(DEPLOYMENT, text)?;
     Ok(Some(text))
+}
+
+/// Returns whether a change of visibility is a handoff, which does not count as a failed attempt.
+pub fn is_handoff<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<bool, InputError> {
+    Ok(number(header, HANDOFF, 0..=1)? == Some(1))
 }
 
 /// When the client asked, by its own clock, in Unix milliseconds. What is no time says nothing.
@@ -265,6 +277,16 @@ mod tests {
         }
         let error = read(&[("vqs-retention-seconds", "59")]).expect_err("too short");
         assert_eq!(error.detail, "Vqs-Retention-Seconds is 59, expected an integer from 60 to 604800");
+    }
+
+    #[test]
+    fn concurrency_keys_are_refused_and_a_handoff_is_a_flag() {
+        let error =
+            SendHeaders::read(with(&[("vqs-experimental-concurrency-key", "a")])).expect_err("unsupported");
+        assert_eq!(error.field.as_deref(), Some(CONCURRENCY_KEY));
+        let handoff = |value| is_handoff(with(&[("vqs-experimental-handoff", value)])).ok();
+        assert_eq!(["1", "0", "yes"].map(handoff), [Some(true), Some(false), None]);
+        assert_eq!(is_handoff(with(&[])), Ok(false));
     }
 
     #[test]

@@ -16,6 +16,12 @@ fn handlers_of_the_client_for_node_are_pushed_to() {
 }
 
 #[test]
+fn both_node_client_versions_settle_pushes_and_receive_redrives() {
+    let text = node_tests(&["versions.test.mjs"]);
+    assert!(passed(&text) >= 14, "every test ran: {text}");
+}
+
+#[test]
 fn deployments_of_the_client_for_node_get_what_is_theirs() {
     let text = node_tests(&["deployments.test.mjs"]);
     assert!(passed(&text) >= 9, "every test ran: {text}");

@@ -59,7 +59,7 @@ fn a_push_inline_has_the_lease_and_the_data() {
         rendered(&content(SENT, row::DataKind::Text, b"hello"), Mode::Inline).expect("it can be written");
     let handle = ReceiptHandle {
         message_id: MESSAGE.to_owned(),
-        group_tag: group_tag("app_Sroute_Dts"),
+        group_tag: push_tag("app_Sroute_Dts"),
         delivery: 7,
         generation: 1 << 20,
     };

@@ -14,7 +14,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use millpond_api::vercel::answer::{Delivered, LINE_END, LINES, PayloadEncoder, push_line_head};
-use millpond_api::vercel::handle::{ReceiptHandle, group_tag};
+use millpond_api::vercel::handle::ReceiptHandle;
 use millpond_api::vercel::header::AnswerForm;
 use millpond_api::vercel::multipart::{self, PART_END};
 use millpond_core::outcome::Grant;
@@ -66,10 +66,10 @@ impl Writer {
         self.text.is_empty() && self.pieces.is_empty()
     }
 
-    /// Adds a message that was granted to this group; its data is in `content`, or comes as a stream.
+    /// Adds a message that was granted to the group with this tag; its data is in `content`, or comes as a stream.
     pub(super) fn push(
         &mut self,
-        group: &str,
+        group_tag: u32,
         grant: &Grant,
         content: &MessageContent,
         stream: Option<DataStream>,
@@ -77,7 +77,7 @@ impl Writer {
         let message_id = grant.message.to_string();
         let handle = ReceiptHandle {
             message_id: message_id.clone(),
-            group_tag: group_tag(group),
+            group_tag,
             delivery: grant.delivery.0,
             generation: grant.generation.0,
         };

@@ -1,4 +1,4 @@
-//! Acknowledges, extends, shortens and releases leases.
+//! Acknowledges, extends, shortens, releases and hands off leases.
 //!
 //! A `PATCH` body is validated before the lease is looked up, so an invalid body hides a stale lease.
 
@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
 use millpond_api::limits::VERCEL_VISIBILITY_BODY_BYTES_MAX;
 use millpond_api::vercel::answer::{self, Detail};
-use millpond_api::vercel::handle::{ReceiptHandle, group_tag};
+use millpond_api::vercel::handle::{ReceiptHandle, group_tag, push_tag};
 use millpond_api::vercel::{header, visibility};
 use millpond_api::{ErrorCode, time};
 use millpond_core::command::{Holder, LeaseRef, MessageRef, Require, Settle, SettleAction, Settlement};
@@ -23,6 +23,10 @@ use super::{Call, Refusal};
 use crate::app::App;
 use crate::handlers::unexpected;
 
+const HANDOFF: HeaderName = HeaderName::from_static("vqs-experimental-handoff");
+/// After this many leases of a message, a handoff spends an attempt, so that a handler cannot loop for ever.
+const HANDOFFS_MAX: u64 = 1_000;
+
 pub(crate) async fn acknowledge(app: &App, call: &Call<'_>, _: Body) -> Result<Response, Refusal> {
     settle(app, call, &handle_of(call)?, SettleAction::Ack).await?;
     let mut response = Response::new(Body::empty());
@@ -33,16 +37,33 @@ pub(crate) async fn acknowledge(app: &App, call: &Call<'_>, _: Body) -> Result<R
 /// Renewal, retry after a while and release in one.
 pub(crate) async fn change(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
     let handle = handle_of(call)?;
-    let body = app.bodies.read(body, VERCEL_VISIBILITY_BODY_BYTES_MAX).await?;
+    let body = app.bodies.read_json(body, VERCEL_VISIBILITY_BODY_BYTES_MAX).await?;
     let timeout = visibility::parse(&body)?;
-    let action = match timeout {
-        Duration::ZERO => SettleAction::Nack(Some(timeout)),
-        _ => SettleAction::Extend(Some(timeout)),
-    };
-    settle(app, call, &handle, action).await?;
+    let is_handoff = header::is_handoff(|name| call.header(name))?;
+    let may_hand_off = is_handoff && LeaseGeneration(handle.generation).earlier_leases() < HANDOFFS_MAX;
+    let handoff = match timeout {
+        Duration::ZERO if may_hand_off => hand_off(app, call, &handle).await.map(|()| "accepted"),
+        Duration::ZERO => {
+            settle(app, call, &handle, SettleAction::Nack(Some(timeout))).await.map(|_| "limit_reached")
+        }
+        _ => settle(app, call, &handle, SettleAction::Extend(Some(timeout))).await.map(|_| "not_immediate"),
+    }?;
     let mut response = Response::new(Body::from(answer::CHANGED));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer::JSON));
+    if is_handoff {
+        response.headers_mut().insert(HANDOFF, HeaderValue::from_static(handoff));
+    }
     Ok(response)
+}
+
+/// Revokes the lease, so that it does not count as a delivery. Reserving it first checks that it is held, and makes an
+/// extended lease revocable. After a crash between the two steps, it expires like any other lease.
+async fn hand_off(app: &App, call: &Call<'_>, handle: &ReceiptHandle) -> Result<(), Refusal> {
+    let lease = settle(app, call, handle, SettleAction::Reserve).await?;
+    match app.ask(&call.environment, Command::Undo(vec![lease])).await?.outcome {
+        Outcome::Undone(_) => Ok(()),
+        other => Err(unexpected(&other).into()),
+    }
 }
 
 fn handle_of(call: &Call<'_>) -> Result<ReceiptHandle, Refusal> {
@@ -54,25 +75,27 @@ async fn settle(
     call: &Call<'_>,
     handle: &ReceiptHandle,
     action: SettleAction,
-) -> Result<(), Refusal> {
+) -> Result<LeaseRef, Refusal> {
     let message: MessageId = handle.message_id.parse().map_err(|_| Refusal::not_found())?;
-    if handle.group_tag != group_tag(&call.names.group) {
+    let is_of_push = handle.group_tag == push_tag(&call.names.group);
+    if !is_of_push && handle.group_tag != group_tag(&call.names.group) {
         return Err(of_another_group(app, call, message).await?);
     }
-    let delivery = Sequence(handle.delivery);
+    let (delivery, generation) = (Sequence(handle.delivery), LeaseGeneration(handle.generation));
+    let lease = LeaseRef { delivery, message, generation };
     let settlement = Settlement {
         queue: call.group(),
-        lease: LeaseRef { delivery, message, generation: LeaseGeneration(handle.generation) },
+        lease,
         action,
         holder: Holder {
             asked_at: header::client_time(|name| call.header(name)).map(Timestamp::from_millis),
-            partition: call.deployment.map(Into::into),
+            partition: call.deployment.filter(|_| !is_of_push).map(Into::into),
         },
     };
     let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
     match app.ask(&call.environment, Command::Settle(settle)).await?.outcome {
         Outcome::Settled { stale, .. } => {
-            stale.first().map_or(Ok(()), |stale| no_longer_held(stale.why, action))
+            stale.first().map_or(Ok(()), |stale| no_longer_held(stale.why, action)).map(|()| lease)
         }
         Outcome::Rejected(Rejection::BeyondExpiry { expires_at, requested }) => {
             Err(beyond_expiry(expires_at, requested))

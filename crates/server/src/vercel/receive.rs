@@ -11,7 +11,7 @@ use axum::response::Response;
 use millpond_api::ErrorCode;
 use millpond_api::limits::VERCEL_RECEIVE_BYTES_MAX;
 use millpond_api::vercel::answer::{self, Detail};
-use millpond_api::vercel::handle::original_of;
+use millpond_api::vercel::handle::{group_tag, original_of, push_tag};
 use millpond_api::vercel::header::{CursorFallback, ReceiveOptions};
 use millpond_core::command::{Lease, LeaseMessage, MessageRef, OpenData, Reading, Start, WaiterId};
 use millpond_core::id::MessageId;
@@ -49,7 +49,7 @@ pub(crate) async fn receive(app: &App, call: &Call<'_>, _: Body) -> Result<Respo
     let answer = app.ask_making(&call.environment, &call.makes_group(start), command).await?;
     match answer.outcome {
         Outcome::Rejected(rejection) => Err(rejection.into()),
-        _ => respond(app, call, &options, answer).await,
+        _ => respond(app, call, &options, group_tag(&call.names.group), answer).await,
     }
 }
 
@@ -85,7 +85,8 @@ pub(crate) async fn receive_by_id(app: &App, call: &Call<'_>, _: Body) -> Result
     }
     match answer.outcome {
         Outcome::Rejected(rejection) => Err(not_by_id(rejection, app.engine.now())),
-        _ => respond(app, call, &options, answer).await,
+        // This is how the handler of a header-only push gets its handle.
+        _ => respond(app, call, &options, push_tag(&call.names.group), answer).await,
     }
 }
 
@@ -130,6 +131,7 @@ async fn respond(
     app: &App,
     call: &Call<'_>,
     options: &ReceiveOptions,
+    tag: u32,
     mut answer: Answer,
 ) -> Result<Response, Refusal> {
     // Nothing of what is only looked at has to be taken back.
@@ -150,8 +152,8 @@ async fn respond(
     // Everything is opened before anything is answered.
     for (grant, content) in grants.iter().zip(contents) {
         match open(app, call, grant, &content).await? {
-            Opened::Whole => writer.push(&call.names.group, grant, &content, None)?,
-            Opened::Stream(stream) => writer.push(&call.names.group, grant, &content, Some(stream))?,
+            Opened::Whole => writer.push(tag, grant, &content, None)?,
+            Opened::Stream(stream) => writer.push(tag, grant, &content, Some(stream))?,
             Opened::Gone => {}
         }
     }
