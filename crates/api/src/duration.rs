@@ -1,4 +1,4 @@
-//! Durations as ProtoJSON writes them: `"30s"`, `"1.5s"`.
+//! Durations. Requests may use the units of the command line (`"5m"`); responses use ProtoJSON's seconds.
 //!
 //! Whole milliseconds only: times are stored in milliseconds, so what is accepted is kept exactly. Anything
 //! finer, negative or beyond ProtoJSON's own range is refused, never rounded.
@@ -11,24 +11,46 @@ use crate::input_error::Fault;
 /// The longest duration that ProtoJSON allows: 10,000 years.
 pub const DURATION_MAX: Duration = Duration::from_secs(315_576_000_000);
 
-/// Reads `"30s"` or `"1.5s"`: digits, up to three decimals, `s`.
+/// The syntax that [`parse`] accepts, as a regular expression.
+pub(crate) const PATTERN: &str = "^(0|(([0-9]+(\\.[0-9]+)?|\\.[0-9]+) *(nanos|nsec|ns|usec|us|µs|millis|msec|ms|\
+    seconds?|secs?|s|minutes?|mins?|m|hours?|hrs?|h|days?|d|weeks?|wks?|w|months?|M|years?|yrs?|y) *)+)$";
+
+/// The expectation in errors about the syntax.
+pub(crate) const EXPECTED: &str = r#"a duration like "30s", "1.5s", "5m" or "1h 30m""#;
+
+/// Parses one or more numbers with units, such as `30s`, `1.5s` or `1h 30m`, or a bare `0`.
 pub fn parse(text: &str) -> Result<Duration, Fault> {
-    let shape = || Fault::new("a duration in seconds like 30s or 1.5s with at most three decimals");
-    let number = text.strip_suffix('s').ok_or_else(shape)?;
-    let (seconds, decimals) = match number.split_once('.') {
-        Some((_, "")) => return Err(shape()),
-        Some(parts) => parts,
-        None => (number, ""),
-    };
-    let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
-    if seconds.is_empty() || decimals.len() > 3 || !digits(seconds) || !digits(decimals) {
-        return Err(shape());
+    if text == "0" {
+        return Ok(Duration::ZERO);
     }
-    let beyond = || Fault::beyond(render(DURATION_MAX), format!("a duration up to {}", render(DURATION_MAX)));
-    let seconds: u64 = seconds.parse().map_err(|_| beyond())?;
-    let milliseconds: u64 = format!("{decimals:0<3}").parse().map_err(|_| shape())?;
-    let whole = Duration::from_secs(seconds).checked_add(Duration::from_millis(milliseconds));
-    whole.filter(|duration| *duration <= DURATION_MAX).ok_or_else(beyond)
+    let (mut total, mut rest) = first_term(text).ok_or_else(|| Fault::new(EXPECTED))?;
+    while !rest.is_empty() {
+        let (term, later) = first_term(rest).ok_or_else(|| Fault::new(EXPECTED))?;
+        (total, rest) = (total.saturating_add(term), later);
+    }
+    if total > DURATION_MAX {
+        return Err(Fault::beyond(
+            render(DURATION_MAX),
+            format!("a duration up to {}", render(DURATION_MAX)),
+        ));
+    }
+    if !total.subsec_nanos().is_multiple_of(1_000_000) {
+        return Err(Fault::new("a duration in whole milliseconds"));
+    }
+    Ok(total)
+}
+
+/// Parses the first number and its unit, and returns the remaining text. Terms are split here because
+/// humantime ignores spaces inside a number, and would read `1 30s` as 130 seconds.
+fn first_term(text: &str) -> Option<(Duration, &str)> {
+    let (number, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
+    let rest = rest.trim_start_matches(' ');
+    let (unit, rest) = rest.split_at(rest.find(|c: char| !c.is_alphabetic()).unwrap_or(rest.len()));
+    if number.is_empty() || unit.is_empty() {
+        return None;
+    }
+    let term = humantime::parse_duration(&format!("0{number}{unit}")).ok()?;
+    Some((term, rest.trim_start_matches(' ')))
 }
 
 /// Reads a duration that must lie in a range, both ends included.
@@ -66,9 +88,28 @@ mod tests {
     }
 
     #[test]
+    fn the_units_of_the_command_line_are_accepted() {
+        for (text, milliseconds) in [
+            ("0", 0),
+            ("30ms", 30),
+            (".5s", 500),
+            ("30 s", 30_000),
+            ("5m", 300_000),
+            ("1.5h", 5_400_000),
+            ("1h 30m", 5_400_000),
+            ("1h30min", 5_400_000),
+            ("2 days", 172_800_000),
+            ("1w", 604_800_000),
+        ] {
+            assert_eq!(parse(text), Ok(Duration::from_millis(milliseconds)), "{text}");
+        }
+    }
+
+    #[test]
     fn other_notations_are_refused() {
         let bad = [
-            "", "s", "30", "30S", "30 s", " 30s", "-1s", "+1s", "1.s", ".5s", "1.5.5s", "1e3s", "30ms", "٣s",
+            "", "s", "30", "30S", "1 30s", " 30s", "-1s", "+1s", "1.s", "1.5.5s", "1e3s", "1h 30", "PT5M",
+            "٣s",
         ];
         for text in bad {
             assert!(parse(text).is_err(), "{text}");
@@ -76,8 +117,10 @@ mod tests {
     }
 
     #[test]
-    fn four_decimals_and_overflow_are_refused() {
-        assert!(parse("1.0000s").is_err());
+    fn fractions_of_a_millisecond_and_overflow_are_refused() {
+        assert!(parse("1.0001s").is_err());
+        assert!(parse("1500us").is_err());
+        assert!(parse("18446744073709551615s 1000ms").is_err());
         assert!(parse("315576000000.001s").is_err());
         assert!(parse("18446744073709551616s").is_err());
         assert!(parse("18446744073709551615.999s").is_err());

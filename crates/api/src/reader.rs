@@ -224,7 +224,7 @@ impl<'p, 'a> Node<'p, 'a> {
     }
 
     pub(crate) fn duration(&self, range: RangeInclusive<Duration>) -> Result<Duration, InputError> {
-        let text = self.string()?;
+        let text = self.expect(self.string().ok(), duration::EXPECTED)?;
         duration::parse_within(&text, range).map_err(|fault| self.refuse(fault))
     }
 

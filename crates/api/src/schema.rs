@@ -62,8 +62,8 @@ pub fn duration_in(range: RangeInclusive<Duration>) -> Value {
     let [least, most] = [range.start(), range.end()].map(|bound| duration::render(*bound));
     json!({
         "type": "string",
-        "pattern": "^[0-9]+(\\.[0-9]{1,3})?s$",
-        "description": format!("Seconds with up to three decimals: {least} to {most}."),
+        "pattern": duration::PATTERN,
+        "description": format!("A duration such as `30s` or `5m`, in whole milliseconds: {least} to {most}."),
         "examples": [least],
     })
 }

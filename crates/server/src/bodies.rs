@@ -14,9 +14,9 @@ use millpond_api::ErrorCode;
 
 use crate::access::{CALLER, Caller, Kind};
 use crate::error::ApiError;
-use crate::extract;
 use crate::metrics::HttpMetrics;
 use crate::request::Phases;
+use crate::{extract, text};
 
 /// The total size of the bodies that are being read at once.
 pub const BODIES_BYTES_MAX: usize = 64 << 20;
@@ -61,6 +61,20 @@ impl Bodies {
         })?;
         self.came(read.len());
         Ok(read)
+    }
+
+    /// Reads a JSON body of at most `limit` bytes, and returns it in UTF-8 without a byte order mark.
+    pub(crate) async fn read_json(&self, body: Body, limit: usize) -> Result<Bytes, ApiError> {
+        let bytes = self.read(body, limit).await?;
+        if !text::has_mark(&bytes) {
+            return Ok(bytes);
+        }
+        let text = text::read(&bytes[..])
+            .map_err(|error| ApiError::new(ErrorCode::MalformedJson, format!("body is {error}")))?;
+        if text.len() > limit {
+            return Err(ApiError::too_large("body", format_args!("{} bytes in utf-8", text.len()), limit));
+        }
+        Ok(text.into())
     }
 
     /// Counts bytes of a body in the metrics.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{
+    ACCEPT_ENCODING, ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
+};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -19,13 +21,14 @@ use tracing::Instrument as _;
 
 use crate::access::{Audit, CALLER, Permission};
 use crate::app::App;
+use crate::content_coding::{self, Coding};
 use crate::error::ApiError;
 use crate::extract::{ResourcePath, Target};
 use crate::operations::{Handler, Operation};
 use crate::request::{Observed, PHASES, Phases, REQUEST_ID};
 use crate::router::{Protocol, ROUTER, Routed};
 use crate::vercel::{Call, Refusal, Refused};
-use crate::{guard, sylphx};
+use crate::{guard, preconditions, sylphx};
 
 /// Serves one request.
 pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Response {
@@ -40,8 +43,15 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Resp
     let result = work.as_mut().instrument(span.clone()).await;
     let _inside = span.enter();
     let result = result.map_err(|error| error.with_reset(app.engine.now()));
+    // RFC 9110 allows `Accept-Encoding` in a 415 only if the coding was the cause.
+    let refuses_coding = result.as_ref().is_err_and(|error| error.code() == ErrorCode::UnsupportedMediaType)
+        && Coding::of(&parts.headers).is_err();
     let held = result.and_then(|response| app.answers.hold(response, parts.extensions.get()));
-    finish(&mut observed, protocol, held.into_response(), work.take_value())
+    let mut response = finish(&mut observed, protocol, held.into_response(), work.take_value());
+    if refuses_coding {
+        response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static(content_coding::ACCEPTED));
+    }
+    response
 }
 
 /// Runs the checks that apply to every operation, then its handler. Only the handler reads the body.
@@ -55,7 +65,7 @@ async fn dispatch(
     let is_public =
         routed.operation.as_ref().is_ok_and(|operation| operation.permission == Permission::Public);
     let checks_host = !app.access.is_enforced() || app.hosts.is_restricted() && !is_public;
-    guard::check(checks_host.then_some(&app.hosts), &parts.uri, &parts.headers)?;
+    guard::check(checks_host.then_some(&app.hosts), parts)?;
     let caller =
         if is_public { app.access.anonymous() } else { app.access.authenticate(app, &parts.headers).await? };
     let operation = routed.operation?;
@@ -93,6 +103,8 @@ async fn run(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
+    preconditions::check(operation, &parts.headers)?;
+    let body = content_coding::decode(&parts.headers, body)?;
     match operation.handler {
         Handler::Plain(handler) => handler(app, &target, parts, body).await,
         Handler::Resource(kind, handler) => handler(app, &ResourcePath::new(kind, target), parts, body).await,

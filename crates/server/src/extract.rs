@@ -133,6 +133,10 @@ impl<'a> ResourcePath<'a> {
     }
 }
 
+/// Parameters that guard a request. An empty one is usually an unset shell variable, and treating it as omitted
+/// would run the request unguarded.
+const NEVER_EMPTY: [&str; 3] = ["etag", "lease_generation", "validate_only"];
+
 /// Query parameters, each known and given once.
 pub(crate) struct Query<'a> {
     pairs: Vec<(Cow<'a, str>, Cow<'a, str>)>,
@@ -150,6 +154,10 @@ impl<'a> Query<'a> {
             }
             if pairs.iter().any(|(other, _)| *other == name) {
                 let detail = format!("{name} is given twice, expected once");
+                return Err(ApiError::field(name, value, detail));
+            }
+            if value.is_empty() && NEVER_EMPTY.contains(&name.as_ref()) {
+                let detail = format!("{name} is empty; give it a value or omit the parameter");
                 return Err(ApiError::field(name, value, detail));
             }
             pairs.push((name, value));
@@ -228,7 +236,7 @@ pub(crate) async fn json_body(
         SendForm::Native => Ok(()),
         SendForm::Batch | SendForm::Binary | SendForm::Structured => Err(not_json(headers)),
     })?;
-    app.bodies.read(body, limit).await
+    app.bodies.read_json(body, limit).await
 }
 
 fn not_json(headers: &HeaderMap) -> InputError {

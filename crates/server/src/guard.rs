@@ -4,6 +4,7 @@
 //! - `Host` must be allowed, or a page could resolve its own name to this address and read responses.
 //!   Loopback names may have any port, so that port forwarding works. A page has no key, so a server
 //!   that requires one checks `Host` only if it was given a list, and never for a health check.
+//!   An HTTP/1.0 request may omit it, as load balancers' health checks do. Browsers always send it.
 //! - `Origin`, if present, must match the host.
 //! - `Sec-Fetch-Site` must not be `cross-site`.
 //!
@@ -11,8 +12,9 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use axum::http::Version;
 use axum::http::header::{HOST, ORIGIN};
-use axum::http::{HeaderMap, Uri};
+use axum::http::request::Parts;
 use millpond_api::ErrorCode;
 
 use crate::error::ApiError;
@@ -69,13 +71,15 @@ fn split_port(host: &str) -> Option<(&str, Option<&str>)> {
 }
 
 /// Checks the host and origin. With `hosts` as `None`, any host is allowed.
-pub(crate) fn check(hosts: Option<&AllowedHosts>, uri: &Uri, headers: &HeaderMap) -> Result<(), ApiError> {
+pub(crate) fn check(hosts: Option<&AllowedHosts>, parts: &Parts) -> Result<(), ApiError> {
+    let Parts { uri, headers, version, .. } = parts;
     // A request line with a whole URI names the host there, and that one counts.
     let authority = uri.authority().map(|authority| authority.as_str());
     let mut named = headers.get_all(HOST).iter();
     let header = named.next().and_then(|value| value.to_str().ok());
     let host = authority.or(header).unwrap_or_default();
-    if named.next().is_some() || hosts.is_some_and(|hosts| !hosts.allows(host)) {
+    let is_omitted = *version == Version::HTTP_10 && authority.is_none() && !headers.contains_key(HOST);
+    if named.next().is_some() || hosts.is_some_and(|hosts| !is_omitted && !hosts.allows(host)) {
         let detail = format!("host {host:?} is not allowed; add it with --allow-host");
         return Err(ApiError::new(ErrorCode::HostNotAllowed, detail));
     }
@@ -139,10 +143,9 @@ mod tests {
     fn an_origin_must_be_the_host_that_was_asked() {
         let hosts = AllowedHosts::new(SocketAddr::from(([127, 0, 0, 1], 8400)), Vec::new());
         let check = |name: &'static str, value: &'static str| {
-            let mut headers = HeaderMap::new();
-            headers.insert(HOST, "localhost:8400".parse().expect("a header"));
-            headers.insert(name, value.parse().expect("a header"));
-            check(Some(&hosts), &Uri::from_static("/"), &headers).map_err(|error| error.code())
+            let request = axum::http::Request::get("/").header(HOST, "localhost:8400").header(name, value);
+            let (parts, ()) = request.body(()).expect("a request").into_parts();
+            check(Some(&hosts), &parts).map_err(|error| error.code())
         };
         assert_eq!(check("origin", "http://localhost:8400"), Ok(()));
         assert_eq!(check("sec-fetch-site", "same-origin"), Ok(()));

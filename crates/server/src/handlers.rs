@@ -52,10 +52,17 @@ fn json(body: impl Into<Body>) -> Response {
 }
 
 /// Reads the body of a request that takes neither query parameters nor an idempotency key.
-async fn read_unkeyed(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
+async fn read(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
     Query::of(&parts.uri, &[])?;
+    read_unkeyed(app, parts, body).await
+}
+
+/// Reads the body of a request that takes no idempotency key.
+async fn read_unkeyed(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
     if let Some(key) = Key::of(&parts.headers)?.text() {
-        return Err(ApiError::field("idempotency-key", key, "this operation takes no idempotency-key"));
+        let detail =
+            "this operation takes no idempotency-key; to retry a job send safely, give each job an id";
+        return Err(ApiError::field("idempotency-key", key, detail));
     }
     extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await
 }

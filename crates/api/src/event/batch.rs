@@ -1,6 +1,6 @@
 //! The batch format, `application/cloudevents-batch+json`: a JSON array of structured events.
 //!
-//! CloudEvents allows an empty batch. It is refused here, as in the native format.
+//! Unlike in the native format, a batch may be empty.
 
 use super::{AttributeValue, Event, structured};
 use crate::input_error::InputError;
@@ -14,10 +14,10 @@ pub const MEDIA_TYPE: &str = "application/cloudevents-batch+json";
 /// An event with the attributes that are added to it on its way out.
 pub type WithExtra<'a> = (&'a Event, Vec<(&'a str, AttributeValue)>);
 
-/// Reads 1 to 100 events from a body.
+/// Reads up to 100 events from a body.
 pub fn parse(body: &[u8]) -> Result<Vec<Event>, InputError> {
     let root = Node::root(body)?;
-    root.list(1..=EVENTS_PER_CALL_MAX)?.map(|node| structured::parse_node(&node)).collect()
+    root.list(0..=EVENTS_PER_CALL_MAX)?.map(|node| structured::parse_node(&node)).collect()
 }
 
 /// Writes a batch. It may be empty.

@@ -1,7 +1,7 @@
 //! Binary mode: attributes in `ce-` headers, the payload in the body, `datacontenttype` in `Content-Type`.
 //!
-//! A header value is unquoted and then percent-decoded once, and must be UTF-8. A `%` without two hex digits
-//! is literal, because some producers do not encode it.
+//! A header value is unquoted and then percent-decoded once. Some SDKs do not percent-encode, so a `%` without
+//! two hex digits is literal, and so is a whole value that does not decode to UTF-8.
 
 use super::{AttributeValue, Attributes, Event, EventData};
 use crate::input_error::{Fault, InputError};
@@ -86,8 +86,20 @@ pub fn render(event: &Event) -> Rendered<'_> {
 }
 
 fn decode(value: &[u8]) -> Result<String, Fault> {
-    let bytes = percent_decode(&unquote(value.trim_ascii()));
-    String::from_utf8(bytes).map_err(|_| Fault::new("percent-encoded utf-8"))
+    let raw = unquote(value.trim_ascii());
+    let error = match String::from_utf8(percent_decode(&raw)) {
+        Ok(text) => return Ok(text),
+        Err(error) => error,
+    };
+    // An escaped sequence with continuation bytes comes from a faulty encoder, not from text like `10%deals`.
+    // The HTTP binding requires such a sequence, for example the overlong `%C0%A0`, to be refused.
+    let next = error.as_bytes().get(error.utf8_error().valid_up_to() + 1);
+    if raw.is_ascii() && matches!(next, Some(0x80..=0xbf)) {
+        return Err(Fault::new("percent-encoded utf-8"));
+    }
+    // Node.js and Python write header values in ISO-8859-1.
+    Ok(String::from_utf8(raw)
+        .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect()))
 }
 
 /// Takes `"…"` off a value, and the backslashes off what they escape.
@@ -169,8 +181,21 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_not_utf8_are_refused() {
-        for value in [&b"%C0%A0"[..], b"\xff", b"%ff", b"%ED%A0%80"] {
+    fn values_that_were_not_percent_encoded_stay_intact() {
+        for (value, expected) in [
+            (&b"Zo\xeb"[..], "Zoë"),
+            (b"Zo\xeb, %41", "Zoë, %41"),
+            (b"\xc0\xa0 5", "À\u{a0} 5"),
+            (b"10%deals", "10%deals"),
+            ("Zoë 10%de".as_bytes(), "Zoë 10%de"),
+        ] {
+            assert_eq!(decode(value), Ok(expected.to_owned()));
+        }
+    }
+
+    #[test]
+    fn escaped_sequences_that_are_not_utf8_are_refused() {
+        for value in [&b"%C0%A0"[..], b"%E2%82", b"%ED%A0%80"] {
             assert!(decode(value).is_err(), "{value:?}");
         }
     }

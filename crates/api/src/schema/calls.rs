@@ -34,7 +34,7 @@ pub(super) fn all() -> Fields {
         ("ReplayInput", by_time_or_id(input(REPLAY_NAMES, Vec::new(), selection()))),
         ("Replayed", answer(vec![("replayed_count", count())])),
         ("SendInput", send_input()),
-        ("Sent", answer(vec![("message_ids", list(json!({ "type": "string" }), 1..=EVENTS_PER_CALL_MAX))])),
+        ("Sent", answer(vec![("message_ids", list(json!({ "type": "string" }), 0..=EVENTS_PER_CALL_MAX))])),
         ("TopicPeekInput", topic_peek_input()),
     ];
     all.extend(of_leases(&OF_QUEUE));

@@ -17,11 +17,11 @@ const BASE64: &str = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)
 type Fields = Vec<(&'static str, Value)>;
 
 pub(super) fn all() -> Fields {
-    let batch = |item: &str, least: usize| list(component(item), least..=EVENTS_PER_CALL_MAX);
+    let batch = |item: &str| list(component(item), 0..=EVENTS_PER_CALL_MAX);
     vec![
         ("CloudEvent", cloud_event(false)),
-        ("CloudEventBatch", batch("CloudEvent", 0)),
-        ("CloudEventBatchInput", batch("CloudEventInput", 1)),
+        ("CloudEventBatch", batch("CloudEvent")),
+        ("CloudEventBatchInput", batch("CloudEventInput")),
         ("CloudEventInput", cloud_event(true)),
         ("Event", event(false)),
         ("EventInput", event(true)),

@@ -10,12 +10,12 @@ use crate::queue::QUEUE_NAMES;
 use crate::subscription::SPEC_NAMES;
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
-    let events = |of| ("events", list(component(of), 1..=EVENTS_PER_CALL_MAX));
+    let events = |of, least| ("events", list(component(of), least..=EVENTS_PER_CALL_MAX));
     let page = |field, of| answer(vec![(field, array(of)), ("next_page_token", next_page_token())]);
     vec![
         ("EventList", page("events", "StoredEvent")),
-        ("PublishInput", input(PUBLISH_NAMES, vec![events("EventInput")], Vec::new())),
-        ("Published", answer(vec![events("StoredEvent")])),
+        ("PublishInput", input(PUBLISH_NAMES, vec![events("EventInput", 1)], Vec::new())),
+        ("Published", answer(vec![events("StoredEvent", 0)])),
         ("StoredEvent", stored_event()),
         ("Subscription", subscription()),
         ("SubscriptionInput", subscription_input()),

@@ -317,7 +317,11 @@ fn a_call_takes_1_to_100_events_in_every_form_that_has_many() {
         let body = format!("{{\"events\":[{}]}}", many(count, &native(json!({}))));
         assert_eq!(SendRequest::parse(SendForm::Native, body.as_bytes()).is_ok(), fits, "{count}");
         let body = format!("[{}]", many(count, &standard(json!({}))));
-        assert_eq!(SendRequest::parse(SendForm::Batch, body.as_bytes()).is_ok(), fits, "{count}");
+        assert_eq!(
+            SendRequest::parse(SendForm::Batch, body.as_bytes()).is_ok(),
+            fits || count == 0,
+            "{count}"
+        );
     }
     let error =
         batch::parse(format!("[{},{{}}]", standard(json!({}))).as_bytes()).expect_err("second is empty");

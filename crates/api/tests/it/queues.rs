@@ -104,7 +104,7 @@ fn each_setting_is_taken_at_its_bounds_and_refused_beyond() {
         ("concurrency_max", [json!(1), json!(1_000_000)], [json!(0), json!(1_000_001)]),
         ("leased_max", [json!(1), json!(1_000_000)], [json!(0), json!(1_000_001)]),
         ("lost_lease.in_a_row_max", [json!(0), json!(100)], [json!(-1), json!(101)]),
-        ("backoff.initial", [json!("0s"), json!("86400s")], [json!("0"), json!("86400.001s")]),
+        ("backoff.initial", [json!("0s"), json!("86400s")], [json!("1"), json!("86400.001s")]),
         ("backoff.max", [json!("0s"), json!("86400s")], [json!(0), json!("86400.001s")]),
         ("backoff.factor", [json!(1), json!(100)], [json!(0.999), json!(100.001)]),
         ("backoff.jitter_min", [json!(0), json!(10)], [json!(-0.5), json!(10.001)]),

@@ -134,7 +134,7 @@ fn a_secret_signs_for_a_day_after_its_replacement_unless_told() {
         assert_eq!(grace(body), Ok(seconds), "{body}");
     }
     assert_eq!(grace(r#"{"grace":"2592000s"}"#), Ok(30 * 86_400));
-    for body in [r#"{"grace":"2592000.001s"}"#, r#"{"grace":"24h"}"#, r#"{"grace":1}"#] {
+    for body in [r#"{"grace":"2592000.001s"}"#, r#"{"grace":"31d"}"#, r#"{"grace":1}"#] {
         let error = grace(body).expect_err(body);
         assert_eq!((error.code, error.field.as_deref()), (ErrorCode::InvalidField, Some("grace")));
     }

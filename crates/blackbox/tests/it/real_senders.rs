@@ -24,7 +24,7 @@ fn what_the_cloudevents_sdk_sends_is_what_it_gets_back() {
     let text = String::from_utf8_lossy(&output.stdout);
     let passed =
         text.lines().find_map(|line| line.split_once(" pass ")).map(|(_, count)| count.trim().parse());
-    assert!(matches!(passed, Some(Ok(49..))), "every test ran: {text}");
+    assert!(matches!(passed, Some(Ok(51..))), "every test ran: {text}");
 }
 
 #[test]

@@ -1,12 +1,12 @@
 // CloudEvents' own SDK sends to a running server, in each mode of the HTTP binding, and reads back what is leased.
 //
-// What the SDK builds is sent as it is, by fetch. One exception: the SDK does not percent-encode header values, which
-// the binding asks for and fetch insists on, so attributes beyond ASCII are encoded here on their way into headers.
+// The SDK does not percent-encode header values, and Node refuses characters beyond Latin-1 in them. The tests of
+// every mode therefore encode the values first; the last tests send the SDK's headers unchanged.
 
 import assert from 'node:assert/strict'
 import { randomUUID } from 'node:crypto'
 import { before, test } from 'node:test'
-import { CloudEvent, HTTP } from 'cloudevents'
+import { CloudEvent, HTTP, emitterFor, httpTransport } from 'cloudevents'
 
 const server = process.env.MILLPOND_URL
 const BATCH = 'application/cloudevents-batch+json'
@@ -156,3 +156,22 @@ test('JSON comes back byte for byte', async () => {
     }
   }
 })
+
+const transports = {
+  'the SDK\'s emitter': (url, event) => emitterFor(httpTransport(url))(event),
+  fetch: (url, event) => fetch(url, { method: 'POST', ...HTTP.binary(event) })
+}
+
+for (const [name, send] of Object.entries(transports)) {
+  test(`headers without percent-encoding arrive intact through ${name}`, async () => {
+    const queue = `q-${randomUUID()}`
+    await post(`/v1/queues?queue_id=${queue}`, { 'content-type': 'application/json' }, '{}')
+    for (const subject of ['Zoë', 'Müller & Söhne, 50 % "off"', '100%', 'top10%deals', '£5 à 20°']) {
+      for (const data of [{ n: 1 }, bytes]) {
+        await send(`${server}/v1/queues/${queue}:send`, new CloudEvent({ ...base, subject, tenant: subject, data }))
+        const { messages } = JSON.parse((await lease(queue, 'application/json')).text)
+        assert.deepEqual(messages.map(({ event }) => [event.subject, event.extensions.tenant]), [[subject, subject]])
+      }
+    }
+  })
+}

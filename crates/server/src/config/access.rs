@@ -146,10 +146,9 @@ fn admin_key(given: Option<Secret>, file: Option<&Path>) -> Result<Option<Secret
     ))
 }
 
-/// Reads a UTF-8 file without the byte order marks that some editors add. A concatenated file may have several.
+/// Reads a text file without the byte order marks that some editors add. A concatenated file may have several.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let text = String::from_utf8(std::fs::read(path)?);
-    let text =
-        text.map_err(|_| io::Error::other("expected UTF-8 text, not UTF-16 or a binary format such as DER"))?;
+    let text = crate::text::read(std::fs::read(path)?.as_slice());
+    let text = text.map_err(|_| io::Error::other("expected text, not a binary format such as DER"))?;
     Ok(text.replace('\u{feff}', ""))
 }

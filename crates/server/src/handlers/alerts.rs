@@ -8,7 +8,7 @@ use millpond_core::alert::{ALERTS_KEPT, AlertChange, AlertCommand, AlertOutcome}
 use millpond_core::{JobCommand, JobOutcome};
 use millpond_push::mail::is_address;
 
-use super::{json, read_unkeyed, triggers, unexpected};
+use super::{json, read, triggers, unexpected};
 use crate::app::App;
 use crate::convert::alert as convert;
 use crate::convert::job::Object;
@@ -41,7 +41,7 @@ pub(crate) async fn update_settings(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let body = read_unkeyed(app, parts, body).await?;
+    let body = read(app, parts, body).await?;
     let change = convert::change(&request::SETTINGS.parse(&body)?);
     check_recipients(app, &change)?;
     Ok(json(run(app, target, AlertCommand::Configure(Box::new(change))).await?.concat()))
@@ -84,6 +84,6 @@ pub(crate) async fn test(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    request::TEST.parse(&read_unkeyed(app, parts, body).await?)?;
+    request::TEST.parse(&read(app, parts, body).await?)?;
     Ok(json(run(app, target, AlertCommand::Test).await?.concat()))
 }

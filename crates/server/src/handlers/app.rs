@@ -14,7 +14,7 @@ use millpond_core::command::Send;
 use millpond_core::job::Span;
 use millpond_core::{Command, JobCommand, JobOutcome, Outcome};
 
-use super::{JSON, json, read_unkeyed, unexpected};
+use super::{JSON, json, read, unexpected};
 use crate::app::App;
 use crate::convert::job::Object;
 use crate::convert::{app as render, app_input};
@@ -76,7 +76,7 @@ pub(crate) async fn update(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let body = read_unkeyed(app, parts, body).await?;
+    let body = read(app, parts, body).await?;
     let cap = request::UPDATE.parse(&body)?.get("daily_operations_max").change(|value| value.number());
     run(app, target, cap.map_or(AppCommand::Get, AppCommand::SetDailyCap), None).await
 }
@@ -87,7 +87,7 @@ pub(crate) async fn deploy(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let body = read_unkeyed(app, parts, body).await?;
+    let body = read(app, parts, body).await?;
     let deploy = app_input::deploy(&request::DEPLOY.parse(&body)?);
     run(app, target, AppCommand::Deploy(Box::new(deploy)), None).await
 }
@@ -98,7 +98,7 @@ pub(crate) async fn rollback(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let body = read_unkeyed(app, parts, body).await?;
+    let body = read(app, parts, body).await?;
     let version = request::ROLLBACK.parse(&body)?.get("version").number().unwrap_or_default();
     run(app, target, AppCommand::Rollback(version), None).await
 }
@@ -161,7 +161,7 @@ pub(crate) async fn lease(
     parts: &Parts,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let (queue, body) = (queue_of(target)?, read_unkeyed(app, parts, body).await?);
+    let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
     let (body, environment) = (request::LEASE.parse(&body)?, &target.environment);
     let (version, wait) = (body.get("version").number().unwrap_or(0), body.get("wait").number().unwrap_or(0));
     let mut lease = LeaseBatch::default();
@@ -191,7 +191,7 @@ pub(crate) async fn settle(
     body: Body,
 ) -> Result<Response, ApiError> {
     let (queue, batch) = (queue_of(target)?, number_of(target, "batch")?);
-    let body = read_unkeyed(app, parts, body).await?;
+    let body = read(app, parts, body).await?;
     let settle = app_input::settle(queue, batch, &request::SETTLE.parse(&body)?)?;
     run(app, target, AppCommand::Settle(Box::new(settle)), None).await
 }

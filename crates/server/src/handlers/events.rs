@@ -45,6 +45,13 @@ pub(crate) async fn publish(
     // A publish is safe to repeat as it is, so the key is validated but not stored.
     Key::of(&parts.headers)?;
     let events = read_events(app, parts, body).await?;
+    if events.is_empty() {
+        // An empty CloudEvents batch stores nothing, but a mistyped topic is still an error.
+        if topic != DEFAULT_TOPIC {
+            app.submit(environment, Command::GetQueue { queue: name::topic(topic) }).await?;
+        }
+        return Ok(json(render_events(&environment.name, topic, &[], None)));
+    }
     let new = events.iter().map(|event| {
         NewEvent::new(
             Arc::new(content_of(event.clone())),
@@ -73,7 +80,7 @@ async fn read_events(app: &App, parts: &Parts, body: Body) -> Result<Vec<Event>,
     let has_event = has_event_headers(headers.keys().map(|name| name.as_str()));
     let form = SendForm::choose(extract::content_type(headers), has_event)?;
     if form != SendForm::Binary {
-        return Ok(publish::parse(form, &app.bodies.read(body, CALL_BYTES_MAX).await?)?);
+        return Ok(publish::parse(form, &app.bodies.read_json(body, CALL_BYTES_MAX).await?)?);
     }
     let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
     let mut event = binary::parse_attributes(event_headers(headers), content_type)?;

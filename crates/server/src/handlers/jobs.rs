@@ -9,32 +9,15 @@ pub(crate) mod work;
 
 use std::borrow::Cow;
 
-use axum::body::Body;
-use axum::http::request::Parts;
-use bytes::Bytes;
-use millpond_api::job::{BODY_BYTES_MAX, JOBS_MAX};
+use millpond_api::job::JOBS_MAX;
 use millpond_api::name::check_job_queue_id;
 use millpond_api::page;
 use millpond_core::{JobCommand, JobOutcome};
 
+use super::{read, read_unkeyed};
 use crate::app::App;
 use crate::error::ApiError;
-use crate::extract::{self, Query, Target};
-use crate::idempotency::Key;
-
-/// Reads the body of a request that has no query parameters.
-async fn read(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
-    Query::of(&parts.uri, &[])?;
-    read_unkeyed(app, parts, body).await
-}
-
-async fn read_unkeyed(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
-    if let Some(key) = Key::of(&parts.headers)?.text() {
-        let detail = "job requests take no idempotency-key; give each job an id to make a send safe to retry";
-        return Err(ApiError::field("idempotency-key", key, detail));
-    }
-    extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await
-}
+use crate::extract::{Query, Target};
 
 /// Returns the name of the queue in the path. Some clients percent-encode `~`.
 fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {

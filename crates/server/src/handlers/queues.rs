@@ -17,7 +17,7 @@ use millpond_core::{JobCommand, JobOutcome};
 use serde_json::json;
 
 use super::unexpected;
-use super::update_queue::one_etag;
+use super::update_queue::{IfMatch, one_etag};
 use crate::app::App;
 use crate::convert::{queue, why};
 use crate::error::ApiError;
@@ -126,10 +126,11 @@ pub(crate) async fn delete(
     // Only queues and topics can be in use by another resource.
     let known = if matches!(path.kind, Kind::Queue | Kind::Topic) { &known[..] } else { &known[..3] };
     let query = Query::of(&parts.uri, known)?;
+    let if_match = IfMatch::of(&parts.headers)?;
     let command = Command::DeleteQueue(DeleteQueue {
         name: path.queue()?,
-        etag: one_etag([query.text("etag")])?.map(Into::into),
-        allow_missing: query.flag("allow_missing")?,
+        etag: one_etag([query.text("etag"), if_match.etag()])?.map(Into::into),
+        allow_missing: query.flag("allow_missing")? && if_match != IfMatch::Any,
         force: query.flag("force")?,
         validate_only: query.flag("validate_only")?,
     });

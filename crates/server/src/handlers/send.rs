@@ -49,8 +49,13 @@ pub(crate) async fn send(
         let draft = Draft { environment, queue, makes, event, options, key, digest };
         return Ok(answer(&incoming::send(app, draft, body).await?));
     }
-    let body = app.bodies.read(body, CALL_BYTES_MAX).await?;
+    let body = app.bodies.read_json(body, CALL_BYTES_MAX).await?;
     let messages = with_options(options, SendRequest::parse(form, &body)?)?;
+    if messages.is_empty() {
+        // An empty CloudEvents batch stores nothing, but a mistyped destination is still an error.
+        app.submit(&path.environment, Command::GetQueue { queue: path.queue()? }).await?;
+        return Ok(json(render_sent::<&str>(&[])));
+    }
     let send = Send { queue, messages, idempotency: key.with(parts, &body) };
     match app.submit_making(&path.environment, &makes, Command::Send(send)).await?.outcome {
         Outcome::Sent(sent) => Ok(answer(&sent)),

@@ -143,8 +143,9 @@ pub(crate) async fn delete(
 ) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, &["allow_missing", "etag", "validate_only"])?;
     let mut delete = DeleteSubscription::new(target.id("subscription")?);
-    delete.etag = one_etag([query.text("etag"), IfMatch::of(&parts.headers)?.etag()])?.map(Into::into);
-    delete.allow_missing = query.flag("allow_missing")?;
+    let if_match = IfMatch::of(&parts.headers)?;
+    delete.etag = one_etag([query.text("etag"), if_match.etag()])?.map(Into::into);
+    delete.allow_missing = query.flag("allow_missing")? && if_match != IfMatch::Any;
     delete.validate_only = query.flag("validate_only")?;
     delete.idempotency = no_arguments(app, parts, body).await?;
     let (_, repeated) =

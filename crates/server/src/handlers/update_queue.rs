@@ -1,6 +1,4 @@
 //! Updates a queue by optimistic concurrency: read, merge the request, and write if the etag is unchanged.
-//!
-//! An empty query parameter counts as omitted, so `?etag=` updates unconditionally.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -141,7 +139,9 @@ impl IfMatch {
         let quoted = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         match (&*text, quoted, values.next()) {
             ("*", _, None) => Ok(Self::Any),
-            (_, Some(etag), None) if !etag.contains('"') => Ok(Self::Etag(etag.to_owned())),
+            (_, Some(etag), None) if !etag.is_empty() && !etag.contains('"') => {
+                Ok(Self::Etag(etag.to_owned()))
+            }
             _ => Err(Fault::new("one etag in quotes, or *").at(IF_MATCH, &text).into()),
         }
     }

@@ -136,6 +136,10 @@ impl Operation {
 }
 
 impl Entry {
+    pub(crate) fn has_parameter(&self, name: &str) -> bool {
+        self.parameters.iter().any(|parameter| parameter["name"] == name)
+    }
+
     /// Renders the entry for a full path, adding its error responses to `components`.
     pub(super) fn render(
         &self,

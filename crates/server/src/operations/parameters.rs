@@ -28,7 +28,11 @@ impl Operation {
     }
 
     pub(super) fn etag(self) -> Self {
-        self.query("etag", text(0..=63), "Proceed only if the etag matches. An empty value is ignored.")
+        self.query("etag", text(1..=63), "Proceed only if the etag matches.").header(
+            "If-Match",
+            json!({ "type": "string" }),
+            "The etag in quotes, or `*`.",
+        )
     }
 
     pub(super) fn paged(self, maximum: &str) -> Self {
@@ -61,7 +65,6 @@ impl Operation {
             .etag()
             .query("allow_missing", boolean(), "Create the resource if it does not exist.")
             .validate_only()
-            .header("If-Match", json!({ "type": "string" }), "The etag in quotes, or `*`.")
             .keyed()
             .codes(&[EtagMismatch, MethodNotAllowed, QueueLimit])
     }

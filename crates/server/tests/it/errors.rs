@@ -72,7 +72,7 @@ async fn json_that_is_none_is_refused_everywhere() {
     for path in
         ["/v1/queues", "/v1/queues/q:send", "/v1/queues/q:lease", "/v1/queues/q:ack", "/v1/queues/q:pause"]
     {
-        for body in ["{", "{\"a\":1}x", "\u{feff}{}"] {
+        for body in ["{", "{\"a\":1}x", "\u{feff}{"] {
             let headers = [("content-type", "application/json")];
             let reply = server.call(Method::POST, path, &headers, body).await;
             assert_eq!(reply.refusal(), refused(400, "malformed_json"), "{path} {body}");

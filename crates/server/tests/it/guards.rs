@@ -1,7 +1,7 @@
 //! Requests that a web page can make a browser send are refused.
 
 use axum::body::Body;
-use axum::http::{Method, Request};
+use axum::http::{Method, Request, Version};
 use serde_json::json;
 
 use crate::harness::{Server, refused};
@@ -25,6 +25,24 @@ async fn a_foreign_or_missing_host_is_misdirected() {
     let absolute = Request::get("http://evil.example/v1/queues/q").header("host", "localhost");
     let reply = server.raw(absolute.body(Body::empty()).expect("a request")).await;
     assert_eq!(reply.refusal(), refused(421, "host_not_allowed"));
+}
+
+#[tokio::test]
+async fn http_1_0_may_omit_the_host_but_not_name_a_foreign_one() {
+    let server = Server::start().await;
+    let get = |uri| Request::get(uri).version(Version::HTTP_10);
+    for (request, status) in [
+        (get("/healthz"), 200),
+        (get("/v1/queues"), 200),
+        (get("/healthz").header("host", "evil.example"), 421),
+        (get("/healthz").header("host", ""), 421),
+        (get("http://evil.example/healthz"), 421),
+        (get("/healthz").header("origin", "http://evil.example"), 403),
+    ] {
+        let request = request.body(Body::empty()).expect("a request");
+        let shown = format!("{request:?}");
+        assert_eq!(server.raw(request).await.status, status, "{shown}");
+    }
 }
 
 #[tokio::test]

@@ -351,7 +351,7 @@ async fn a_secret_that_is_replaced_signs_for_a_while() {
     assert_eq!(server.get("/v1/signing-secret").await.ok(), second);
     let third = server.post(rotate, json!({ "grace": "0s" })).await.ok();
     assert_eq!(third["previous_until"], Value::Null, "the one before is done with");
-    for body in [json!({ "grace": "2592001s" }), json!({ "grace": "24h" })] {
+    for body in [json!({ "grace": "2592001s" }), json!({ "grace": "31d" })] {
         let reply = server.post(rotate, body.clone()).await;
         assert_eq!(reply.refusal(), refused(400, "invalid_field"), "{body}");
         assert_eq!(reply.json()["field"], "grace");
