@@ -61,6 +61,9 @@ impl Auditor {
             && message.queue == row.queue
         {
             message.dead_at = (row.state == DeliveryState::Dead).then_some(row.due_at);
+            if message.dead_at.is_some() {
+                message.expires = (row.expires_at, row.expires_at);
+            }
             message.home = home.filter(|home| Some(home) != name.as_ref());
         }
         Ok(())
