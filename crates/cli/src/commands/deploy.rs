@@ -1,17 +1,22 @@
 //! `millpond deploy`: discovers a project's triggers and registers them as a deployment.
 
 mod app;
+mod config;
 mod files;
+mod functions;
 mod group_name;
+mod package;
 mod plan;
 mod policy;
 mod project;
 mod pyproject;
 mod python;
 mod route;
+mod route_override;
 mod show;
 mod source;
 mod topic;
+mod unsupported;
 mod vercel_json;
 
 use std::path::PathBuf;
@@ -23,6 +28,7 @@ use millpond_client::ErrorCode;
 use self::app::App;
 use self::plan::{Plan, Trigger};
 use self::project::{Found, Project};
+use self::route_override::RouteOverride;
 use super::{Common, npm};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
@@ -36,7 +42,7 @@ const LEASE_SECONDS_MAX: u32 = 3_600;
 
 #[derive(Debug, Args)]
 pub(crate) struct Deploy {
-    /// Project directory, containing vercel.json or pyproject.toml
+    /// Project directory, containing vercel.json, vercel.toml or pyproject.toml
     #[arg(value_name = "DIR")]
     directory: PathBuf,
 
@@ -47,6 +53,18 @@ pub(crate) struct Deploy {
     /// Deployment ID: 1 to 250 characters from A-Z, a-z, 0-9, _ and -
     #[arg(long, env = "VERCEL_DEPLOYMENT_ID", value_name = "ID")]
     deployment: Option<String>,
+
+    /// The app's directory in a monorepo, relative to DIR [default: DIR, or the one app that has the function]
+    #[arg(long, value_name = "PATH")]
+    app_dir: Option<PathBuf>,
+
+    /// URL path for the function with this key in "functions", instead of the derived one; can be repeated
+    #[arg(long = "route", value_name = "[SERVICE~]KEY=PATH", value_parser = route_override::parse)]
+    routes: Vec<RouteOverride>,
+
+    /// JSON or TOML file to read instead of the project's vercel.json, such as the output of vercel.ts
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
 
     /// Python interpreter with the app's packages [default: the project's .venv/bin/python, else python3]
     #[arg(long, value_name = "PATH")]
@@ -122,14 +140,18 @@ impl Deploy {
         let project = Project {
             directory: &self.directory,
             apps: &self.apps,
+            app_dir: self.app_dir.as_deref(),
+            routes: &self.routes,
+            config: self.config.as_deref(),
             deployment,
             python: self.python.as_deref(),
             subscriber_path: &self.subscriber_path,
             lease: Duration::from_secs(u64::from(self.lease)),
             dead_letter_queue: self.dead_letter_queue.as_deref(),
         };
-        let Found { planned, notes } = project.read().await?;
+        let Found { planned, notes, unsupported } = project.read().await?;
         notes.iter().for_each(|note| tell(note));
+        unsupported.iter().for_each(|skipped| tell(&format!("warning: {skipped}")));
         Plan::of(deployment, planned)
     }
 

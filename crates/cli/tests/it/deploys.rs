@@ -1,5 +1,8 @@
 //! `deploy`: what a project's directory is read as, and what is said about one that cannot be.
 
+mod configs;
+mod routes;
+
 use std::path::Path;
 use std::process::Command;
 

@@ -4,6 +4,8 @@ use std::path::Path;
 
 use walkdir::{DirEntry, WalkDir};
 
+use super::route::{self, UrlStyle};
+
 /// Entries of a project that are looked at for one that a glob matches.
 const ENTRIES_MAX: usize = 100_000;
 /// Files that are listed where there are too many.
@@ -12,6 +14,12 @@ const LISTED: usize = 10;
 const FOREIGN: [&str; 3] = ["__pycache__", "node_modules", "venv"];
 /// Folders that frameworks also find below `src/`, under keys without it.
 const MOVABLE: [&str; 3] = ["app/", "pages/", "server/"];
+/// Directories whose subdirectories are the apps of a monorepo.
+pub(super) const WORKSPACES: [&str; 3] = ["apps", "packages", "services"];
+/// Files that mark the root of an app.
+const MANIFESTS: [&str; 3] = ["package.json", "pyproject.toml", "go.mod"];
+/// The maximum depth of an app in a monorepo.
+const APP_DEPTH_MAX: usize = 3;
 
 /// Why there is no one file, and what was found instead.
 #[derive(Debug, PartialEq)]
@@ -27,6 +35,9 @@ pub(super) fn find(directory: &Path, key: &str) -> Result<String, NoFile> {
     if plain.is_empty() || plain.starts_with('/') || plain.split('/').any(|segment| segment == "..") {
         return failed("is not a path inside the project".to_owned());
     }
+    if plain.contains('\\') && !plain.contains('/') {
+        return failed("contains backslashes, expected / between directories".to_owned());
+    }
     let below_source = MOVABLE.iter().any(|folder| plain.starts_with(folder)).then(|| format!("src/{plain}"));
     let named = [Some(plain.to_owned()), below_source].into_iter().flatten();
     if let Some(file) = named.into_iter().find(|file| directory.join(file).is_file()) {
@@ -35,7 +46,7 @@ pub(super) fn find(directory: &Path, key: &str) -> Result<String, NoFile> {
     if !plain.contains(['*', '?', '[', '{']) {
         return failed(format!("matches no file: {} does not exist", directory.join(plain).display()));
     }
-    let mut found = matching(directory, plain)?;
+    let mut found = handlers(directory, matching(directory, plain)?);
     match found.len() {
         0 => failed(format!("matches no file in {}", directory.display())),
         1 => Ok(found.remove(0)),
@@ -46,6 +57,45 @@ pub(super) fn find(directory: &Path, key: &str) -> Result<String, NoFile> {
             Err(NoFile { why: format!("matches {count} files, expected exactly one"), found })
         }
     }
+}
+
+/// Returns whether a directory is the root of an app.
+pub(super) fn is_app(directory: &Path) -> bool {
+    let parent = directory.parent().and_then(Path::file_name).unwrap_or_default();
+    WORKSPACES.iter().any(|name| parent == *name)
+        || MANIFESTS.iter().any(|name| directory.join(name).is_file())
+}
+
+/// Returns the apps of a monorepo in which a key matches any file, relative to `directory`.
+pub(super) fn apps_with(directory: &Path, key: &str) -> Vec<String> {
+    let walk = WalkDir::new(directory).min_depth(1).max_depth(APP_DEPTH_MAX).sort_by_file_name().into_iter();
+    let directories = walk.filter_entry(|entry| entry.file_type().is_dir() && is_of_project(entry));
+    let has_match = |app: &Path| find(app, key).map_or_else(|error| !error.found.is_empty(), |_| true);
+    let apps = directories.flatten().filter(|entry| is_app(entry.path()) && has_match(entry.path()));
+    apps.filter_map(|entry| Some(entry.path().strip_prefix(directory).ok()?.to_str()?.to_owned())).collect()
+}
+
+/// Narrows a glob's matches to the files that can handle a push. Each filter applies only if it leaves a file.
+fn handlers(directory: &Path, mut files: Vec<String>) -> Vec<String> {
+    let is_route = |file: &str| {
+        route::derive(directory, file, UrlStyle::default()).is_ok_and(|route| route.is_conventional)
+    };
+    let is_public = |file: &str| !file.split('/').any(|name| name.starts_with('_'));
+    let filters: [&dyn Fn(&str) -> bool; 3] = [&|file| !is_auxiliary(file), &is_route, &is_public];
+    for keep in filters {
+        if files.iter().any(|file| keep(file)) {
+            files.retain(|file| keep(file));
+        }
+    }
+    files
+}
+
+/// Returns whether a file is a test or a type declaration.
+fn is_auxiliary(file: &str) -> bool {
+    let name = file.rsplit('/').next().unwrap_or(file);
+    let is_python_test = name.ends_with("_test.py") || (name.starts_with("test_") && name.ends_with(".py"));
+    let has_infix = [".test.", ".spec."].iter().any(|infix| name.contains(infix));
+    is_python_test || has_infix || name.ends_with("_test.go") || name.ends_with(".d.ts")
 }
 
 /// Files that a glob matches, sorted.
@@ -125,6 +175,20 @@ mod tests {
     }
 
     #[test]
+    fn a_glob_skips_tests_helpers_and_other_methods() {
+        for (key, handler, others) in [
+            ("app/api/q/**", "app/api/q/route.ts", &["app/api/q/route.test.ts", "app/api/q/schema.ts"][..]),
+            ("src/routes/q/*", "src/routes/q/+server.ts", &["src/routes/q/+page.svelte"]),
+            ("server/api/q.*", "server/api/q.post.ts", &["server/api/q.get.ts", "server/api/q.spec.ts"]),
+            ("api/**", "api/q.go", &["api/q_test.go", "api/README.md", "api/_lib/db.go", "api/q.d.ts"]),
+            ("jobs/*.py", "jobs/run.py", &["jobs/test_run.py", "jobs/__init__.py"]),
+        ] {
+            let project = project(&[&[handler][..], others].concat());
+            assert_eq!(find(project.path(), key).as_deref(), Ok(handler), "{key}");
+        }
+    }
+
+    #[test]
     fn a_key_that_means_no_file_or_several_is_refused() {
         let names: Vec<String> = (10..22).map(|number| format!("api/{number}.ts")).collect();
         let project = project(&names.iter().map(String::as_str).collect::<Vec<_>>());
@@ -136,6 +200,7 @@ mod tests {
             ("/etc/passwd", "is not a path inside the project".to_owned()),
             ("../x.ts", "is not a path inside the project".to_owned()),
             ("./", "is not a path inside the project".to_owned()),
+            ("api\\10.ts", "contains backslashes, expected / between directories".to_owned()),
         ] {
             assert_eq!(find(project.path(), key), Err(NoFile { why, found: Vec::new() }), "{key}");
         }

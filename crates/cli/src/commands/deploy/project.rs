@@ -1,19 +1,19 @@
-//! Reads a project directory: `vercel.json`, and `pyproject.toml` there and in the folder of each service.
+//! Reads a project directory: its Vercel configuration, and the `pyproject.toml` of the project and each service.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::app::{App, Apps};
-use super::files::find;
+use super::config::{self, Config};
+use super::functions::Functions;
 use super::group_name::group_name;
 use super::plan::{Planned, Trigger};
 use super::policy::Policy;
 use super::python::Python;
-use super::route::{is_dynamic, url_path};
-use super::source::Source;
+use super::route_override::{self, RouteOverride};
 use super::topic::is_name;
-use super::vercel_json::{Declared, Document, Function};
-use super::{pyproject, vercel_json};
+use super::vercel_json::{Declared, Document, Function, Service};
+use super::{pyproject, unsupported, vercel_json};
 use crate::exit::{Failure, Outcome};
 
 /// What is looked at, and what holds for every trigger of it.
@@ -21,6 +21,9 @@ use crate::exit::{Failure, Outcome};
 pub(super) struct Project<'a> {
     pub(super) directory: &'a Path,
     pub(super) apps: &'a [App],
+    pub(super) app_dir: Option<&'a Path>,
+    pub(super) routes: &'a [RouteOverride],
+    pub(super) config: Option<&'a Path>,
     pub(super) deployment: &'a str,
     pub(super) python: Option<&'a Path>,
     pub(super) subscriber_path: &'a str,
@@ -34,6 +37,8 @@ pub(super) struct Found {
     pub(super) planned: Vec<Planned>,
     /// What is passed over or may surprise, in sentences for people.
     pub(super) notes: Vec<String>,
+    /// Warnings about queue consumers that are not deployed.
+    pub(super) unsupported: Vec<String>,
 }
 
 impl Project<'_> {
@@ -43,18 +48,54 @@ impl Project<'_> {
             let why = format!("{} is not a directory", self.directory.display());
             return Err(Failure::usage("cannot read the project", why));
         }
-        let source = vercel_json::source(self.directory);
+        let app = self.app_directory()?;
+        let Config { source, base, unread } = config::select(self.config, self.directory, app.as_deref())?;
         let document = vercel_json::read(&source)?;
         let has_document = document.is_some();
-        let Document { functions, services, notes } = document.unwrap_or_default();
+        let Document { functions, services, notes, unsupported } = document.unwrap_or_default();
         let apps = Apps::of(self.apps, &services)?;
-        let mut found = Found { planned: Vec::new(), notes };
+        route_override::check(self.routes, &functions)?;
+        let mut found = Found { planned: Vec::new(), notes, unsupported: [unread, unsupported].concat() };
+        let locator = Functions { source: &source, base: &base, app: app.as_deref() };
         for function in &functions {
-            self.function(&source, &apps, function, &mut found)?;
+            self.function(&locator, &apps, function, &mut found)?;
         }
+        if app.is_some() && !services.is_empty() && functions.iter().all(|one| one.service.is_some()) {
+            found.notes.push("--app-dir does not apply to services, which have their own root".to_owned());
+        }
+        let mut has_project = false;
+        for (service, folder) in self.folders(app, &base, &services) {
+            has_project |= self.subscribers(&apps, service, &folder, &mut found).await?;
+            found.unsupported.extend(unsupported::generated(&folder));
+        }
+        if found.planned.is_empty() {
+            return Err(self.nothing(has_document.then(|| source.path()), has_project, found));
+        }
+        Ok(found)
+    }
+
+    /// Returns the directory given with `--app-dir`, unless it is the project's own.
+    fn app_directory(&self) -> Outcome<Option<PathBuf>> {
+        let Some(app) = self.app_dir.map(|app| self.directory.join(app)) else { return Ok(None) };
+        if !app.is_dir() {
+            let failure =
+                Failure::usage("cannot use --app-dir", format!("{} is not a directory", app.display()));
+            return Err(failure.advise("pass the app's path relative to the project directory"));
+        }
+        Ok((!is_one(&app, self.directory)).then_some(app))
+    }
+
+    /// Returns the distinct directories of the project, the app and the services, each with its service's name.
+    fn folders<'a>(
+        &self,
+        app: Option<PathBuf>,
+        base: &Path,
+        services: &'a [Service],
+    ) -> Vec<(Option<&'a str>, PathBuf)> {
         let mut folders: Vec<(Option<&str>, PathBuf)> = vec![(None, self.directory.to_owned())];
-        for service in &services {
-            let folder = self.directory.join(&service.root);
+        folders.extend(app.map(|app| (None, app)));
+        for service in services {
+            let folder = base.join(&service.root);
             // A service that is the whole project has the project's file.
             match folders.iter_mut().find(|(_, other)| is_one(other, &folder)) {
                 Some((name, _)) if name.is_none() => *name = Some(&service.name),
@@ -62,40 +103,31 @@ impl Project<'_> {
                 None => folders.push((Some(&service.name), folder)),
             }
         }
-        let mut has_project = false;
-        for (service, folder) in &folders {
-            has_project |= self.subscribers(&apps, *service, folder, &mut found).await?;
-        }
-        if found.planned.is_empty() {
-            return Err(self.nothing(has_document, has_project));
-        }
-        Ok(found)
+        folders
     }
 
-    fn function(&self, source: &Source, apps: &Apps, function: &Function, found: &mut Found) -> Outcome<()> {
-        let Function { service, key, place, triggers } = function;
-        let folder =
-            service.as_ref().map_or_else(|| self.directory.to_owned(), |one| self.directory.join(&one.root));
-        let file = find(&folder, key).map_err(|no_file| {
-            let failure = source.refuse(place, no_file.why).detail(no_file.found);
-            failure.advise("specify exactly one file: its path determines the URL to push to")
-        })?;
-        let path = url_path(&file);
-        if is_dynamic(&file) {
-            found.notes.push(format!("{file} is a dynamic route: messages are pushed to {path}"));
-        }
-        let service = service.as_ref().map(|service| service.name.as_str());
-        let target = apps.target(service, &path)?;
+    fn function(
+        &self,
+        locator: &Functions,
+        apps: &Apps,
+        function: &Function,
+        found: &mut Found,
+    ) -> Outcome<()> {
+        let Function { service, place, triggers, .. } = function;
+        let source = locator.source;
+        let path = match route_override::path_of(self.routes, function) {
+            Some(path) => path.to_owned(),
+            None => locator.path(function, &mut found.notes)?,
+        };
+        let target = apps.target(service.as_ref().map(|service| service.name.as_str()), &path)?;
         for Declared { consumer, topic, policy } in triggers {
-            let own =
-                || group_name(&service.map_or_else(|| key.clone(), |service| format!("{service}~{key}")));
-            let group = consumer.clone().unwrap_or_else(own);
+            let group = consumer.clone().unwrap_or_else(|| group_name(&function.name()));
             if !is_name(&group) {
                 let why = format!("produces a group name of {} characters, limit 255", group.len());
                 return Err(source.refuse(place, why).advise("shorten the path of the function"));
             }
             let trigger = self.trigger(topic, &group, &target, policy.clone());
-            found.planned.push(Planned { trigger, source: format!("vercel.json: {place}") });
+            found.planned.push(Planned { trigger, source: format!("{}: {place}", source.name()) });
         }
         Ok(())
     }
@@ -110,13 +142,15 @@ impl Project<'_> {
     ) -> Outcome<bool> {
         let source = pyproject::source(folder);
         let Some(project) = pyproject::read(&source)? else { return Ok(false) };
+        found.unsupported.extend(project.workflows);
         if project.subscribers.is_empty() {
             return Ok(true);
         }
         let target = apps.target(service, self.subscriber_path)?;
         let python = Python::of(self.python, &[folder, self.directory], self.deployment)?;
         for subscriber in &project.subscribers {
-            for one in python.subscriptions(&source, subscriber, &project.adapters).await? {
+            let warnings = &mut found.unsupported;
+            for one in python.subscriptions(&source, subscriber, &project.adapters, warnings).await? {
                 let trigger = self.trigger(&one.topic, &one.group, &target, one.policy);
                 let source = format!("pyproject.toml: {}", subscriber.entrypoint);
                 found.planned.push(Planned { trigger, source });
@@ -136,24 +170,26 @@ impl Project<'_> {
         }
     }
 
-    fn nothing(&self, has_document: bool, has_project: bool) -> Failure {
+    fn nothing(&self, document: Option<&Path>, has_project: bool, found: Found) -> Failure {
+        const GUIDE: &str = "see docs/guides/deploy-a-vercel-app.md";
+        if !found.unsupported.is_empty() {
+            let failure =
+                Failure::usage("cannot find triggers", "the project has only unsupported declarations");
+            return failure.detail(found.unsupported).detail(found.notes).advise(GUIDE);
+        }
         let here = self.directory.display();
-        let why = match (has_document, has_project) {
-            (false, false) => format!("{here} has neither vercel.json nor pyproject.toml"),
-            (true, false) => format!("no function in {here}/vercel.json has experimentalTriggers for queues"),
-            (false, true) => format!("{here}/pyproject.toml has no [[tool.vercel.subscribers]]"),
-            (true, true) => {
+        let why = match (document.map(Path::display), has_project) {
+            (None, false) => format!("{here} has neither vercel.json nor pyproject.toml"),
+            (Some(file), false) => format!("no function in {file} has experimentalTriggers for queues"),
+            (None, true) => format!("{here}/pyproject.toml has no [[tool.vercel.subscribers]]"),
+            (Some(file), true) => {
                 format!(
-                    "{here} has no queue experimentalTriggers in vercel.json and no subscribers in pyproject.toml"
+                    "there are no queue experimentalTriggers in {file} and no subscribers in pyproject.toml"
                 )
             }
         };
-        let is_program = !has_document && self.directory.join("vercel.ts").is_file();
-        let advice = match is_program {
-            true => "vercel.ts is not evaluated: write its output to vercel.json",
-            false => "pass the directory that declares the triggers; see docs/guides/deploy-a-vercel-app.md",
-        };
-        Failure::usage("cannot find triggers", why).advise(advice)
+        let advice = format!("pass the directory that declares the triggers; {GUIDE}");
+        Failure::usage("cannot find triggers", why).detail(found.notes).advise(advice)
     }
 }
 

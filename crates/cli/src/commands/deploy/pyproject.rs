@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::source::Source;
 use super::topic::{NAME, is_pattern};
+use super::unsupported;
 use crate::exit::Outcome;
 
 const FILE: &str = "pyproject.toml";
@@ -45,6 +46,8 @@ const ADAPTERS: [Adapter; 2] = [
 pub(super) struct Project {
     pub(super) subscribers: Vec<Subscriber>,
     pub(super) adapters: Vec<&'static Adapter>,
+    /// The warning about the project's workflows, if it has any.
+    pub(super) workflows: Option<String>,
 }
 
 /// A module that subscribes to topics when it is imported.
@@ -65,13 +68,7 @@ pub(super) fn source(directory: &Path) -> Source {
 
 /// Reads the file, unless it is not there.
 pub(super) fn read(source: &Source) -> Outcome<Option<Project>> {
-    let Some(text) = source.text()? else { return Ok(None) };
-    let value: Value = toml::from_str(&text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start));
-        let place =
-            before.map_or_else(String::new, |text| format!("line {}: ", text.matches('\n').count() + 1));
-        source.unreadable(&format!("{place}{}", error.message()))
-    })?;
+    let Some(value) = source.value()? else { return Ok(None) };
     let mut subscribers: Vec<Subscriber> = Vec::new();
     if let Some(value) = value.pointer("/tool/vercel/subscribers") {
         for (number, value) in source.list("tool.vercel.subscribers", value)?.iter().enumerate() {
@@ -84,7 +81,8 @@ pub(super) fn read(source: &Source) -> Outcome<Option<Project>> {
         }
     }
     let adapters = adapters(value.pointer("/project/dependencies"));
-    Ok(Some(Project { subscribers, adapters }))
+    let workflows = unsupported::python_workflows(source.path(), &value);
+    Ok(Some(Project { subscribers, adapters, workflows }))
 }
 
 fn subscriber(source: &Source, place: String, value: &Value) -> Outcome<Subscriber> {

@@ -13,6 +13,7 @@ use super::policy::{Names, Policy};
 use super::pyproject::{Adapter, Subscriber};
 use super::source::Source;
 use super::topic::{is_name, is_pattern};
+use super::unsupported;
 use crate::exit::{Failure, Outcome};
 
 const SCRIPT: &str = include_str!("subscriptions.py");
@@ -49,6 +50,8 @@ pub(super) struct Subscription {
 enum Answer {
     Failed(Failed),
     Subscriptions(Vec<Map<String, Value>>),
+    /// The entrypoint is an APScheduler scheduler, and its module has these subscriptions too.
+    Scheduler(Vec<Map<String, Value>>),
 }
 
 /// What went wrong in Python.
@@ -81,16 +84,25 @@ impl Python {
         Ok(Self { program, directory, deployment: deployment.to_owned() })
     }
 
-    /// What a subscriber subscribes to, by its code and the filter that stands beside it.
+    /// Returns a subscriber's subscriptions that pass its topic filter, and adds a warning for a scheduler.
     pub(super) async fn subscriptions(
         &self,
         source: &Source,
         subscriber: &Subscriber,
         adapters: &[&Adapter],
+        warnings: &mut Vec<String>,
     ) -> Outcome<Vec<Subscription>> {
         let output = self.run(source, subscriber, adapters).await?;
         match serde_json::from_slice(&output.stdout) {
             Ok(Answer::Subscriptions(found)) => self::read(source, subscriber, &found),
+            Ok(Answer::Scheduler(found)) => {
+                warnings.push(unsupported::scheduler(
+                    source.path(),
+                    &subscriber.place,
+                    &subscriber.entrypoint,
+                ));
+                if found.is_empty() { Ok(Vec::new()) } else { self::read(source, subscriber, &found) }
+            }
             Ok(Answer::Failed(failed)) => Err(self.failure(source, subscriber, adapters, failed)),
             Err(_) => {
                 let why = format!("{} exited without a result: {}", self.program.display(), output.status);
@@ -103,7 +115,8 @@ impl Python {
     async fn run(&self, source: &Source, subscriber: &Subscriber, adapters: &[&Adapter]) -> Outcome<Output> {
         let asked: Vec<[&str; 2]> =
             adapters.iter().map(|adapter| [adapter.module, adapter.installer]).collect();
-        let asked = json!({ "module": subscriber.module, "adapters": asked });
+        let asked =
+            json!({ "module": subscriber.module, "entrypoint": subscriber.entrypoint, "adapters": asked });
         let region = std::env::var_os("VERCEL_REGION").filter(|region| !region.is_empty());
         let mut command = Command::new(&self.program);
         command

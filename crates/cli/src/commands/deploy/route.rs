@@ -1,13 +1,24 @@
-//! Maps a function's source file to its URL path.
+//! Maps a function's source file to its URL path, by the file routing of its framework.
+
+mod conventions;
+
+use std::path::Path;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Folders whose content is served from the root.
-const FOLDERS: [&str; 7] =
-    ["src/app/", "src/pages/", "src/server/", "src/routes/", "app/", "pages/", "server/"];
-/// Endings of files that serve a path.
-const EXTENSIONS: [&str; 7] = [".ts", ".mts", ".js", ".mjs", ".tsx", ".jsx", ".py"];
-/// What a segment of a path cannot hold as it is.
+use self::conventions::{File, Segments};
+use super::files::{WORKSPACES, is_app};
+use super::package::{ToolConfig, depends_on};
+
+/// Settings that move routes, by the tool whose configuration program has them.
+const URL_SETTINGS: [(&str, &[&str]); 5] = [
+    ("next", &["basePath", "trailingSlash"]),
+    ("nuxt", &["baseURL", "apiBaseURL"]),
+    ("nitro", &["baseURL", "apiBaseURL"]),
+    ("svelte", &["base"]),
+    ("astro", &["base", "trailingSlash"]),
+];
+/// Characters that are percent-encoded in a path segment.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -27,66 +38,71 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b':')
     .remove(b'@');
 
-/// The path, beginning with a slash. It follows the rule by which Vercel's client for Node finds routes, and two of Next.js
-/// and SvelteKit that it leaves out: folders in parentheses and `index` files of pages are no part of the path.
-pub(super) fn url_path(file: &str) -> String {
-    let folder = FOLDERS.into_iter().find(|folder| file.starts_with(folder)).unwrap_or_default();
-    let inner = file.strip_prefix(folder).unwrap_or(file);
-    let extension = EXTENSIONS.into_iter().find(|extension| inner.ends_with(extension)).unwrap_or_default();
-    let inner = inner.strip_suffix(extension).unwrap_or(inner);
-    let (directory, name) = inner.rsplit_once('/').unwrap_or(("", inner));
-    let is_below = !folder.is_empty() || !directory.is_empty();
-    let is_whole_folder = is_below && extension != ".py" && (name == "route" || name == "+server");
-    let is_index = name == "index" && folder.ends_with("pages/");
-    let served = if is_whole_folder || is_index { directory } else { inner };
-    let grouped = |segment: &str| is_whole_folder && segment.starts_with('(') && segment.ends_with(')');
-    let segments = served.split('/').filter(|segment| !segment.is_empty() && !grouped(segment));
-    let path: String =
-        segments.map(|segment| format!("/{}", utf8_percent_encode(segment, ESCAPED))).collect();
-    if path.is_empty() { "/".to_owned() } else { path }
+/// The settings in `vercel.json` that change the URLs of the functions in `api/`.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct UrlStyle {
+    pub(super) clean_urls: bool,
+    pub(super) trailing_slash: bool,
 }
 
-/// Whether the path has parts that stand for anything.
-pub(super) fn is_dynamic(file: &str) -> bool {
-    file.split('/').any(|segment| segment.starts_with('[') && segment.contains(']'))
+/// A derived route.
+#[derive(Debug)]
+pub(super) struct Route {
+    /// The percent-encoded path, with a leading slash.
+    pub(super) path: String,
+    /// Whether the file is in a known layout. Otherwise the path is a guess.
+    pub(super) is_conventional: bool,
+    /// A setting of the app that may change the path, as `SETTING in FILE`.
+    pub(super) unevaluated: Option<String>,
+}
+
+impl Route {
+    /// Returns whether the path contains a parameter's placeholder, such as `[id]`.
+    pub(super) fn is_dynamic(&self) -> bool {
+        self.path.contains("%5B") && self.path.contains("%5D")
+    }
+}
+
+/// Returns the route of a file in `directory`, or why the file cannot receive a push.
+pub(super) fn derive(directory: &Path, file: &str, style: UrlStyle) -> Result<Route, String> {
+    let segments: Vec<&str> = file.split('/').filter(|segment| !segment.is_empty()).collect();
+    let root = |depth: usize| directory.join(segments[..depth].join("/"));
+    // The innermost app wins. A directory that is not recognizably an app counts only for a framework's layout,
+    // since any directory can have a subdirectory named api.
+    let apps = (1..segments.len()).rev().filter(|&depth| is_app(&root(depth))).chain([0]);
+    let others = (1..segments.len()).filter(|&depth| !WORKSPACES.contains(&segments[depth - 1]));
+    for (depth, is_app) in apps.map(|depth| (depth, true)).chain(others.map(|depth| (depth, false))) {
+        let (root, file) = (root(depth), File::of(&segments[depth..]));
+        let plain = || conventions::vercel_function(&file, style).filter(|_| is_app);
+        if let Some(segments) = conventions::framework(&file, is_nitro(&root)).or_else(plain) {
+            return Ok(Route {
+                path: encode(&segments?),
+                is_conventional: true,
+                unevaluated: url_setting(&root),
+            });
+        }
+    }
+    let path = encode(&conventions::guess(&File::of(&segments)));
+    Ok(Route { path, is_conventional: false, unevaluated: None })
+}
+
+fn is_nitro(root: &Path) -> bool {
+    ToolConfig::read(root, "nitro").is_some() || depends_on(root, "nitro") || depends_on(root, "nitropack")
+}
+
+fn url_setting(root: &Path) -> Option<String> {
+    URL_SETTINGS.iter().find_map(|(tool, settings)| {
+        let config = ToolConfig::read(root, tool)?;
+        let setting = settings.iter().find(|setting| config.mentions(setting))?;
+        Some(format!("{setting} in {}", config.name))
+    })
+}
+
+fn encode(segments: &Segments) -> String {
+    let encoded: Vec<String> =
+        segments.iter().map(|segment| utf8_percent_encode(segment, ESCAPED).to_string()).collect();
+    format!("/{}", encoded.join("/"))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_is_served_under_the_path_that_its_framework_gives_it() {
-        for (file, path) in [
-            ("app/api/queue/x/route.ts", "/api/queue/x"),
-            ("src/app/api/queue/x/route.tsx", "/api/queue/x"),
-            ("app/(jobs)/api/x/route.js", "/api/x"),
-            ("app/route.ts", "/"),
-            ("pages/api/x.ts", "/api/x"),
-            ("src/pages/api/x/index.js", "/api/x"),
-            ("pages/index.ts", "/"),
-            ("src/routes/api/x/+server.ts", "/api/x"),
-            ("server/api/x.mjs", "/api/x"),
-            ("src/server/x.mts", "/x"),
-            ("api/x.js", "/api/x"),
-            ("api/index.js", "/api/index"),
-            ("api/(a)/x.js", "/api/(a)/x"),
-            ("api/worker.py", "/api/worker"),
-            ("api/worker.go", "/api/worker.go"),
-            ("api/route.ts", "/api"),
-            ("route.ts", "/route"),
-            ("api/route.py", "/api/route"),
-            ("apps/app/x.ts", "/apps/app/x"),
-            ("app/api/[id]/route.ts", "/api/%5Bid%5D"),
-            ("api/gr\u{fc}n x.ts", "/api/gr%C3%BCn%20x"),
-        ] {
-            assert_eq!(url_path(file), path, "{file}");
-        }
-    }
-
-    #[test]
-    fn what_stands_for_anything_is_known() {
-        assert!(is_dynamic("app/[id]/route.ts") && is_dynamic("pages/[...all].ts"));
-        assert!(!is_dynamic("app/api/x/route.ts"));
-    }
-}
+mod tests;

@@ -17,7 +17,34 @@ pub(super) struct Source {
 
 impl Source {
     pub(super) fn new(directory: &Path, name: &str) -> Self {
-        Self { path: directory.join(name) }
+        Self::at(directory.join(name))
+    }
+
+    pub(super) fn at(path: PathBuf) -> Self {
+        Self { path }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Returns the file's name without its directory.
+    pub(super) fn name(&self) -> String {
+        self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+    }
+
+    /// Parses the file, if it exists: as TOML if it has that extension, otherwise as JSON.
+    pub(super) fn value(&self) -> Outcome<Option<Value>> {
+        let Some(text) = self.text()? else { return Ok(None) };
+        let parsed = match self.path.extension().is_some_and(|extension| extension == "toml") {
+            true => toml::from_str(&text).map_err(|error| {
+                let before = error.span().and_then(|span| text.get(..span.start));
+                let line = before.map(|text| format!("line {}: ", text.matches('\n').count() + 1));
+                format!("{}{}", line.unwrap_or_default(), error.message())
+            }),
+            false => serde_json::from_str(&text).map_err(|error| invalid_json(&text, &error)),
+        };
+        parsed.map(Some).map_err(|why| self.unreadable(&why))
     }
 
     /// What it holds, unless it is not there.
@@ -32,13 +59,18 @@ impl Source {
                     metadata.len()
                 )));
             }
-            std::fs::read_to_string(&self.path)
+            millpond_server::text::read(std::fs::read(&self.path)?.as_slice())
         });
-        read.map(Some).map_err(|error| self.unreadable(&error.to_string()))
+        let text = read.map_err(|error| self.unreadable(&error.to_string()))?;
+        if text.contains('\0') {
+            let why = "contains zero bytes, like UTF-32 or UTF-16 without a byte order mark";
+            return Err(self.unreadable(why).advise("save it as UTF-8"));
+        }
+        Ok(Some(text))
     }
 
     /// What is wrong with the file as a whole.
-    pub(super) fn unreadable(&self, why: &str) -> Failure {
+    fn unreadable(&self, why: &str) -> Failure {
         Failure::usage(format!("cannot read {}", self.path.display()), why)
     }
 
@@ -94,5 +126,14 @@ impl Source {
             Value::Object(_) => "an object",
         };
         self.refuse(place, format!("is {found}, expected {expected}"))
+    }
+}
+
+fn invalid_json(text: &str, error: &serde_json::Error) -> String {
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
+    match rest.starts_with("//") || rest.starts_with("/*") {
+        true => format!("line {} has a comment, which JSON does not allow", error.line()),
+        false => format!("invalid JSON: {error}"),
     }
 }

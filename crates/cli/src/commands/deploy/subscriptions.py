@@ -31,13 +31,23 @@ def told(error):
     return text.splitlines()[-LINES_MAX:]
 
 
+def is_scheduler(module: object, entrypoint: str) -> bool:
+    """Returns whether the entrypoint's object, or without one any global of its module, is an APScheduler scheduler."""
+    base = getattr(sys.modules.get("apscheduler.schedulers.base"), "BaseScheduler", None)
+    name = entrypoint.partition(":")[2]
+    candidates = [getattr(module, name, None)] if name else list(vars(module).values())
+    return base is not None and any(issubclass(type(value), base) for value in candidates)
+
+
 def look(asked):
     step = asked["module"]
     try:
-        importlib.import_module(asked["module"])
+        scheduler = is_scheduler(importlib.import_module(asked["module"]), asked["entrypoint"])
         for module, installer in asked["adapters"]:
             step = module
             getattr(importlib.import_module(module), installer)()
+        if scheduler and "vercel.queue" not in sys.modules:
+            return {"scheduler": []}
         step = "vercel.queue"
         found = importlib.import_module("vercel.queue").get_subscriptions()
         values = [{field: getattr(one, field, None) for field in FIELDS} for one in found]
@@ -46,7 +56,7 @@ def look(asked):
         missing = getattr(error, "name", None) if isinstance(error, ModuleNotFoundError) else None
         return {"failed": {"step": step, "missing": missing, "lines": told(error)}}
     given = [{field: value for field, value in one.items() if value is not None} for one in values]
-    return {"subscriptions": given}
+    return {"scheduler" if scheduler else "subscriptions": given}
 
 
 def main():

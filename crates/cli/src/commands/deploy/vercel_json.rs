@@ -1,16 +1,20 @@
-//! Parses the function and service triggers in `vercel.json`, rejecting unknown keys and invalid values.
+//! Parses the function and service triggers in `vercel.json` or `vercel.toml`, rejecting unknown keys and
+//! invalid values.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_json::{Map, Value};
 
 use super::policy::{Names, Policy};
+use super::route::UrlStyle;
 use super::source::Source;
 use super::topic::{NAME, is_name, is_pattern};
+use super::unsupported;
 use crate::exit::{Failure, Outcome};
 
-/// What the file is called.
-const FILE: &str = "vercel.json";
+/// The key of the first service format, in which `root` is optional.
+const LEGACY_SERVICES: &str = "experimentalServices";
+const SERVICE_KEYS: [&str; 3] = ["services", "experimentalServicesV2", LEGACY_SERVICES];
 /// Triggers whose group follows from the function.
 const V2: &str = "queue/v2beta";
 /// Triggers that name their group.
@@ -39,6 +43,8 @@ pub(super) struct Document {
     pub(super) services: Vec<Service>,
     /// What is passed over, in sentences for people.
     pub(super) notes: Vec<String>,
+    /// Warnings about queue consumers that are not deployed.
+    pub(super) unsupported: Vec<String>,
 }
 
 /// A part of the project with a folder and an address of its own.
@@ -57,6 +63,15 @@ pub(super) struct Function {
     /// Where it stands in the file.
     pub(super) place: String,
     pub(super) triggers: Vec<Declared>,
+    pub(super) style: UrlStyle,
+}
+
+impl Function {
+    /// Returns `KEY`, or `SERVICE~KEY` for a service's function.
+    pub(super) fn name(&self) -> String {
+        let key = &self.key;
+        self.service.as_ref().map_or_else(|| key.clone(), |service| format!("{}~{key}", service.name))
+    }
 }
 
 /// A trigger as it is declared.
@@ -68,37 +83,48 @@ pub(super) struct Declared {
     pub(super) policy: Policy,
 }
 
-/// The file, which others refer to when they refuse what it says.
-pub(super) fn source(directory: &Path) -> Source {
-    Source::new(directory, FILE)
-}
-
 /// Reads the file, unless it is not there.
 pub(super) fn read(source: &Source) -> Outcome<Option<Document>> {
-    let Some(text) = source.text()? else { return Ok(None) };
-    let text = text.trim_start_matches('\u{feff}');
-    let value: Value = serde_json::from_str(text).map_err(|error| source.unreadable(&error.to_string()))?;
+    let Some(value) = source.value()? else { return Ok(None) };
     let top = source.object("it", &value)?;
-    let mut reader = Reader { source, document: Document::default() };
+    let document = Document { unsupported: unsupported::builds(source.path(), top), ..Document::default() };
+    let mut reader = Reader { source, style: url_style(top, UrlStyle::default()), document };
     reader.functions(None, "functions", top)?;
-    if let Some(services) = top.get("services") {
-        for (name, service) in source.object("services", services)? {
-            reader.service(name, service)?;
+    for key in SERVICE_KEYS {
+        let Some(services) = top.get(key) else { continue };
+        for (name, service) in source.object(key, services)? {
+            reader.service(key, name, service)?;
         }
     }
     Ok(Some(reader.document))
 }
 
+fn url_style(fields: &Map<String, Value>, default: UrlStyle) -> UrlStyle {
+    let flag = |name: &str| fields.get(name).and_then(Value::as_bool);
+    UrlStyle {
+        clean_urls: flag("cleanUrls").unwrap_or(default.clean_urls),
+        trailing_slash: flag("trailingSlash").unwrap_or(default.trailing_slash),
+    }
+}
+
 struct Reader<'a> {
     source: &'a Source,
+    /// The project's URL settings, which a service can override.
+    style: UrlStyle,
     document: Document,
 }
 
 impl Reader<'_> {
-    fn service(&mut self, name: &str, value: &Value) -> Outcome<()> {
-        let place = format!("services.{name}");
+    fn service(&mut self, key: &str, name: &str, value: &Value) -> Outcome<()> {
+        let place = format!("{key}.{name}");
         let fields = self.source.object(&place, value)?;
-        let root = self.source.text_of(&place, fields, "root")?;
+        let reason = unsupported::service(fields);
+        let warning = reason.map(|reason| unsupported::warning(self.source.path(), &place, reason));
+        self.document.unsupported.extend(warning);
+        let root = match !fields.contains_key("root") && (key == LEGACY_SERVICES || reason.is_some()) {
+            true => ".",
+            false => self.source.text_of(&place, fields, "root")?,
+        };
         if root.starts_with('/') || root.split('/').any(|segment| segment == "..") {
             let why = format!("is {root}, expected a directory inside the project");
             return Err(self.source.refuse(&format!("{place}.root"), why));
@@ -123,7 +149,8 @@ impl Reader<'_> {
             let triggers = self.triggers(&format!("{place}.experimentalTriggers"), triggers)?;
             if !triggers.is_empty() {
                 let (service, key) = (service.cloned(), key.clone());
-                self.document.functions.push(Function { service, key, place, triggers });
+                let style = url_style(within, self.style);
+                self.document.functions.push(Function { service, key, place, triggers, style });
             }
         }
         Ok(())
@@ -137,6 +164,10 @@ impl Reader<'_> {
             match self.source.text_of(&place, fields, "type")? {
                 V1 => declared.push(self.trigger(&place, fields, &KEYS)?),
                 V2 => declared.push(self.trigger(&place, fields, &KEYS[1..])?),
+                other if other.starts_with("queue/") => {
+                    let reason = format!("the type {other} is not supported; use {V2} or {V1}");
+                    self.document.unsupported.push(unsupported::warning(self.source.path(), &place, &reason));
+                }
                 other => {
                     self.document
                         .notes

@@ -9,7 +9,7 @@ use super::*;
 fn read_text(text: &str) -> Outcome<Document> {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("vercel.json"), text).expect("written");
-    read(&source(directory.path())).map(|document| document.expect("it is there"))
+    read(&Source::new(directory.path(), "vercel.json")).map(|document| document.expect("it is there"))
 }
 
 /// What is said about a document that is refused, without the name of the file.
@@ -174,9 +174,11 @@ fn what_has_another_shape_is_refused() {
 fn a_file_that_cannot_be_read_is_told_with_the_place() {
     let told = read_text("{\n  \"functions\": {,}\n}").expect_err("no JSON").text();
     assert!(told.contains("cannot read ") && told.contains("line 2 column 17"), "{told}");
+    let told = read_text("{\n  \"version\": 2 // current\n}").expect_err("a comment").text();
+    assert!(told.contains("line 2 has a comment, which JSON does not allow"), "{told}");
     let told = read_text(&" ".repeat((1 << 20) + 1)).expect_err("too large").text();
     assert!(told.contains("has 1048577 bytes, limit 1048576"), "{told}");
     assert!(read_text("\u{feff}{}").is_ok());
     let nowhere = tempfile::tempdir().expect("a directory");
-    assert!(read(&source(nowhere.path())).expect("it is not there").is_none());
+    assert!(read(&Source::new(nowhere.path(), "vercel.json")).expect("it is not there").is_none());
 }
