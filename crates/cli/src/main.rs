@@ -13,8 +13,10 @@ mod exit;
 mod log;
 mod output;
 mod progress;
+mod records;
 mod serve;
 mod serve_arguments;
+mod unused_options;
 mod value;
 mod wiring;
 
@@ -34,6 +36,9 @@ use serve_arguments::ArgumentError;
 fn main() -> ExitCode {
     let matches = examples::add_to(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    if let Err(failure) = unused_options::check(&matches) {
+        return failure.report().into();
+    }
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
         Command::Serve(command) => return finish(command.run(&matches)),
@@ -41,6 +46,7 @@ fn main() -> ExitCode {
         Command::Alert(command) => run(command.run()),
         Command::App(command) => run(command.run()),
         Command::Backup(command) => run(command.run()),
+        Command::Check(command) => command.run(),
         Command::Completions(command) => command.run(),
         Command::Config(command) => command.run(&matches),
         Command::Dead(command) => run(command.run()),

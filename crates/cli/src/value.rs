@@ -60,6 +60,11 @@ pub(crate) fn show_lease(lease: &Lease) -> String {
     format!("{}@{}{delivery}", lease.message_id, lease.lease_generation)
 }
 
+/// Refuses a blank value, which is usually an unset shell variable.
+pub(crate) fn not_blank(text: &str) -> Result<String, String> {
+    if text.trim().is_empty() { Err("it is empty".to_owned()) } else { Ok(text.to_owned()) }
+}
+
 /// `KEY=VALUE`.
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {

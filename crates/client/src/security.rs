@@ -63,10 +63,10 @@ impl Security {
                 value: path.display().to_string(),
                 expected,
             };
-            let pem = std::fs::read(path).map_err(|_| refuse("a readable file"))?;
-            // Concatenated files may each start with a byte order mark.
-            let pem = String::from_utf8_lossy(&pem).replace('\u{feff}', "");
-            let certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+            let mut pem = std::fs::read(path).map_err(|_| refuse("a readable file"))?;
+            // PEM is ASCII, so this removes byte order marks and converts UTF-16, even in concatenated files.
+            pem.retain(|byte| byte.is_ascii() && *byte != 0);
+            let certificates = CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>();
             if !matches!(roots.add_parsable_certificates(certificates.unwrap_or_default()), (1.., 0)) {
                 return Err(refuse("one or more certificates in PEM"));
             }

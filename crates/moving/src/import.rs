@@ -149,6 +149,10 @@ impl Lines<'_> {
         if line.is_empty() {
             return Err(MoveError::EndsEarly(self.checksum.lines));
         }
+        // Windows tools convert line ends. The checksums cover the lines as they were exported.
+        if line.ends_with(b"\r\n") {
+            line.remove(line.len() - 2);
+        }
         let whole = line.ends_with(b"\n");
         if !whole {
             let what = match usize_of(LINE_BYTES_MAX) == line.len() {

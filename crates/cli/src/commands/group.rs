@@ -235,7 +235,7 @@ fn describe(group: &Group, topic: &str) -> String {
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
     /// Delete only if the current etag matches
-    #[arg(long, value_name = "ETAG")]
+    #[arg(long, value_name = "ETAG", value_parser = crate::value::not_blank)]
     etag: Option<String>,
 
     /// Succeed if the group does not exist

@@ -43,15 +43,16 @@ pub(crate) struct Import {
 impl Import {
     pub(crate) fn run(&self) -> Outcome {
         let location = DataLocation::of(WHAT, self.data_dir.as_deref(), &self.database)?;
-        let mut from: Box<dyn BufRead> = if self.from == Path::new("-") {
+        let unreadable = |error: io::Error| {
+            let why = format!("{}: {error}", self.from.display());
+            Failure::new(Exit::Refused, format!("cannot {WHAT}"), why).advise("check the path")
+        };
+        let from: Box<dyn BufRead> = if self.from == Path::new("-") {
             Box::new(BufReader::with_capacity(BUFFER_BYTES, io::stdin().lock()))
         } else {
-            let file = File::open(&self.from).map_err(|error| {
-                let why = format!("{}: {error}", self.from.display());
-                Failure::new(Exit::Refused, format!("cannot {WHAT}"), why).advise("check the path")
-            })?;
-            Box::new(BufReader::with_capacity(BUFFER_BYTES, file))
+            Box::new(BufReader::with_capacity(BUFFER_BYTES, File::open(&self.from).map_err(unreadable)?))
         };
+        let mut from = millpond_server::text::reader(from).map_err(unreadable)?;
         let into = location.make().map_err(|error| of_writer(location.failure(WHAT, &error), &error))?;
         let bar = progress::of_rows();
         let moved = import(&mut from, into.as_ref(), self.environment.as_deref(), &mut |progress| {

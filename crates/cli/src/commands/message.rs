@@ -39,7 +39,7 @@ pub(crate) struct Show {
     data: bool,
 
     /// Lease generation, required to read a large payload while the message is leased
-    #[arg(long, requires = "data", value_name = "GENERATION")]
+    #[arg(long, requires = "data", conflicts_with = "json", value_name = "GENERATION")]
     lease_generation: Option<u64>,
 
     #[command(flatten)]
@@ -53,7 +53,8 @@ impl Show {
         let message = client.get_message(&self.queue, &self.message).await.map_err(failed)?;
         if self.data {
             let Some(data) = &message.event.data else { return Ok(Exit::Done) };
-            match data.bytes() {
+            // Only the download checks the lease.
+            match data.bytes().filter(|_| self.lease_generation.is_none()) {
                 Some(bytes) => print_bytes(&bytes)?,
                 None => {
                     let generation = self.lease_generation;

@@ -82,7 +82,7 @@ pub(crate) struct Changed {
     display_name: Option<String>,
 
     /// Update only if the current etag matches
-    #[arg(long, value_name = "ETAG")]
+    #[arg(long, value_name = "ETAG", value_parser = value::not_blank)]
     etag: Option<String>,
 
     /// Validate the request without changing anything

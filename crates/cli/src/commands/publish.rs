@@ -62,9 +62,8 @@ impl Publish {
             return Ok(self.data.clone());
         }
         // On a thread of its own, so that Ctrl-C works meanwhile.
-        let read = tokio::task::spawn_blocking(|| std::io::read_to_string(std::io::stdin())).await;
+        let read = tokio::task::spawn_blocking(|| millpond_server::text::read(std::io::stdin().lock())).await;
         let text = read.unwrap_or_else(|error| Err(error.into()));
-        let text = text.map_err(|error| Failure::usage("cannot read stdin", error.to_string()))?;
-        Ok(Some(text.trim_start_matches('\u{feff}').to_owned()))
+        text.map(Some).map_err(|error| Failure::usage("cannot read stdin", error.to_string()))
     }
 }

@@ -143,7 +143,7 @@ impl Leases {
                 continue;
             }
             // On a thread of its own, so that Ctrl-C is heard meanwhile.
-            let read = tokio::task::spawn_blocking(|| std::io::read_to_string(std::io::stdin()));
+            let read = tokio::task::spawn_blocking(|| millpond_server::text::read(std::io::stdin().lock()));
             let input = read.await.map_err(std::io::Error::other).and_then(|input| input);
             let input = input.map_err(|error| refuse(format!("stdin cannot be read: {error}")))?;
             for line in input.lines().map(str::trim).filter(|line| !line.is_empty()) {

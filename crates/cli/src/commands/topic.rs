@@ -186,7 +186,7 @@ pub(crate) struct Delete {
     topic: String,
 
     /// Delete only if the current etag matches
-    #[arg(long, value_name = "ETAG")]
+    #[arg(long, value_name = "ETAG", value_parser = crate::value::not_blank)]
     etag: Option<String>,
 
     /// Also delete the topic's subscriptions

@@ -4,6 +4,7 @@
 //! for running commands. A second signal terminates them; a third exits without releasing the leases.
 
 pub(super) mod child;
+mod preflight;
 pub(super) mod report;
 pub(super) mod session;
 
@@ -18,19 +19,19 @@ use self::report::{Report, Subject};
 use self::session::{Session, Stops};
 use super::Common;
 use super::reader::{GroupArguments, Reader};
-use crate::exit::{Failure, Outcome};
+use crate::exit::{Exit, Failure, Outcome};
 use crate::value;
 
 /// With `--drain`, a server that is away for so long ends the work.
 pub(super) const GIVE_UP: Duration = Duration::from_secs(60);
-/// Redelivery delay after a local fault, such as a missing shell. The message is returned with an ordinary
+/// Redelivery delay after a local fault, such as a missing program. The message is returned with an ordinary
 /// nack, so the delivery still counts towards `max_deliveries`.
 const FAULT_DELAY: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub(crate) struct Work {
     /// ID or full name of the queue
-    #[arg(required_unless_present = "topic", conflicts_with = "topic")]
+    #[arg(required_unless_present = "topic", conflicts_with_all = ["topic", "group", "partition"])]
     queue: Option<String>,
 
     #[command(flatten)]
@@ -42,8 +43,8 @@ pub(crate) struct Work {
 
     /// Command to run with sh -c. It receives the payload on stdin and attributes in environment variables
     /// such as MILLPOND_MESSAGE_ID (see docs/reference/cli.md). Exit code 0 acks the message; any other nacks
-    /// it
-    #[arg(long, value_name = "COMMAND")]
+    /// it, and 126 or 127 (cannot be run) also stops the worker
+    #[arg(long, value_name = "COMMAND", value_parser = value::not_blank)]
     exec: String,
 
     /// Maximum number of commands running at once, 1 to 1000
@@ -67,6 +68,10 @@ impl Work {
     pub(crate) async fn run(&self) -> Outcome {
         let client = self.common.client()?;
         let reader = self.group.reader(self.queue.as_deref(), self.partition.as_deref());
+        preflight::check(&self.exec).map_err(|why| {
+            Failure::new(Exit::Unreachable, format!("cannot work on {}", reader.called()), why)
+                .advise("fix the problem and restart the worker; no messages were leased")
+        })?;
         let session = Session::start(&reader, Subject::Message, self.common.format.json, self.concurrency)?;
         let tally = self.work(client, &reader, &session.stops, &session.report).await;
         let told = tally.as_ref().ok().map(|Tally { acked, nacked, lost, .. }| {

@@ -302,7 +302,7 @@ fn a_machine_that_can_run_nothing_gives_its_messages_back_and_stops() {
     assert!(ran.stderr.contains("what to do: fix the problem"), "{ran:?}");
     let status = status(&server);
     let counts = ["ready_count", "delayed_count", "dead_letter_count"].map(|name| status[name].as_str());
-    assert_eq!(counts, [Some("2"), Some("1"), Some("0")]);
+    assert_eq!(counts, [Some("3"), Some("0"), Some("0")]);
 }
 
 #[test]

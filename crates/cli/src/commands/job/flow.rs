@@ -13,10 +13,11 @@ use super::{failed, input};
 use crate::commands::Common;
 use crate::exit::{Exit, Outcome};
 use crate::output::Table;
+use crate::records::Layout;
 
 #[derive(Debug, Args)]
 pub(crate) struct Flow {
-    /// JSON Lines file with one job per line: ref, queue, depends_on and the fields of a job; - is stdin
+    /// File of jobs, as JSON Lines or an array, each with ref, queue, depends_on and the fields of a job; - is stdin
     file: PathBuf,
 
     #[command(flatten)]
@@ -36,7 +37,7 @@ struct Place {
 impl Flow {
     pub(super) async fn run(&self) -> Outcome {
         let jobs = self.common.client()?.jobs();
-        let flow = input::lines(&self.file, parse).await?;
+        let flow = input::records(&self.file, Layout::SplitJson, parse).await?;
         let ids = jobs.flow(&flow).await.map_err(|error| failed("send the flow", &error))?;
         let mut table = Table::new(&["REF", "QUEUE", "JOB"]);
         for job in &flow {
@@ -47,7 +48,7 @@ impl Flow {
     }
 }
 
-/// Parses a line in two passes, because `serde(flatten)` cannot keep a payload verbatim.
+/// Parses a job in two passes, because `serde(flatten)` cannot keep a payload verbatim.
 fn parse(line: &str) -> Result<FlowJob, serde_json::Error> {
     let place: Place = serde_json::from_str(line)?;
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(line)?;

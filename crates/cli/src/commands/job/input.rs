@@ -8,6 +8,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use crate::exit::{Failure, Outcome};
 use crate::output::tell;
+use crate::records::{Layout, Records, without_position};
 
 /// The most input that a command reads. It is validated in memory before anything is sent.
 const INPUT_MIB_MAX: u64 = 256;
@@ -48,20 +49,23 @@ pub(crate) async fn payload(argument: Option<&str>) -> Outcome<Option<Box<RawVal
     Ok(Some(json_or_text(&text)))
 }
 
-/// Parses each line of a JSON Lines file that is not blank; `-` is stdin.
-pub(super) async fn lines<T>(
+/// Parses each record of a file; `-` is stdin.
+pub(super) async fn records<T>(
     path: &Path,
+    layout: Layout,
     parse: impl Fn(&str) -> Result<T, serde_json::Error>,
 ) -> Outcome<Vec<T>> {
     let text = read(path).await?;
-    let invalid = |index: usize, error: serde_json::Error| {
-        // The parser sees one line at a time, so its own line number is always 1.
-        let why = error.to_string().replace(" at line 1 column ", " at column ");
-        Failure::usage(format!("cannot read line {} of {}", index + 1, name(path)), why)
-            .advise("write each job on one line, not in an array; nothing was sent")
+    let invalid = |position: String, why: String| {
+        Failure::usage(format!("cannot read {position} of {}", name(path)), why)
+            .advise("nothing was sent; correct it, then run it again")
     };
-    let lines = text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty());
-    lines.map(|(index, line)| parse(line).map_err(|error| invalid(index, error))).collect()
+    let parsed = Records::new(text.as_bytes(), layout).map(|record| {
+        let record =
+            record.map_err(|error| invalid(format!("line {}", error.line), error.cause.to_string()))?;
+        parse(&record.text).map_err(|error| invalid(record.position.to_string(), without_position(&error)))
+    });
+    parsed.collect()
 }
 
 async fn read(path: &Path) -> Outcome<String> {
@@ -76,14 +80,12 @@ async fn read(path: &Path) -> Outcome<String> {
         if bytes.len() as u64 > limit {
             return Err(std::io::Error::other(format!("it is larger than {INPUT_MIB_MAX} MiB")));
         }
-        String::from_utf8(bytes).map_err(std::io::Error::other)
+        millpond_server::text::read(bytes.as_slice())
     });
     let text = read.await.unwrap_or_else(|error| Err(error.into()));
-    let text =
-        text.map_err(|error| Failure::usage(format!("cannot read {}", name(path)), error.to_string()))?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    text.map_err(|error| Failure::usage(format!("cannot read {}", name(path)), error.to_string()))
 }
 
-fn name(path: &Path) -> String {
+pub(super) fn name(path: &Path) -> String {
     if path == Path::new("-") { "stdin".to_owned() } else { path.display().to_string() }
 }

@@ -11,6 +11,7 @@ use super::{failed, input};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, count_of, tell};
+use crate::records::{Layout, suggest_split};
 
 /// The most jobs in a request.
 const BATCH_JOBS: usize = 1_000;
@@ -27,9 +28,13 @@ pub(crate) struct Send {
     #[command(flatten)]
     payload: input::Payload,
 
-    /// JSON Lines file with one payload per line; - is stdin
+    /// File of payloads, as JSON Lines or pretty-printed JSON; - is stdin
     #[arg(long, value_name = "FILE", conflicts_with_all = ["data", "id"])]
     file: Option<PathBuf>,
+
+    /// Send each element of a JSON array in --file as its own job
+    #[arg(long, requires = "file", conflicts_with_all = ["data", "id"])]
+    split: bool,
 
     /// Job ID, a UUID; sending it again stores nothing [default: generated]
     #[arg(long, value_name = "UUID")]
@@ -45,8 +50,9 @@ pub(crate) struct Send {
 impl Send {
     pub(super) async fn run(&self) -> Outcome {
         let (jobs, what) = (self.common.client()?.jobs(), format!("send to job queue {}", self.queue));
+        let layout = if self.split { Layout::SplitJson } else { Layout::Json };
         let payloads = match &self.file {
-            Some(path) => input::lines(path, |line| serde_json::from_str(line).map(Some)).await?,
+            Some(path) => input::records(path, layout, |text| serde_json::from_str(text).map(Some)).await?,
             None => vec![self.payload.read().await?],
         };
         let (mut rest, mut results) = (payloads.as_slice(), Vec::new());
@@ -62,6 +68,11 @@ impl Send {
             show(self.common.format, &sent, |job| job.id.clone())?;
             results.extend(sent);
             rest = later;
+        }
+        if let (Some(path), Layout::Json, [Some(only)]) = (&self.file, layout, payloads.as_slice())
+            && only.get().starts_with('[')
+        {
+            suggest_split(&input::name(path), "job");
         }
         conclude(&what, &results)
     }

@@ -35,7 +35,7 @@ pub(crate) struct Update {
     data: Option<String>,
 
     /// Remove the job from its group
-    #[arg(long, conflicts_with = "group")]
+    #[arg(long, conflicts_with_all = ["group", "tier"])]
     no_group: bool,
 
     #[command(flatten)]

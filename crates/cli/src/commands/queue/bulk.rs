@@ -19,7 +19,7 @@ pub(crate) struct Delete {
     queue: String,
 
     /// Delete only if the current etag matches
-    #[arg(long, value_name = "ETAG")]
+    #[arg(long, value_name = "ETAG", value_parser = value::not_blank)]
     etag: Option<String>,
 
     #[command(flatten)]
@@ -230,7 +230,7 @@ pub(crate) struct Redrive {
     /// ID or full name of the queue that holds the dead letters
     queue: String,
 
-    /// Destination queue [default: each message's source queue]
+    /// Destination queue [default: each message's source queue or trigger group]
     #[arg(long, value_name = "QUEUE")]
     to: Option<String>,
 

@@ -69,8 +69,18 @@ impl Ended {
     }
 
     fn of(status: ExitStatus) -> Self {
-        let result = if status.success() { Ok(()) } else { Err(format!("the command failed with {status}")) };
-        Self { code: status.code(), result, is_fault: false }
+        // Shells and `env` reserve these two codes. Every other message would fail in the same way.
+        let fault = match status.code() {
+            Some(126) => Some("a program is not executable"),
+            Some(127) => Some("a program was not found"),
+            _ => None,
+        };
+        let result = match fault {
+            Some(why) => Err(format!("the command failed with {status}: {why}")),
+            None if status.success() => Ok(()),
+            None => Err(format!("the command failed with {status}")),
+        };
+        Self { code: status.code(), result, is_fault: fault.is_some() }
     }
 }
 

@@ -1,0 +1,49 @@
+//! Finds mistakes in `--exec` before the first lease.
+//!
+//! A delivery counts towards `max_deliveries` even if the command never starts, so a mistake that is found only
+//! afterwards can dead-letter the messages in flight.
+
+use std::path::Path;
+use std::process::{Command, Output, Stdio};
+
+use rustix::fs::{Access, access};
+
+/// Checks the script's syntax and, if it is a single command, that its program can be run. Nothing is executed.
+pub(super) fn check(script: &str) -> Result<(), String> {
+    let parsed = shell(&["-n", "-c", script])?;
+    if !parsed.status.success() {
+        return Err(format!("--exec is not valid: {}", String::from_utf8_lossy(&parsed.stderr).trim()));
+    }
+    let Some(program) = program(script) else { return Ok(()) };
+    if !program.contains('/') {
+        let is_found = shell(&["-c", r#"command -v -- "$1""#, "sh", program])?.status.success();
+        return if is_found { Ok(()) } else { Err(format!("{program} cannot be run: it is not in PATH")) };
+    }
+    if Path::new(program).is_dir() {
+        return Err(format!("{program} cannot be run: it is a directory"));
+    }
+    access(program, Access::EXEC_OK).map_err(|error| format!("{program} cannot be run: {error}"))
+}
+
+/// Returns the first word, unless the shell could expand it or the script could succeed without it.
+fn program(script: &str) -> Option<&str> {
+    let word = script.split_ascii_whitespace().next().filter(|_| !script.contains([';', '|', '(', '\n']))?;
+    word.chars().all(|character| character.is_alphanumeric() || "/._-+".contains(character)).then_some(word)
+}
+
+fn shell(arguments: &[&str]) -> Result<Output, String> {
+    let output = Command::new("sh").args(arguments).stdin(Stdio::null()).output();
+    output.map_err(|error| format!("sh cannot be run: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_that_can_succeed_pass() {
+        for script in ["cat", "exit 1", "A=1 env", "\"$HANDLER\" x", "./no-such || cat", "f () { cat; }; f"] {
+            assert_eq!(check(script), Ok(()), "{script}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Refuses options that would have no effect, where clap's `requires` and `conflicts_with` cannot.
+//!
+//! Clap counts an environment variable as a given option. A variable is shared by many commands, so only options on
+//! the command line are refused here.
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+
+use crate::exit::{Failure, Outcome};
+
+/// Checks the options of the innermost subcommand.
+pub(crate) fn check(mut matches: &ArgMatches) -> Outcome<()> {
+    let mut words = Vec::new();
+    while let Some((word, inner)) = matches.subcommand() {
+        words.push(word);
+        matches = inner;
+    }
+    let options = Options(matches);
+    match unused(&words, &options).or_else(|| contradiction(&options)) {
+        Some(why) => Err(Failure::usage(format!("cannot run {}", words.join(" ")), why)),
+        None => Ok(()),
+    }
+}
+
+struct Options<'a>(&'a ArgMatches);
+
+impl Options<'_> {
+    fn is_given(&self, id: &str) -> bool {
+        self.0.ids().any(|own| own == id) && self.0.value_source(id) == Some(ValueSource::CommandLine)
+    }
+
+    /// Returns the values from any source, and none if the command has no such option.
+    fn values(&self, id: &str) -> Vec<&str> {
+        self.0
+            .try_get_raw(id)
+            .ok()
+            .flatten()
+            .into_iter()
+            .flatten()
+            .filter_map(|value| value.to_str())
+            .collect()
+    }
+}
+
+fn unused(command: &[&str], options: &Options<'_>) -> Option<String> {
+    let has_database = options.values("database_url").iter().any(|url| !url.is_empty());
+    let is_offline = command == ["backup"] && options.is_given("data_dir");
+    let is_server_wide = matches!(command, ["environment", _] | ["key", "list" | "revoke"]);
+    let waits_for_several = command == ["lease"] && options.values("min") != ["1"];
+    let scenarios = options.values("scenarios");
+    let skips = |scenario| command == ["bench"] && !scenarios.is_empty() && !scenarios.contains(&scenario);
+    let rules = [
+        ("database_schema", !has_database, "without --database-url"),
+        ("backup_dir", has_database, "with a PostgreSQL database"),
+        ("server", is_offline, "with --data-dir"),
+        ("ca_file", is_offline, "with --data-dir"),
+        ("environment", is_server_wide, "on this command, which is not limited to one environment"),
+        ("environment", options.is_given("parent"), "with --parent"),
+        ("min", waits_for_several && !options.is_given("wait"), "without --wait"),
+        ("max_wait", !waits_for_several, "without --wait and a --min above 1"),
+        ("backlog", skips("backlog"), "without the backlog scenario"),
+        ("rate", skips("latency"), "without the latency scenario"),
+        ("receive_rate", skips("receives"), "without the receives scenario"),
+    ];
+    let (id, _, when) = rules.into_iter().find(|(id, is_unused, _)| *is_unused && options.is_given(id))?;
+    Some(format!("--{} has no effect {when}", id.replace('_', "-")))
+}
+
+/// Finds a field or label that is both set and removed.
+fn contradiction(options: &Options<'_>) -> Option<String> {
+    [("set", "--set", "unset"), ("labels", "--label", "unlabel")].into_iter().find_map(
+        |(id, flag, remove)| {
+            let removed = options.values(remove);
+            options.values(id).into_iter().find_map(|assignment| {
+                let (name, _) = assignment.split_once('=')?;
+                let is_within = |outer: &str| id == "set" && name.starts_with(&format!("{outer}."));
+                let other = removed.iter().find(|other| **other == name || is_within(other))?;
+                Some(format!("{flag} {assignment} contradicts --{remove} {other}"))
+            })
+        },
+    )
+}
