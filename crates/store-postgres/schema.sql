@@ -116,6 +116,7 @@ create table millpond.message (
     data_bytes          bigint not null, -- wherever the data is
     chunks              bigint not null, -- rows of chunk that hold the data; 0: it is in this row
     data                bytea not null,
+    checksum            integer,
     PRIMARY KEY (environment, sequence)
 ) with (autovacuum_vacuum_scale_factor=0.02, autovacuum_vacuum_insert_scale_factor=0.2);
 
@@ -124,6 +125,7 @@ create table millpond.chunk (
     sequence            bigint not null, -- the message's, or the upload's
     number              bigint not null, -- from 0
     data                bytea not null,
+    checksum            integer,
     PRIMARY KEY (environment, sequence, number)
 );
 alter table millpond.chunk alter column data set storage external;

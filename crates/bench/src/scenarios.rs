@@ -3,6 +3,7 @@
 mod at_once;
 mod backlog;
 mod bare;
+mod busy_queues;
 mod idle;
 mod large;
 mod topics;
@@ -31,6 +32,8 @@ pub(crate) enum Scenario {
     Bare256,
     /// The same with 1,024 in flight.
     Bare1024,
+    /// Sends, leases and acks of ten messages, spread over 1,000 queues with backlogs. Scale: messages (10 million).
+    BusyQueues,
     /// Many queues and as many waiting calls, over a minute. Scale: both (10,000).
     Idle,
     /// Many environments, one in a hundred of them in use, over a minute. Scale: environments (10,000).
@@ -74,6 +77,7 @@ pub(crate) async fn run(scenario: Scenario, options: &Options) -> anyhow::Result
         Scenario::BacklogLeased => backlog::run(path, options, "backlog-leased", 100_000).await,
         Scenario::Bare256 => bare::run(path, options, 256).await,
         Scenario::Bare1024 => bare::run(path, options, 1_024).await,
+        Scenario::BusyQueues => busy_queues::run(path, options).await,
         Scenario::Idle => idle::queues(path, options).await,
         Scenario::IdleEnvironments => idle::environments(path, options).await,
         Scenario::Keyed => keyed(path, options).await,

@@ -99,11 +99,7 @@ impl Launch {
             None => Command::new(&self.program),
         };
         command.arg("serve").arg("--listen").arg(&self.listen).args(self.store.arguments());
-        // What the caller's shell sets must not change what is tested.
-        let inherited = std::env::vars_os().map(|(name, _)| name);
-        for name in inherited.filter(|name| name.as_encoded_bytes().starts_with(b"MILLPOND_")) {
-            command.env_remove(name);
-        }
+        clear_settings(&mut command);
         command.args(&self.arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         command
     }
@@ -132,9 +128,24 @@ impl Launch {
         Server { child, address, stdout, log: Some(log) }
     }
 
+    /// Runs an offline command, such as `check`, on the server's store.
+    pub fn offline(&self, arguments: &[&str]) -> Output {
+        let mut command = Command::new(&self.program);
+        clear_settings(&mut command);
+        command.args(arguments).args(self.store.arguments()).output().expect("the command can be run")
+    }
+
     /// Runs it to its end, which is expected to come by itself.
     pub fn run(&self) -> Output {
         self.command().output().expect("the server can be run")
+    }
+}
+
+/// What the caller's shell sets must not change what is tested.
+fn clear_settings(command: &mut Command) {
+    let inherited = std::env::vars_os().map(|(name, _)| name);
+    for name in inherited.filter(|name| name.as_encoded_bytes().starts_with(b"MILLPOND_")) {
+        command.env_remove(name);
     }
 }
 

@@ -28,6 +28,7 @@ mod open_data;
 mod pause_queue;
 mod publish;
 mod purge_queue;
+mod quarantine;
 mod retire;
 mod retry;
 mod revive;

@@ -28,6 +28,7 @@ pub mod limits;
 pub mod outcome;
 pub mod planted;
 pub mod record;
+mod recount;
 pub mod remembered;
 pub mod row;
 pub mod spec;

@@ -104,13 +104,12 @@ const _: () = assert!(BROWSE_MESSAGES_MAX <= MOVE_MESSAGES_MAX);
 /// Configurable limits and quotas for each environment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CoreSettings {
-    /// The number of entries cached at the head of each index of each queue. Range: 1 to 1,000,000. Default:
-    /// 10,000.
-    ///
-    /// There is no bound across queues: 1,000 active queues with long backlogs can cache 20 million entries.
-    /// Lower this value to save memory.
+    /// The most entries cached at the head of each index of each queue. Range: 1 to 1,000,000. Default: 10,000.
     pub window_entries: usize,
     /// The number of recently leased delivery rows cached outside the windows. Default: 200,000.
+    ///
+    /// The windows of all queues share about as many rows again. Each keeps at least `window_entries / 500` entries,
+    /// and enough for the batches that its consumers wait for.
     pub cached_rows: usize,
     /// The maximum number of due rows (expired leases, ended delays, expiry and sweeps) per batch. Default:
     /// 1,000.

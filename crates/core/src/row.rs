@@ -334,7 +334,7 @@ pub enum DeadReason {
     Deduplicated,
     /// There was no such queue when it was taken in.
     QueueDeleted,
-    /// What it asks for is beyond what its queue allowed when it was taken in.
+    /// The server refused it: it broke its queue's limits at intake or, for a dead letter, its stored content is damaged.
     Refused,
 }
 

@@ -31,6 +31,7 @@ mod triggers;
 mod uploads;
 mod waiters;
 mod window;
+mod window_sizes;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -79,6 +80,7 @@ pub(crate) use triggers::Triggers;
 pub(crate) use uploads::InLine;
 use uploads::Uploads;
 pub(crate) use waiters::Waiter;
+use window_sizes::WindowSizes;
 
 /// What the core starts from.
 #[derive(Clone, Debug)]
@@ -127,6 +129,7 @@ pub struct Core {
     /// Whether the store supports records.
     pub(crate) keeps_records: bool,
     pub(crate) rows: Rows,
+    window_sizes: WindowSizes,
     /// What all queues hold together.
     pub(crate) totals: Totals,
     pub(crate) dedup: BTreeMap<DedupKey, ResidentDedup>,
@@ -245,6 +248,7 @@ impl Core {
             alerts: Alerts::default(),
             keeps_records: false,
             rows: Rows::settled_at(open.commit),
+            window_sizes: WindowSizes::default(),
             totals: Totals::default(),
             dedup: BTreeMap::new(),
             dedup_unsettled: VecDeque::new(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::MessageContent;
+use millpond_store::checksum::damaged_content;
 
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
@@ -13,6 +14,8 @@ pub(crate) struct Contents {
     /// In order of arrival, with the commit that carries it.
     order: VecDeque<(CommitSequence, Sequence)>,
     bytes: usize,
+    /// Placeholders for messages with a damaged chunk, which a read of their content does not detect.
+    damaged: HashMap<Sequence, Arc<MessageContent>>,
 }
 
 /// What an entry costs beyond its content.
@@ -39,11 +42,22 @@ impl Contents {
     }
 
     pub(crate) fn get(&self, sequence: Sequence) -> Option<&Arc<MessageContent>> {
-        self.map.get(&sequence)
+        self.damaged.get(&sequence).or_else(|| self.map.get(&sequence))
+    }
+
+    pub(crate) fn mark_damaged(&mut self, sequence: Sequence) {
+        self.damaged.insert(sequence, damaged_content());
     }
 
     /// The message is gone.
     pub(crate) fn remove(&mut self, sequence: Sequence) {
+        if !self.damaged.is_empty() {
+            self.damaged.remove(&sequence);
+        }
+        self.evict(sequence);
+    }
+
+    fn evict(&mut self, sequence: Sequence) {
         if let Some(old) = self.map.remove(&sequence) {
             self.bytes -= cost(&old);
         }
@@ -58,7 +72,7 @@ impl Contents {
                 return;
             }
             self.order.pop_front();
-            self.remove(sequence);
+            self.evict(sequence);
         }
     }
 

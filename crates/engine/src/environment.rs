@@ -8,6 +8,7 @@
 //! could otherwise expose a change whose commit then fails.
 
 mod answers;
+mod damage;
 mod failure;
 mod intake;
 mod jobs;

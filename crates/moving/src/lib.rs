@@ -2,6 +2,7 @@
 //!
 //! [`export`] writes out a [`Snapshot`](millpond_store::Snapshot). [`import`] loads it into an empty
 //! environment of a [`StoreFactory`](millpond_store::StoreFactory). Both keep one page in memory at a time.
+//! [`check`] verifies a snapshot.
 //!
 //! Invariant: only pages with a valid checksum are committed, and a partly imported environment is never
 //! served.
@@ -9,12 +10,14 @@
 #![warn(missing_docs)]
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
 
+mod check;
 mod error;
 mod export;
 mod format;
 mod import;
 mod row;
 
+pub use check::{Damage, check};
 pub use error::MoveError;
 pub use export::{Origin, export};
 pub use import::import;

@@ -40,6 +40,11 @@ pub(crate) fn is_restricted(error: &Error) -> bool {
     error.code().is_some_and(|state| ["42501", "42883", "0A000", "55000"].contains(&state.code()))
 }
 
+/// Returns whether a read failed because PostgreSQL found its data corrupted.
+pub(crate) fn is_damage(error: &StoreError) -> bool {
+    error.source.as_ref().is_some_and(|source| source.to_string().ends_with("(SQLSTATE XX001)"))
+}
+
 /// Whether the server itself refused: then it is known that nothing happened. What ends the connection tells nothing about a
 /// commit, nor does a pooler in between that has lost its server.
 pub(crate) fn is_refusal(error: &Error) -> bool {

@@ -9,11 +9,12 @@ use futures_util::future::{join, join_all, join3};
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::MessageContent;
 use millpond_core::{Claim, LeaseKey, Page, RowKey, Rows, Scan};
+use millpond_store::checksum::{damaged_chunk, damaged_content};
 use millpond_store::{ExternalPage, StoreError, StoreErrorKind, StoreReader};
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
 
-use crate::error::before_commit;
+use crate::error::{before_commit, is_damage};
 use crate::external::{
     self, Claims, DURABLE, EARLIER, HORIZON, Horizon, PAGE, PUT_BEHIND, REACHED, REST, REST_MAX, Reach,
     Reached, SIZE,
@@ -156,12 +157,15 @@ pub(crate) const DEDUP: &str = concat!(
     )
 );
 pub(crate) const CONTENTS: &str = concat!(
-    "select t.sequence, t.attributes, t.data_kind, t.data_bytes, t.chunks, case when t.chunks = 1 then (select c.data from chunk c \
-     where c.environment = $1 and c.sequence = t.sequence and c.number = 0) else t.data end from ",
+    "select t.sequence, t.attributes, t.data_kind, t.data_bytes, t.chunks, t.data, t.checksum, \
+     case when t.chunks = 1 then (select c.data from chunk c \
+     where c.environment = $1 and c.sequence = t.sequence and c.number = 0) end, \
+     case when t.chunks = 1 then (select c.checksum from chunk c \
+     where c.environment = $1 and c.sequence = t.sequence and c.number = 0) end from ",
     lookup!("unnest($2::bigint[]) n(sequence)", "message", "t.sequence = n.sequence")
 );
 pub(crate) const CHUNK: &str =
-    "select data from chunk where environment = $1 and sequence = $2 and number = $3";
+    "select data, checksum from chunk where environment = $1 and sequence = $2 and number = $3";
 
 /// Matches the rows that were found by key with the keys that were requested.
 fn in_request_order(
@@ -245,23 +249,32 @@ impl StoreReader for PostgresReader {
         let sequences: Vec<i64> = messages.iter().map(|message| message.0.cast_signed()).collect();
         let environment = self.environment;
         let queries: [Query<'_>; 1] = [(CONTENTS, vec![&environment, &sequences])];
-        let (_, answers) = self.ask(&queries, "reading messages")?;
+        let answers = match (self.ask(&queries, "reading messages"), messages) {
+            // One value that cannot be decompressed fails the whole statement.
+            (Err(error), [_]) if is_damage(&error) => return Ok(vec![Some(damaged_content())]),
+            (Err(error), _) if is_damage(&error) => {
+                let each = messages.iter().map(|message| self.contents(&[*message]));
+                return Ok(each.collect::<Result<Vec<_>, _>>()?.concat());
+            }
+            (result, _) => result?.1,
+        };
         let mut found = HashMap::new();
         for answer in answers.iter().flatten() {
-            let (mut content, chunks) = row::content(answer, 1)?;
-            if chunks == 1 {
-                content.data = get::<&[u8]>(answer, 5)?.into();
-            }
-            found.insert(row::sequence(answer, 0)?, Arc::new(content));
+            let whole = row::content(answer, 1).and_then(|(content, chunks)| match chunks {
+                1 => Some(MessageContent { data: row::chunk_data(answer, 7, 0)?.into(), ..content }),
+                _ => Some(content),
+            });
+            found.insert(row::sequence(answer, 0)?, whole.map_or_else(damaged_content, Arc::new));
         }
         Ok(messages.iter().map(|message| found.get(message).cloned()).collect())
     }
 
     fn chunk(&mut self, message: Sequence, number: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        let (environment, sequence, number) = (self.environment, message.0.cast_signed(), i64::from(number));
-        let queries: [Query<'_>; 1] = [(CHUNK, vec![&environment, &sequence, &number])];
+        let (environment, sequence, place) = (self.environment, message.0.cast_signed(), i64::from(number));
+        let queries: [Query<'_>; 1] = [(CHUNK, vec![&environment, &sequence, &place])];
         let (_, answers) = self.ask(&queries, "reading a chunk")?;
-        answers.iter().flatten().next().map(|answer| get(answer, 0)).transpose()
+        let data = |answer| row::chunk_data(answer, 0, number).map(Vec::from).ok_or_else(|| damaged_chunk(message, number));
+        answers.iter().flatten().next().map(data).transpose()
     }
 
     fn scan(&mut self, scan: &Scan) -> Result<Page, StoreError> {

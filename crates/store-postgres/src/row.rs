@@ -4,14 +4,15 @@
 use millpond_core::id::{Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
 use millpond_core::remembered::{Remembered, SentIds};
 use millpond_core::row::{
-    CountersRow, Data, DeadLetter, DedupKey, DedupRow, DeliveryRow, DeliveryState, EnvironmentRow,
-    MessageContent, QueueRow, ReadyKey, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
+    CountersRow, DeadLetter, DedupKey, DedupRow, DeliveryRow, DeliveryState, EnvironmentRow, MessageContent,
+    QueueRow, ReadyKey, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
 };
 use millpond_core::time::Timestamp;
 use millpond_core::{LowWater, StoredOrder};
+use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{
-    LIVE_BYTES, answer_from_text, data_kind_of, dead_reason_of, hold_of, live_from_bytes,
-    queue_spec_from_text, role_of, state_code, state_of, trigger_spec_from_text,
+    LIVE_BYTES, answer_from_text, dead_reason_of, hold_of, live_from_bytes, queue_spec_from_text, role_of,
+    state_code, state_of, trigger_spec_from_text,
 };
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Row;
@@ -237,16 +238,23 @@ pub(crate) fn dedup(row: &Row) -> Read<DedupRow> {
     })
 }
 
-/// A message's content, from `attributes, data_kind, data_bytes, chunks, data` behind `first`. Data that is not in the row is
-/// named by its length.
-pub(crate) fn content(row: &Row, first: usize) -> Read<(MessageContent, u32)> {
-    let chunks = narrow(row, first + 3)?;
-    let data = match chunks {
-        0 => Data::Whole(get::<&[u8]>(row, first + 4)?.into()),
-        _ => Data::Chunked { bytes: unsigned(row, first + 2)? },
+/// Returns a message's content and the number of its chunks, or `None` if it is damaged. The columns from `first` on are
+/// `attributes, data_kind, data_bytes, chunks, data, checksum`.
+pub(crate) fn content(row: &Row, first: usize) -> Option<(MessageContent, u32)> {
+    let attributes = text(row, first).ok()?;
+    let columns = MessageColumns {
+        attributes: attributes.as_bytes(),
+        data_kind: get::<i16>(row, first + 1).ok()?.into(),
+        data_bytes: get(row, first + 2).ok()?,
+        chunks: get(row, first + 3).ok()?,
+        data: get(row, first + 4).ok()?,
     };
-    let data_kind = known(first + 1, data_kind_of(get::<i16>(row, first + 1)?.into()))?;
-    Ok((MessageContent { attributes: text(row, first)?, data_kind, data }, chunks))
+    columns.decode(get(row, first + 5).ok()?)
+}
+
+/// Returns a chunk's data, or `None` if it is damaged or null. The columns from `first` on are `data, checksum`.
+pub(crate) fn chunk_data(row: &Row, first: usize, number: u32) -> Option<&[u8]> {
+    intact_chunk(number, get(row, first).ok()?, get(row, first + 1).ok()?)
 }
 
 /// An upload, from `sequence, chunks`.

@@ -20,6 +20,7 @@ const STEPS: &[Step] = &[
     Step { name: "jobs", sql: include_str!("../migrations/0005_jobs.sql") },
     Step { name: "batches", sql: include_str!("../migrations/0006_batches.sql") },
     Step { name: "work_pools", sql: include_str!("../migrations/0007_work_pools.sql") },
+    Step { name: "checksums", sql: include_str!("../migrations/0008_checksums.sql") },
 ];
 
 /// The oldest PostgreSQL that will do, and the newest that tests run on: numbers as `server_version_num` has them.

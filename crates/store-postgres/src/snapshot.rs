@@ -6,10 +6,10 @@
 use std::time::{Duration, Instant};
 
 use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::row::{ChunkRow, MessageRow};
 use millpond_store::persisted::record_key_to_text;
 use millpond_store::{
     PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreError, StoreErrorKind, StoredRow,
+    checksum,
 };
 use tokio_postgres::Row;
 use tokio_postgres::types::ToSql;
@@ -256,11 +256,11 @@ fn columns(kind: RowKind) -> String {
         }
         RowKind::Secret => "current, previous, previous_until, since".to_owned(),
         RowKind::Dedup => dedup_columns!("c").to_owned(),
-        RowKind::Chunk => "sequence, number, data".to_owned(),
+        RowKind::Chunk => "sequence, number, data, checksum".to_owned(),
         RowKind::Upload => "sequence, chunks".to_owned(),
         RowKind::Record => "value".to_owned(),
         RowKind::Delivery => format!(
-            "{}, m.sequence, m.attributes, m.data_kind, m.data_bytes, m.chunks, m.data",
+            "{}, m.sequence, m.attributes, m.data_kind, m.data_bytes, m.chunks, m.data, m.checksum",
             delivery_columns!("d")
         ),
     }
@@ -323,11 +323,10 @@ fn stored(kind: RowKind, found: &Row) -> Result<StoredRow, StoreError> {
         RowKind::Trigger => StoredRow::Trigger(Box::new(row::trigger(found)?)),
         RowKind::Secret => StoredRow::Secret(row::secret(found)?),
         RowKind::Dedup => StoredRow::Dedup(Box::new(row::dedup(found)?)),
-        RowKind::Chunk => StoredRow::Chunk(ChunkRow {
-            sequence: sequence(found, 0)?,
-            number: narrow(found, 1)?,
-            data: get::<&[u8]>(found, 2)?.into(),
-        }),
+        RowKind::Chunk => {
+            let (sequence, number) = (sequence(found, 0)?, narrow(found, 1)?);
+            StoredRow::Chunk(checksum::chunk_or_damaged(sequence, number, row::chunk_data(found, 2, number)))
+        }
         RowKind::Upload => StoredRow::Upload(row::upload(found)?),
         RowKind::Record => StoredRow::Record(row::record(found)?),
         RowKind::Delivery => {
@@ -336,8 +335,7 @@ fn stored(kind: RowKind, found: &Row) -> Result<StoredRow, StoreError> {
                 None => None,
                 Some(own) => {
                     known(MESSAGE, (own.cast_unsigned() == delivery.sequence.0).then_some(()))?;
-                    let (content, chunks) = row::content(found, MESSAGE + 1)?;
-                    Some(MessageRow { sequence: delivery.sequence, content: content.into(), chunks })
+                    Some(checksum::row_or_damaged(delivery.sequence, row::content(found, MESSAGE + 1)))
                 }
             };
             StoredRow::Delivery(Box::new(delivery), message)

@@ -7,6 +7,9 @@
 //!
 //! An open transaction keeps vacuum from reclaiming newer dead tuples, so a vacuum is not repeated until the
 //! oldest transaction has changed.
+//!
+//! Truncating a table locks it, so those vacuums leave files at their size. After many removals, the first second without
+//! a commit is used for one that returns the empty end of each large table to the file system.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
@@ -38,11 +41,21 @@ pub(crate) const UNTIDY: &str = "select s.relname::text, least(pg_snapshot_xmin(
      from pg_stat_user_tables s where s.schemaname = current_schema() and s.n_dead_tup > $1 + s.n_live_tup / 5 \
      order by s.relname";
 
+/// The message tables that are large enough to be worth truncating.
+const LARGE: &str = "select name from unnest(array['chunk', 'delivery', 'message']) name \
+     where pg_table_size(name::regclass) >= 8 << 20";
+/// What a removed chunk counts for, in removed rows.
+const CHUNK_ROWS: u64 = 256;
+
 /// What is shared with those who commit.
 #[derive(Debug, Default)]
 pub(crate) struct Upkeep {
     /// Rows that were replaced or removed since tables were looked at.
     replaced: AtomicU64,
+    /// Messages removed since the tables were last truncated.
+    removed: AtomicU64,
+    /// Whether anything was committed since the last check.
+    is_busy: AtomicBool,
     /// Whether no deleted environment has rows left. Unknown, and so `false`, at startup.
     deletions_done: AtomicBool,
     /// The database's process that vacuums; 0: none does.
@@ -69,6 +82,11 @@ impl Upkeep {
             + changes.records_removed.len()
             + changes.runs_put.len();
         self.replaced.fetch_add(rows as u64, Ordering::Relaxed);
+        let removed = changes.deliveries.iter().filter(|change| matches!(change, DeliveryChange::Remove(_)));
+        let chunks =
+            changes.chunks_removed.iter().map(|range| u64::from(range.until.saturating_sub(range.from)));
+        self.removed.fetch_add(removed.count() as u64 + chunks.sum::<u64>() * CHUNK_ROWS, Ordering::Relaxed);
+        self.is_busy.store(true, Ordering::Relaxed);
     }
 
     /// Works until [`Upkeep::stop`].
@@ -99,8 +117,10 @@ impl Upkeep {
         }
     }
 
+    /// Schedules the removal of a deleted environment's rows, and a truncation after it.
     pub(crate) fn note_deletion(&self) {
         self.deletions_done.store(false, Ordering::Release);
+        self.removed.fetch_add(u64::from(u32::MAX), Ordering::Relaxed);
     }
 
     fn run(&self, pool: &Pool, presence: &Presence) {
@@ -117,12 +137,21 @@ impl Upkeep {
                 self.note_deletion();
                 wait = RETRY_AFTER;
             }
-            let look_after = pool.settings().vacuum_after / 2;
-            if self.replaced.load(Ordering::Relaxed) < look_after || presence.hold().is_none() {
+            if presence.hold().is_none() {
                 continue;
             }
-            self.replaced.store(0, Ordering::Relaxed);
-            if let Err(error) = self.tidy(pool, &mut last)
+            let is_due = |count: &AtomicU64| {
+                let is_due = count.load(Ordering::Relaxed) >= pool.settings().vacuum_after / 2;
+                is_due && count.swap(0, Ordering::Relaxed) > 0
+            };
+            let result = if !self.is_busy.swap(false, Ordering::Relaxed) && is_due(&self.removed) {
+                self.truncate(pool)
+            } else if is_due(&self.replaced) {
+                self.tidy(pool, &mut last)
+            } else {
+                continue;
+            };
+            if let Err(error) = result
                 && !*self.lock_ended()
             {
                 tracing::warn!(%error, "vacuum failed; relying on autovacuum for the next minute");
@@ -144,14 +173,40 @@ impl Upkeep {
         if tables.is_empty() {
             return Ok(());
         }
+        self.cancellably(pool, |session| {
+            tables.into_iter().try_for_each(|(table, oldest)| self.vacuum(session, table, oldest, last))
+        })
+    }
+
+    /// PostgreSQL gives up the lock for a truncation as soon as another session waits for it.
+    fn truncate(&self, pool: &Pool) -> Result<(), StoreError> {
+        self.cancellably(pool, |session| {
+            for row in session.query(LARGE, &[], "reading table sizes")? {
+                if !*self.lock_ended() {
+                    let sql = format!(
+                        "vacuum (skip_locked, truncate true, parallel 0) {}",
+                        quoted(&text(&row, 0)?)
+                    );
+                    session.batch(&sql, "vacuuming")?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs `work` on a connection of its own, which [`Upkeep::stop`] can cancel.
+    fn cancellably(
+        &self,
+        pool: &Pool,
+        work: impl FnOnce(&Session) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
         let session = pool.connect_for(ANSWER_TIMEOUT)?;
         // That a table was passed over, because somebody else vacuums it, is no warning to anybody.
         session.batch("set client_min_messages = error", "preparing a vacuum")?;
         let rows = session.query("select pg_backend_pid()", &[], "preparing a vacuum")?;
         let process = rows.first().map_or(Ok(0), |row| get(row, 0))?;
         self.vacuuming.store(process, Ordering::Release);
-        let result =
-            tables.into_iter().try_for_each(|(table, oldest)| self.vacuum(&session, table, oldest, last));
+        let result = work(&session);
         self.vacuuming.store(0, Ordering::Release);
         result
     }

@@ -70,8 +70,8 @@ impl Log {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Moves all of the log and gives its file's room back, unless somebody uses it right now.
-    pub(crate) fn give_back(&self, connection: &Connection) -> Result<(), Error> {
+    /// Moves all of the log and gives its file's room back, unless a reader uses it. Returns whether it did.
+    pub(crate) fn give_back(&self, connection: &Connection) -> Result<bool, Error> {
         connection.busy_timeout(Duration::ZERO)?;
         let truncated = connection.query_row("pragma wal_checkpoint(truncate)", [], |row| row.get(0));
         connection.busy_timeout(BUSY_TIMEOUT)?;
@@ -80,7 +80,7 @@ impl Log {
             self.frames.store(0, Ordering::Relaxed);
             self.moved.store(0, Ordering::Relaxed);
         }
-        Ok(())
+        Ok(busy == 0)
     }
 
     fn run_on_own_connection(&self) {

@@ -5,6 +5,7 @@
 use millpond_core::ChangeSet;
 use millpond_core::id::Sequence;
 use millpond_core::row::Data;
+use millpond_store::checksum;
 use rusqlite::{Connection, Error, params};
 
 /// Writes and removes; `false`: a chunk that should be there is not.
@@ -39,8 +40,7 @@ pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<bool
 /// Copies the chunks of a message. One that is not there is null, which the table refuses. One by one, because a statement that reads
 /// the table that it writes would first put them all aside.
 pub(crate) fn copy(connection: &Connection, from: Sequence, to: Sequence, chunks: u32) -> Result<(), Error> {
-    let sql =
-        "insert into chunk values (?2, ?3, (select data from chunk where sequence = ?1 and number = ?3))";
+    let sql = "insert into chunk select ?2, ?3, data, checksum from (select 1) left join chunk on sequence = ?1 and number = ?3";
     let mut statement = connection.prepare_cached(sql)?;
     for number in 0..chunks {
         statement.execute(params![from.0.cast_signed(), to.0.cast_signed(), number])?;
@@ -49,7 +49,8 @@ pub(crate) fn copy(connection: &Connection, from: Sequence, to: Sequence, chunks
 }
 
 fn insert(connection: &Connection, sequence: Sequence, number: u32, data: &[u8]) -> Result<(), Error> {
-    let sql = "insert into chunk values (?1, ?2, ?3)";
-    connection.prepare_cached(sql)?.execute(params![sequence.0.cast_signed(), number, data])?;
+    let sql = "insert into chunk values (?1, ?2, ?3, ?4)";
+    let values = params![sequence.0.cast_signed(), number, data, checksum::of_chunk(number, data)];
+    connection.prepare_cached(sql)?.execute(values)?;
     Ok(())
 }

@@ -114,6 +114,10 @@ impl Database {
         // after a loss of power undoes the turn, and with it every commit in the log.
         let while_turning = if self.synchronous == Synchronous::Full { "extra" } else { "off" };
         set(connection, "synchronous", while_turning).map_err(failed)?;
+        if layout.is_none() {
+            // This can be set only before the first page is written.
+            set(connection, "auto_vacuum", crate::shrink::INCREMENTAL).map_err(failed)?;
+        }
         set(connection, "journal_mode", "wal").map_err(failed)?;
         set(connection, "synchronous", self.synchronous_text()).map_err(failed)?;
         set(connection, "cache_size", -i64::from(cache_kib)).map_err(failed)?;

@@ -44,6 +44,11 @@ pub(crate) fn opening(path: &std::path::Path) -> impl FnOnce(Error) -> StoreErro
     }
 }
 
+/// Returns whether a read failed on a malformed page.
+pub(crate) fn is_damage(error: &Error) -> bool {
+    error.sqlite_error_code() == Some(ErrorCode::DatabaseCorrupt)
+}
+
 fn kind_of(code: ErrorCode) -> StoreErrorKind {
     match code {
         ErrorCode::DiskFull => StoreErrorKind::Full,

@@ -19,7 +19,7 @@ use crate::catalogue::{Catalogue, Entry};
 use crate::checkpoint::Checkpointer;
 use crate::connection::{Database, Missing, sync_directory};
 use crate::error::{before_commit, of_file};
-use crate::lineage::{Mark, WitnessFiles, Witnesses, judge};
+use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, WitnessFiles, Witnesses, judge, missing_commits};
 use crate::migrate::Schema;
 use crate::row::{QUEUE_COLUMNS, queue_with_counters};
 use crate::settings::SqliteSettings;
@@ -156,14 +156,22 @@ impl SqliteFactory {
                 return Err(error);
             }
         };
+        if taken.missing_commits > 0 {
+            let commits = taken.missing_commits;
+            tracing::error!(
+                environment = name,
+                commits,
+                "acknowledged commits are missing. {MISSING_COMMITS_ADVICE}"
+            );
+        }
         let mark = Mark { lineage: taken.lineage, commit: taken.opened.commit };
-        shared.witnesses.begin(&entry.file, &mark)?;
+        let marker = shared.witnesses.begin(&entry.file, &mark)?;
         if entry.missing == Missing::Create && shared.vfs.is_none() {
             sync_directory(&shared.environments).map_err(of_file("flushing the directory"))?;
         }
         shared.unresolved.lock().unwrap_or_else(PoisonError::into_inner).remove(&entry.file);
         shared.catalogue.note_open(name)?;
-        let store = SqliteStore::new(open, database, connection, taken.epoch, entry.file, mark)?;
+        let store = SqliteStore::new(open, database, connection, taken.epoch, entry.file, marker)?;
         Ok((Box::new(store), taken.opened))
     }
 
@@ -310,6 +318,7 @@ fn catalogue_missing(catalogue: &Path, environments: &Path) -> Result<Missing, S
 struct Taken {
     epoch: i64,
     lineage: String,
+    missing_commits: u64,
     opened: Opened,
 }
 
@@ -369,5 +378,10 @@ fn take_over_in_transaction(
     // Rows that are removed leave nothing in the way of scans here.
     let low_water = Vec::new();
     let opened = Opened { commit, environment, queues, segments, runs, triggers, secret, low_water, lineage };
-    Ok(Taken { epoch, lineage: text, opened })
+    Ok(Taken {
+        epoch,
+        lineage: text,
+        missing_commits: missing_commits(mark, &stored_lineage, commit),
+        opened,
+    })
 }

@@ -40,6 +40,7 @@ mod scan;
 mod schema;
 mod segment;
 mod settings;
+mod shrink;
 mod snapshot;
 mod space;
 mod store;

@@ -7,14 +7,14 @@
 //! - A marker restored with it has a different file identity or, if overwritten in place, a change time that
 //!   differs from the one it records.
 //!
-//! The marker is written at most once a second, without a flush. A copy from the last second may therefore
-//! look like a restart. That is safe, because lease generations are not reused in either case.
+//! A database is also behind its marker if SQLite's recovery stopped at damage in the write-ahead log, which is the only
+//! sign of that loss. The marker is therefore written after every commit, but without a flush, so after a power failure it
+//! can lag. A recent copy may then look like a restart. That is safe, because lease generations are not reused in either case.
 
-use std::fs::{File, Metadata, OpenOptions};
-use std::io::Write as _;
+use std::fs::{File, Metadata};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use millpond_core::id::CommitSequence;
 use millpond_store::{Lineage, StoreError};
@@ -38,11 +38,22 @@ pub(crate) trait Witnesses: Send + Sync + std::fmt::Debug {
     /// The mark, if there is one that can be trusted.
     fn load(&self, file: &str) -> Option<Mark>;
     /// Begins a mark anew, durably, in a place of its own: one that is copied back over this one names another place.
-    fn begin(&self, file: &str, mark: &Mark) -> Result<(), StoreError>;
-    /// Remembers a durable commit. A failure is no one's business: the mark lags.
-    fn note(&self, file: &str, mark: &Mark);
-    /// How often a commit is worth a note.
-    fn interval(&self) -> Duration;
+    fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError>;
+}
+
+/// The open marker of one environment.
+pub(crate) trait Marker: Send + std::fmt::Debug {
+    /// Records a durable commit. A failure only makes the marker lag, which is safe.
+    fn note(&self, commit: CommitSequence);
+}
+
+pub(crate) const MISSING_COMMITS_ADVICE: &str = "This is expected if you put an older copy of the database in place. \
+    Otherwise the write-ahead log was damaged or deleted, and the last sends are lost and the last acks undone: check the \
+    disk, run `millpond check`, and have producers resend their most recent messages.";
+
+/// Returns how many commits a database lacks that its marker knows to have been durable.
+pub(crate) fn missing_commits(mark: Option<&Mark>, lineage: &str, commit: CommitSequence) -> u64 {
+    mark.filter(|mark| mark.lineage == lineage).map_or(0, |mark| mark.commit.0.saturating_sub(commit.0))
 }
 
 /// What a database with this lineage and commit is.
@@ -63,11 +74,26 @@ impl WitnessFiles {
     pub(crate) fn new(directory: PathBuf) -> Self {
         Self { directory }
     }
+}
 
-    fn text(file: &File, mark: &Mark) -> std::io::Result<String> {
+#[derive(Debug)]
+struct MarkerFile {
+    file: File,
+    lineage: String,
+    identity: String,
+}
+
+impl MarkerFile {
+    fn write(&self, commit: CommitSequence) -> std::io::Result<()> {
         let written = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let identity = identity(&file.metadata()?);
-        Ok(format!("{} {:020} {written:020} {identity}\n", mark.lineage, mark.commit.0))
+        let text = format!("{} {:020} {written:020} {}\n", self.lineage, commit.0, self.identity);
+        self.file.write_all_at(text.as_bytes(), 0)
+    }
+}
+
+impl Marker for MarkerFile {
+    fn note(&self, commit: CommitSequence) {
+        let _: std::io::Result<()> = self.write(commit);
     }
 }
 
@@ -95,30 +121,18 @@ impl Witnesses for WitnessFiles {
         (itself == identity(&found) && is_written_at(&found, written.parse().ok()?)).then_some(mark)
     }
 
-    fn begin(&self, file: &str, mark: &Mark) -> Result<(), StoreError> {
+    fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError> {
         let write = || {
             let (path, begun) = (self.directory.join(file), self.directory.join(format!("{file}.new")));
-            let mut file = File::create(&begun)?;
-            let text = Self::text(&file, mark)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
+            let file = File::create(&begun)?;
+            let marker =
+                MarkerFile { identity: identity(&file.metadata()?), file, lineage: mark.lineage.clone() };
+            marker.write(mark.commit)?;
+            marker.file.sync_all()?;
             std::fs::rename(begun, path)?;
-            sync_directory(&self.directory)
+            sync_directory(&self.directory).map(|()| marker)
         };
-        write().map_err(of_file("writing a lineage"))
-    }
-
-    fn note(&self, file: &str, mark: &Mark) {
-        let write = || {
-            let file = OpenOptions::new().write(true).open(self.directory.join(file))?;
-            file.write_all_at(Self::text(&file, mark)?.as_bytes(), 0)
-        };
-        // A mark that lags is safe, and there is nobody to tell: the commit itself is durable.
-        let _: std::io::Result<()> = write();
-    }
-
-    fn interval(&self) -> Duration {
-        Duration::from_secs(1)
+        Ok(Box::new(write().map_err(of_file("writing a lineage"))?))
     }
 }
 
@@ -135,10 +149,10 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let witnesses = WitnessFiles::new(directory.path().to_owned());
         assert_eq!(witnesses.load("a"), None);
-        witnesses.begin("a", &mark(0)).expect("it is written");
-        witnesses.note("a", &mark(u64::MAX));
+        let marker = witnesses.begin("a", &mark(0)).expect("it is written");
+        marker.note(CommitSequence(u64::MAX));
         assert_eq!(witnesses.load("a"), Some(mark(u64::MAX)));
-        witnesses.note("a", &mark(7));
+        marker.note(CommitSequence(7));
         assert_eq!(witnesses.load("a"), Some(mark(7)));
 
         std::fs::copy(directory.path().join("a"), directory.path().join("b")).expect("it is copied");

@@ -31,6 +31,10 @@ const STEPS: &[Step] = &[
         catalogue: "create table access_key (id text primary key, value text not null) strict, without rowid",
         environment: "create table record (key text primary key, value text not null) strict",
     },
+    Step {
+        catalogue: "",
+        environment: "alter table message add column checksum integer; alter table chunk add column checksum integer",
+    },
     #[cfg(test)]
     tests::MOVE_ROWS_OUT,
     #[cfg(test)]

@@ -20,7 +20,6 @@ mod vfs;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use millpond_core::id::CommitSequence;
 use millpond_store::{StoreError, StoreErrorKind};
@@ -29,7 +28,7 @@ use crate::catalogue::Catalogue;
 use crate::checkpoint::Checkpointer;
 use crate::connection::{Database, Missing};
 use crate::factory::{FactoryState, SqliteFactory};
-use crate::lineage::{Mark, Witnesses};
+use crate::lineage::{Mark, Marker, Witnesses};
 use crate::settings::SqliteSettings;
 use crate::space::{Known, Space};
 
@@ -178,17 +177,23 @@ impl Witnesses for Disk {
         Some(Mark { lineage: lineage.clone(), commit: CommitSequence(*commit) })
     }
 
-    fn begin(&self, file: &str, mark: &Mark) -> Result<(), StoreError> {
-        self.note(file, mark);
-        Ok(())
+    fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError> {
+        let marker = DiskMarker { disk: self.clone(), file: file.to_owned(), lineage: mark.lineage.clone() };
+        marker.note(mark.commit);
+        Ok(Box::new(marker))
     }
+}
 
-    fn note(&self, file: &str, mark: &Mark) {
-        self.medium().marks.insert(file.to_owned(), (mark.lineage.clone(), mark.commit.0));
-    }
+#[derive(Debug)]
+struct DiskMarker {
+    disk: Disk,
+    file: String,
+    lineage: String,
+}
 
-    fn interval(&self) -> Duration {
-        Duration::ZERO
+impl Marker for DiskMarker {
+    fn note(&self, commit: CommitSequence) {
+        self.disk.medium().marks.insert(self.file.clone(), (self.lineage.clone(), commit.0));
     }
 }
 

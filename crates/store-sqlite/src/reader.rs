@@ -6,10 +6,11 @@ use std::sync::Arc;
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::MessageContent;
 use millpond_core::{Claim, Page, RowKey, Rows, Scan};
+use millpond_store::checksum::{damaged_chunk, damaged_content};
 use millpond_store::{StoreError, StoreReader};
-use rusqlite::{Connection, Error, OptionalExtension, params};
+use rusqlite::{Connection, Error, OptionalExtension, Statement, params};
 
-use crate::error::before_commit;
+use crate::error::{before_commit, is_damage};
 use crate::row::{self, CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS};
 use crate::scan;
 
@@ -86,21 +87,18 @@ impl StoreReader for SqliteReader {
         self.in_snapshot("reading messages", |connection, _| {
             let sql = format!("select {CONTENT_COLUMNS} from message where sequence = ?1");
             let mut statement = connection.prepare_cached(&sql)?;
-            let mut content = |&message: &Sequence| {
-                let found = statement.query_row([message.0.cast_signed()], row::content).optional()?;
-                let Some((mut content, chunks)) = found else { return Ok(None) };
-                if chunks == 1 {
-                    let data = chunk(connection, message, 0)?.ok_or(Error::QueryReturnedNoRows)?;
-                    content.data = data.into();
-                }
-                Ok(Some(Arc::new(content)))
+            let mut content = |&message: &Sequence| match content(connection, &mut statement, message) {
+                Err(error) if is_damage(&error) => Ok(Some(damaged_content())),
+                other => other,
             };
             messages.iter().map(&mut content).collect()
         })
     }
 
     fn chunk(&mut self, message: Sequence, number: u32) -> Result<Option<Vec<u8>>, StoreError> {
-        self.in_snapshot("reading a chunk", |connection, _| chunk(connection, message, number))
+        let found =
+            self.in_snapshot("reading a chunk", |connection, _| chunk(connection, message, number))?;
+        found.map(|data| data.ok_or_else(|| damaged_chunk(message, number))).transpose()
     }
 
     fn scan(&mut self, scan: &Scan) -> Result<Page, StoreError> {
@@ -118,8 +116,26 @@ pub(crate) fn progress_sql() -> String {
     )
 }
 
-fn chunk(connection: &Connection, message: Sequence, number: u32) -> Result<Option<Vec<u8>>, Error> {
-    let sql = "select data from chunk where sequence = ?1 and number = ?2";
+fn content(
+    connection: &Connection,
+    select: &mut Statement<'_>,
+    message: Sequence,
+) -> Result<Option<Arc<MessageContent>>, Error> {
+    let found = select.query_row([message.0.cast_signed()], |row| Ok(row::content(row))).optional()?;
+    let whole = match found {
+        None => return Ok(None),
+        Some(Some((content, 1))) => chunk(connection, message, 0)?
+            .flatten()
+            .map(|data| MessageContent { data: data.into(), ..content }),
+        Some(other) => other.map(|(content, _)| content),
+    };
+    Ok(Some(whole.map_or_else(damaged_content, Arc::new)))
+}
+
+/// Returns `None` for a missing chunk, and `Some(None)` for a damaged one.
+fn chunk(connection: &Connection, message: Sequence, number: u32) -> Result<Option<Option<Vec<u8>>>, Error> {
+    let sql = "select data, checksum from chunk where sequence = ?1 and number = ?2";
     let mut statement = connection.prepare_cached(sql)?;
-    statement.query_row(params![message.0.cast_signed(), number], |row| row.get(0)).optional()
+    let key = params![message.0.cast_signed(), number];
+    statement.query_row(key, |row| Ok(row::chunk_data(row, number).map(Vec::from))).optional()
 }

@@ -4,11 +4,12 @@
 use millpond_core::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
 use millpond_core::remembered::{Remembered, SentIds};
 use millpond_core::row::{
-    CountersRow, Data, DeadLetter, DedupKey, DedupRow, DeliveryRow, MessageContent, QueueRow, UploadRow,
+    CountersRow, DeadLetter, DedupKey, DedupRow, DeliveryRow, MessageContent, QueueRow, UploadRow,
 };
 use millpond_core::time::Timestamp;
+use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{
-    answer_from_text, data_kind_of, dead_reason_of, hold_of, queue_spec_from_text, role_of, state_of,
+    answer_from_text, dead_reason_of, hold_of, queue_spec_from_text, role_of, state_of,
 };
 use rusqlite::types::Type;
 use rusqlite::{Error, Row};
@@ -102,18 +103,23 @@ pub(crate) fn dedup(row: &Row<'_>) -> Result<DedupRow, Error> {
 }
 
 /// Columns that [`content`] reads, in its order.
-pub(crate) const CONTENT_COLUMNS: &str = "attributes, data_kind, data_bytes, chunks, data";
+pub(crate) const CONTENT_COLUMNS: &str = "attributes, data_kind, data_bytes, chunks, data, checksum";
 
-/// A message's content, from [`CONTENT_COLUMNS`], and how many chunks hold its data. Data that is not in the row is named by
-/// its length.
-pub(crate) fn content(row: &Row<'_>) -> Result<(MessageContent, u32), Error> {
-    let chunks = row.get(3)?;
-    let data = match chunks {
-        0 => Data::Whole(row.get_ref(4)?.as_blob()?.into()),
-        _ => Data::Chunked { bytes: unsigned(row, 2)? },
+/// Returns a message's content and the number of its chunks, from [`CONTENT_COLUMNS`], or `None` if it is damaged.
+pub(crate) fn content(row: &Row<'_>) -> Option<(MessageContent, u32)> {
+    let columns = MessageColumns {
+        attributes: row.get_ref(0).ok()?.as_bytes().ok()?,
+        data_kind: row.get(1).ok()?,
+        data_bytes: row.get(2).ok()?,
+        chunks: row.get(3).ok()?,
+        data: row.get_ref(4).ok()?.as_bytes().ok()?,
     };
-    let data_kind = known(1, data_kind_of(row.get(1)?))?;
-    Ok((MessageContent { attributes: row.get(0)?, data_kind, data }, chunks))
+    columns.decode(row.get(5).ok()?)
+}
+
+/// Returns a chunk's data, from columns that start with `data, checksum`, or `None` if it is damaged.
+pub(crate) fn chunk_data<'a>(row: &'a Row<'_>, number: u32) -> Option<&'a [u8]> {
+    intact_chunk(number, row.get_ref(0).ok()?.as_bytes().ok()?, row.get(1).ok()?)
 }
 
 /// An upload, from `sequence, chunks`.

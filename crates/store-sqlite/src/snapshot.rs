@@ -4,11 +4,12 @@ use std::fs::File;
 use std::path::Path;
 
 use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::{ChunkRow, EnvironmentRow, MessageRow};
+use millpond_core::row::{EnvironmentRow, MessageRow};
 use millpond_core::time::Timestamp;
 use millpond_store::persisted::record_key_to_text;
 use millpond_store::{
     PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreError, StoreErrorKind, StoredRow,
+    checksum,
 };
 use rusqlite::types::Value;
 use rusqlite::{Connection, Error, OptionalExtension, Row, params_from_iter};
@@ -17,6 +18,7 @@ use crate::backup::MANIFEST;
 use crate::catalogue::Catalogue;
 use crate::connection::{Database, Missing};
 use crate::error::before_commit;
+use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, WitnessFiles, Witnesses as _, missing_commits};
 use crate::restore::SqliteBackup;
 use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::settings::Synchronous;
@@ -70,8 +72,8 @@ impl Snapshots for SqliteSnapshots {
     }
 
     fn snapshot(&self, environment: &str) -> Result<Box<dyn Snapshot>, StoreError> {
-        let connection = match &self.place {
-            Source::Backup(backup) => backup.open_checked(environment)?,
+        let (connection, mark) = match &self.place {
+            Source::Backup(backup) => (backup.open_checked(environment)?, None),
             Source::Directory { catalogue, environments, .. } => {
                 let Some(entry) = catalogue.find(environment)? else {
                     let context = format!("there is no environment {environment}");
@@ -82,12 +84,13 @@ impl Snapshots for SqliteSnapshots {
                     return Ok(Box::new(Empty(SnapshotHead::default())));
                 }
                 let database = Database { path: path.clone(), vfs: None, synchronous: Synchronous::Full };
-                crate::migrate::for_reading(database.open_reader(CACHE_KIB)?, &path)?
+                let mark = WitnessFiles::new(environments.with_file_name("lineage")).load(&entry.file);
+                (crate::migrate::for_reading(database.open_reader(CACHE_KIB)?, &path)?, mark)
             }
         };
         connection.execute_batch("begin").map_err(before_commit("starting a read transaction"))?;
         let head = head(&connection)?;
-        Ok(Box::new(SqliteSnapshot { connection, head, at: Some((RowKind::Queue, Vec::new())) }))
+        Ok(Box::new(SqliteSnapshot { connection, head, mark, at: Some((RowKind::Queue, Vec::new())) }))
     }
 }
 
@@ -107,6 +110,7 @@ impl Snapshot for Empty {
 struct SqliteSnapshot {
     connection: Connection,
     head: SnapshotHead,
+    mark: Option<Mark>,
     /// The kind to read next, and the key of the last row read of it, empty at first; none: all was read.
     at: Option<(RowKind, Vec<Value>)>,
 }
@@ -128,6 +132,24 @@ impl Snapshot for SqliteSnapshot {
             }
         }
         Ok(Vec::new())
+    }
+
+    fn storage_faults(&mut self) -> Result<Vec<String>, StoreError> {
+        let check = || {
+            let mut statement = self.connection.prepare("pragma integrity_check")?;
+            let lines = statement.query_map([], |row| row.get(0))?.collect::<Result<Vec<String>, _>>()?;
+            let mut faults: Vec<_> =
+                lines.iter().filter(|line| *line != "ok").map(|line| format!("SQLite: {line}")).collect();
+            let lineage: String =
+                self.connection.query_row("select lineage from environment", [], |row| row.get(0))?;
+            let missing = missing_commits(self.mark.as_ref(), &lineage, self.head.commit);
+            if missing > 0 {
+                faults
+                    .push(format!("{missing} acknowledged commit(s) are missing. {MISSING_COMMITS_ADVICE}"));
+            }
+            Ok(faults)
+        };
+        check().map_err(before_commit("checking the database's structure"))
     }
 }
 
@@ -205,7 +227,7 @@ fn page_sql(kind: RowKind, is_first: bool) -> String {
         RowKind::Trigger => trigger::TRIGGER_COLUMNS.to_owned(),
         RowKind::Secret => trigger::SECRET_COLUMNS.to_owned(),
         RowKind::Dedup => DEDUP_COLUMNS.to_owned(),
-        RowKind::Chunk => "sequence, number, data".to_owned(),
+        RowKind::Chunk => "data, checksum, sequence, number".to_owned(),
         RowKind::Upload => "sequence, chunks".to_owned(),
         RowKind::Delivery => DELIVERY_COLUMNS.to_owned(),
         RowKind::Record => "value".to_owned(),
@@ -250,11 +272,10 @@ fn stored(connection: &Connection, kind: RowKind, found: &Row<'_>) -> Result<Sto
         RowKind::Trigger => StoredRow::Trigger(Box::new(trigger::trigger(found)?)),
         RowKind::Secret => StoredRow::Secret(trigger::secret(found)?),
         RowKind::Dedup => StoredRow::Dedup(Box::new(row::dedup(found)?)),
-        RowKind::Chunk => StoredRow::Chunk(ChunkRow {
-            sequence: Sequence(row::unsigned(found, 0)?),
-            number: found.get(1)?,
-            data: found.get_ref(2)?.as_blob()?.into(),
-        }),
+        RowKind::Chunk => {
+            let (sequence, number) = (Sequence(row::unsigned(found, 2)?), found.get(3)?);
+            StoredRow::Chunk(checksum::chunk_or_damaged(sequence, number, row::chunk_data(found, number)))
+        }
         RowKind::Upload => StoredRow::Upload(row::upload(found)?),
         RowKind::Record => StoredRow::Record(record::record(found)?),
         RowKind::Delivery => {
@@ -268,8 +289,8 @@ fn stored(connection: &Connection, kind: RowKind, found: &Row<'_>) -> Result<Sto
 fn message(connection: &Connection, sequence: Sequence) -> Result<Option<MessageRow>, Error> {
     let sql = format!("select {CONTENT_COLUMNS} from message where sequence = ?1");
     let mut statement = connection.prepare_cached(&sql)?;
-    let found = statement.query_row([sequence.0.cast_signed()], row::content).optional()?;
-    Ok(found.map(|(content, chunks)| MessageRow { sequence, content: content.into(), chunks }))
+    let found = statement.query_row([sequence.0.cast_signed()], |row| Ok(row::content(row))).optional()?;
+    Ok(found.map(|decoded| checksum::row_or_damaged(sequence, decoded)))
 }
 
 #[cfg(test)]

@@ -2,10 +2,13 @@
 //! released when the disk fills up, letting acks and sweeps continue.
 
 use std::fs::{self, File};
+use std::io::{self, Write as _};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::io::Errno;
 
 use crate::settings::SqliteSettings;
 
@@ -26,7 +29,7 @@ pub(crate) struct Known {
     pub(crate) log_bytes: u64,
     /// Bytes that the database will grow by when the log is moved into it.
     pub(crate) owed_bytes: u64,
-    /// Bytes of free pages inside the database. New messages can have them; the file system never gets them back.
+    /// Bytes of free pages inside the database. New messages reuse them until they are released.
     pub(crate) reusable_bytes: u64,
 }
 
@@ -39,6 +42,8 @@ pub(crate) struct FileSpace {
     low_permille: u64,
     /// Held while the reserve is made or given up.
     has_reserve: Mutex<bool>,
+    /// Whether the last attempt to create the reserve failed, so that the failure is logged once.
+    has_failed: AtomicBool,
 }
 
 impl FileSpace {
@@ -49,6 +54,7 @@ impl FileSpace {
             low_bytes: settings.space_low_bytes,
             low_permille: u64::from(settings.space_low_permille),
             has_reserve: Mutex::new(false),
+            has_failed: AtomicBool::new(false),
         };
         let existing = fs::metadata(space.path()).map_or(0, |found| found.len());
         if existing != space.reserve_bytes {
@@ -88,18 +94,36 @@ impl FileSpace {
         if self.is_short(known, self.reserve_bytes) {
             return false;
         }
-        let allocate = |file: File| fallocate(file, FallocateFlags::empty(), 0, self.reserve_bytes);
-        let is_made = File::create(self.path()).is_ok_and(|file| allocate(file).is_ok());
-        if !is_made {
+        let created = File::create(self.path()).and_then(|file| allocate(file, self.reserve_bytes));
+        let had_failed = self.has_failed.swap(created.is_err(), Ordering::Relaxed);
+        if let Err(error) = &created {
             self.remove();
+            if !had_failed {
+                tracing::error!(%error, path = %self.path().display(), "cannot create the reserve file; sends are rejected until it exists");
+            }
         }
-        is_made
+        created.is_ok()
     }
 
     fn remove(&self) {
         // Whether it was there does not matter: what counts is that it is not any more.
         let _: std::io::Result<()> = fs::remove_file(self.path());
     }
+}
+
+/// Gives a file real blocks. Where `fallocate` is not supported, as on NFS 3, it writes bytes that do not compress.
+fn allocate(mut file: File, bytes: u64) -> io::Result<()> {
+    match fallocate(&file, FallocateFlags::empty(), 0, bytes) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => {}
+        other => return Ok(other?),
+    }
+    let mut block = vec![0; 1 << 20];
+    for _ in 0..bytes.div_ceil(block.len() as u64) {
+        fastrand::fill(&mut block);
+        file.write_all(&block)?;
+    }
+    file.set_len(bytes)?;
+    file.sync_all()
 }
 
 impl Space for FileSpace {

@@ -17,9 +17,10 @@ use crate::connection::{Database, Missing, get};
 use crate::copying::Copying;
 use crate::error::{at_commit, before_commit};
 use crate::factory::OpenStore;
-use crate::lineage::Mark;
+use crate::lineage::Marker;
 use crate::migrate::Schema;
 use crate::reader::SqliteReader;
+use crate::shrink::Shrinker;
 use crate::space::Known;
 use crate::write;
 
@@ -34,10 +35,10 @@ pub(crate) struct SqliteStore {
     log: Arc<Log>,
     page_bytes: u64,
     epoch: i64,
-    /// Name of its mark, what it says, and when it was written.
+    /// The random name of its files.
     file: String,
-    mark: Mark,
-    marked_at: Instant,
+    marker: Box<dyn Marker>,
+    shrinker: Shrinker,
     /// A commit whose outcome is unknown; nothing is written before it is resolved.
     unresolved: Option<CommitSequence>,
     /// How long the last `commit` statement took: it writes the log and flushes it.
@@ -53,13 +54,12 @@ impl SqliteStore {
         mut connection: Connection,
         epoch: i64,
         file: String,
-        mark: Mark,
+        marker: Box<dyn Marker>,
     ) -> Result<Self, StoreError> {
         let page_bytes = get(&connection, "page_size").map_err(before_commit("opening a database"))?;
         let page_bytes = page_bytes.cast_unsigned();
         let log = Log::new(database.clone(), page_bytes);
         Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
-        let marked_at = Instant::now();
         let connection = Some(connection);
         Ok(Self {
             copying: None,
@@ -69,8 +69,8 @@ impl SqliteStore {
             page_bytes,
             epoch,
             file,
-            mark,
-            marked_at,
+            marker,
+            shrinker: Shrinker::default(),
             unresolved: None,
             last_flush: Cell::new(None),
             open,
@@ -102,12 +102,9 @@ impl SqliteStore {
     }
 
     fn after_commit(&mut self, commit: CommitSequence) {
-        self.mark.commit = commit;
+        self.marker.note(commit);
+        self.shrinker.note_commit();
         let shared = &self.open.shared;
-        if self.marked_at.elapsed() >= shared.witnesses.interval() {
-            shared.witnesses.note(&self.file, &self.mark);
-            self.marked_at = Instant::now();
-        }
         if let Some(connection) = &self.connection {
             // The commit is durable whatever becomes of a checkpoint, and one that fails is tried again after the next.
             let _: Result<(), Error> = shared.checkpointer.after_commit(&self.log, connection);
@@ -189,6 +186,9 @@ impl Store for SqliteStore {
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
+        if let (Some(connection), None, None) = (&self.connection, &self.copying, self.unresolved) {
+            self.shrinker.run(connection, &self.log, self.page_bytes);
+        }
         let connection = self.connection()?;
         let count = |pragma| get(connection, pragma).map_err(before_commit("counting pages"));
         let size_bytes = count("page_count")?.cast_unsigned() * self.page_bytes;
@@ -206,7 +206,7 @@ impl Store for SqliteStore {
         let space = &self.open.shared.space;
         if self.log.bytes() > 0 && space.is_tight(&known()) {
             // If somebody uses the log right now, it is asked for again at the next look.
-            let _: Result<(), Error> = self.log.give_back(connection);
+            let _: Result<bool, Error> = self.log.give_back(connection);
         }
         let space_low = space.is_low(&known());
         Ok(StoreStats { used_bytes: size_bytes + self.log.bytes(), space_low })
@@ -236,7 +236,6 @@ impl Store for SqliteStore {
 
     fn close(mut self: Box<Self>) -> Result<(), StoreError> {
         self.copying = None;
-        self.open.shared.witnesses.note(&self.file, &self.mark);
         self.log.close();
         let Some(connection) = self.connection.take() else { return Ok(()) };
         let context = "closing a database";

@@ -12,8 +12,9 @@ use millpond_core::row::{
     CountersRow, DedupKey, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow,
 };
 use millpond_core::{ChangeSet, DeliveryChange, MessageCopy};
+use millpond_store::checksum::MessageColumns;
 use millpond_store::persisted::{
-    answer_to_text, data_kind_code, dead_reason_code, hold_code, queue_spec_to_text, role_columns, state_code,
+    answer_to_text, dead_reason_code, hold_code, queue_spec_to_text, role_columns, state_code,
 };
 use millpond_store::{StoreError, StoreErrorKind};
 use rusqlite::{CachedStatement, Connection, Error, OptionalExtension, params};
@@ -151,14 +152,14 @@ fn put_counters(connection: &Connection, rows: &[CountersRow]) -> Result<(), Err
 fn insert_messages(connection: &Connection, rows: &[MessageRow]) -> Result<(), Error> {
     let rows: Vec<&MessageRow> = rows.iter().collect();
     insert_in_groups(connection, "message", MESSAGE_COLUMNS, &rows, |statement, first, row| {
-        let content = &row.content;
+        let columns = MessageColumns::of(row);
         statement.raw_bind_parameter(first, row.sequence.0.cast_signed())?;
-        statement.raw_bind_parameter(first + 1, &*content.attributes)?;
-        statement.raw_bind_parameter(first + 2, data_kind_code(content.data_kind))?;
-        statement.raw_bind_parameter(first + 3, content.data.size_bytes().cast_signed())?;
-        statement.raw_bind_parameter(first + 4, row.chunks)?;
-        let data = if row.chunks == 0 { content.data.held() } else { &[] };
-        statement.raw_bind_parameter(first + 5, data)
+        statement.raw_bind_parameter(first + 1, &*row.content.attributes)?;
+        statement.raw_bind_parameter(first + 2, columns.data_kind)?;
+        statement.raw_bind_parameter(first + 3, columns.data_bytes)?;
+        statement.raw_bind_parameter(first + 4, columns.chunks)?;
+        statement.raw_bind_parameter(first + 5, columns.data)?;
+        statement.raw_bind_parameter(first + 6, columns.checksum())
     })
 }
 
@@ -166,8 +167,8 @@ fn insert_messages(connection: &Connection, rows: &[MessageRow]) -> Result<(), E
 fn copy_messages(connection: &Connection, copies: &[MessageCopy]) -> Result<bool, Error> {
     let new: BTreeSet<Sequence> = copies.iter().map(|copy| copy.to).collect();
     for MessageCopy { from, to } in copies {
-        let sql = "insert into message select ?2, attributes, data_kind, data_bytes, chunks, data from message \
-                   where sequence = ?1 returning chunks";
+        let sql = "insert into message select ?2, attributes, data_kind, data_bytes, chunks, data, checksum \
+                   from message where sequence = ?1 returning chunks";
         let bounds = [from.0.cast_signed(), to.0.cast_signed()];
         let mut statement = connection.prepare_cached(sql)?;
         let copied = statement.query_row(bounds, |row| row.get(0)).optional()?;
@@ -177,7 +178,7 @@ fn copy_messages(connection: &Connection, copies: &[MessageCopy]) -> Result<bool
     Ok(true)
 }
 
-const MESSAGE_COLUMNS: usize = 6;
+const MESSAGE_COLUMNS: usize = 7;
 const DELIVERY_COLUMNS: usize = 23;
 
 /// Rows that one statement inserts. While it runs its cursors stay at the end of each B-tree, which saves the walk from

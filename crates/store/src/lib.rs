@@ -31,6 +31,7 @@
 //! - **Claims are final.** The first to insert a lease's key, the owner or an application transaction, holds
 //!   the claim. An open transaction holds it until it ends, and readers do not wait for it. A deleted claim
 //!   may be retained, and must be while any open transaction could still see the lease as held.
+//! - **Damaged content is never returned.** A store on disk keeps a [`checksum`] with each message and chunk.
 //! - **Bytes round-trip exactly**, including those of names and keys.
 
 #![warn(missing_docs)]
@@ -38,6 +39,7 @@
 
 mod access_key;
 mod backup;
+pub mod checksum;
 mod error;
 mod memory;
 mod outage;
@@ -221,13 +223,14 @@ pub trait StoreReader: Send {
     fn read(&mut self, keys: &[RowKey]) -> Result<Rows, StoreError>;
 
     /// Reads message contents in request order, with `None` for a missing message. Inline and single-chunk
-    /// payloads are returned in full; for larger ones only the length is returned.
+    /// payloads are returned in full; for larger ones only the length is returned. A damaged message is returned as
+    /// [`checksum::damaged_content`].
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`, `Closed`.
     fn contents(&mut self, messages: &[Sequence]) -> Result<Vec<Option<Arc<MessageContent>>>, StoreError>;
 
-    /// Reads one chunk; `None` if there is none.
+    /// Reads one chunk; `None` if there is none. A damaged chunk returns `Corrupt`.
     ///
     /// # Errors
     /// `Unavailable`, `Corrupt`, `Closed`.

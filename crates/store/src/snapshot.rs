@@ -11,7 +11,7 @@ use millpond_core::row::{
     SegmentRow, TriggerRow, UploadRow,
 };
 
-use crate::StoreError;
+use crate::{StoreError, checksum};
 
 /// The maximum number of rows in a page.
 pub const PAGE_ROWS: usize = 1_000;
@@ -45,6 +45,14 @@ pub trait Snapshot {
     /// # Errors
     /// `Unavailable`, `Corrupt`.
     fn next_page(&mut self) -> Result<Vec<StoredRow>, StoreError>;
+
+    /// Describes damage that the rows do not show, such as broken indexes or lost commits.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Corrupt`.
+    fn storage_faults(&mut self) -> Result<Vec<String>, StoreError> {
+        Ok(Vec::new())
+    }
 }
 
 /// The metadata of a snapshot.
@@ -169,12 +177,12 @@ pub enum StoredRow {
     Secret(SecretRow),
     /// An idempotency record.
     Dedup(Box<DedupRow>),
-    /// A chunk.
+    /// A chunk. A damaged one has no data.
     Chunk(ChunkRow),
     /// An upload.
     Upload(UploadRow),
     /// A delivery and its message, if it has one. For a chunked payload, even of one chunk, only the length
-    /// is included; the chunks are separate rows.
+    /// is included; the chunks are separate rows. A damaged message has [`checksum::damaged_content`].
     Delivery(Box<DeliveryRow>, Option<MessageRow>),
     /// A record.
     Record(Record),
@@ -195,6 +203,16 @@ impl StoredRow {
             Self::Upload(_) => RowKind::Upload,
             Self::Delivery(..) => RowKind::Delivery,
             Self::Record(_) => RowKind::Record,
+        }
+    }
+
+    /// Returns whether this is a chunk or message that fails its checksum.
+    #[must_use]
+    pub fn is_damaged(&self) -> bool {
+        match self {
+            Self::Chunk(chunk) => checksum::is_damaged_chunk(chunk),
+            Self::Delivery(_, Some(message)) => checksum::is_damaged(&message.content),
+            _ => false,
         }
     }
 

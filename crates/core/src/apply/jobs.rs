@@ -108,6 +108,7 @@ impl Core {
             Task::Due(queue) => self.run_due_jobs(queue, stamp),
             Task::Expire => self.expire_jobs(stamp),
             Task::Intake => Ok(()),
+            Task::Quarantine => self.run_quarantine(stamp),
             Task::Sample => self.sample_changed(stamp),
             Task::Schedules => self.fire_schedules(stamp),
             Task::Serve(queue) if self.awaits_batch(queue) => self.serve_batches(queue, stamp),

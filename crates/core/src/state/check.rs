@@ -18,20 +18,6 @@ macro_rules! demand {
     };
 }
 
-/// Counts a delivery in what its queue's counters have to be.
-fn count(counters: &mut CountersRow, row: &DeliveryRow) {
-    let (number, bytes) = match row.state {
-        DeliveryState::Cancelled => (&mut counters.cancelled, &mut counters.finished_bytes),
-        DeliveryState::Completed => (&mut counters.completed, &mut counters.finished_bytes),
-        DeliveryState::Dead => (&mut counters.dead, &mut counters.dead_bytes),
-        DeliveryState::Delayed => (&mut counters.delayed, &mut counters.waiting_bytes),
-        DeliveryState::Leased => (&mut counters.leased, &mut counters.leased_bytes),
-        DeliveryState::Ready => (&mut counters.ready, &mut counters.waiting_bytes),
-    };
-    *number += 1;
-    *bytes += row.size_bytes;
-}
-
 impl Core {
     /// Checks that memory knows every stored row of an upload that it has to know.
     ///
@@ -63,7 +49,7 @@ impl Core {
                 demand!(queue.row.sweep_owed, "{} is gone and nobody will remove it", row.sequence);
                 continue;
             }
-            count(counters.entry(row.queue).or_default(), row);
+            counters.entry(row.queue).or_default().count(row);
             let covered = match row.state {
                 DeliveryState::Ready if queue.row.role.is_log() => {
                     queue.log().is_some_and(|log| log.covers(row.log_number()))
@@ -243,19 +229,7 @@ impl Core {
 }
 
 fn check_counts(name: &str, known: &CountersRow, counted: &CountersRow) -> Result<(), Violation> {
-    let pairs = [
-        ("ready", known.ready, counted.ready),
-        ("delayed", known.delayed, counted.delayed),
-        ("leased", known.leased, counted.leased),
-        ("dead", known.dead, counted.dead),
-        ("completed", known.completed, counted.completed),
-        ("cancelled", known.cancelled, counted.cancelled),
-        ("bytes that wait", known.waiting_bytes, counted.waiting_bytes),
-        ("bytes leased", known.leased_bytes, counted.leased_bytes),
-        ("bytes dead", known.dead_bytes, counted.dead_bytes),
-        ("bytes finished", known.finished_bytes, counted.finished_bytes),
-    ];
-    for (what, known, counted) in pairs {
+    for (what, known, counted) in known.beside(counted) {
         demand!(known == counted, "queue {name} counts {known} {what}, a scan finds {counted}");
     }
     Ok(())

@@ -19,6 +19,8 @@ pub(crate) enum Task {
     Expire,
     /// A page of the SQL intake. The engine runs it; it is here only for its pin.
     Intake,
+    /// Leases of messages whose stored content is damaged.
+    Quarantine,
     /// Periodic statistics.
     Sample,
     /// Due schedules.

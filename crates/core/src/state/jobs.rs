@@ -34,6 +34,8 @@ pub(crate) struct Jobs {
     pub(crate) expiring: Vec<Sequence>,
     /// The work of [`Task::Undo`].
     pub(crate) undoing: Vec<LeaseRef>,
+    /// The work of [`Task::Quarantine`].
+    pub(crate) damaged: Vec<LeaseRef>,
     /// The work of [`Task::Sweep`].
     pub(crate) deleted_queues: BTreeSet<QueueNumber>,
     /// When the expiry sweep last reached the present.

@@ -239,7 +239,8 @@ impl Core {
     /// Asks for the page of the log that lies behind what a cursor knows. `lanes`: among how many the group reads.
     pub(crate) fn read_log(&mut self, lane: Lane, lanes: usize) {
         let share = (LOG_PAGE_ROWS / lanes.max(1)).max(LOG_PAGE_ROWS_MIN);
-        let limit = self.page_rows(false).min(share);
+        let size = lane.cursor.map_or(1, |cursor| self.window_size(cursor));
+        let limit = self.page_rows(false).min(share).min(size);
         let Some(state) = lane.cursor.and_then(|cursor| self.queues.get_mut(&cursor)) else { return };
         let (number, position) = (state.number(), state.counters.position);
         let Some(cursor) = state.cursor_mut() else { return };

@@ -13,6 +13,7 @@ use crate::state::group::Group;
 use crate::state::log::Log;
 use crate::state::waiters::Waiters;
 use crate::state::window::{OrderKey, Window};
+use crate::state::window_sizes::Consumption;
 use crate::time::Timestamp;
 
 /// What a queue's state holds beyond that of a queue, by its role.
@@ -32,6 +33,7 @@ pub(crate) struct QueueState {
     pub(crate) ready: Window<ReadyKey>,
     pub(crate) delayed: Window<DueKey>,
     pub(crate) leased: Window<DueKey>,
+    pub(super) consumption: Consumption,
     pub(crate) waiters: Waiters,
     /// Waiters past their deadline that a page under way may still serve.
     pub(crate) overdue: BTreeSet<WaiterId>,
@@ -74,6 +76,7 @@ impl QueueState {
             ready: if row.role.is_log() { Window::of_nothing() } else { window(counters.ready) },
             delayed: window(counters.delayed),
             leased: if planted!(LeaseEndLost) { Window::of_nothing() } else { window(counters.leased) },
+            consumption: Consumption { total: counters.total_delivered, recent: 0 },
             waiters: Waiters::default(),
             overdue: BTreeSet::new(),
             next_wake: None,
@@ -130,12 +133,7 @@ impl QueueState {
 
     /// Whether a stored row is gone by a purge or because the queue is: it is only waiting to be removed.
     pub(crate) fn is_gone(&self, row: &DeliveryRow) -> bool {
-        let purged = match row.state {
-            DeliveryState::Ready | DeliveryState::Delayed => row.entered <= self.row.purged_through,
-            DeliveryState::Dead => row.entered <= self.row.dead_purged_through,
-            DeliveryState::Cancelled | DeliveryState::Completed | DeliveryState::Leased => false,
-        };
-        self.row.deleted || purged
+        self.row.is_gone(row)
     }
 
     /// Whether a row is there for those who look: not gone, and not over unless somebody holds it.

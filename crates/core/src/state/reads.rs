@@ -243,27 +243,25 @@ impl Core {
         self.settings.window_entries.saturating_mul(10).max(1)
     }
 
-    fn low_water(&self) -> usize {
-        (self.settings.window_entries / 2).max(1)
-    }
-
     /// Reads on if few ready messages are left in memory.
     pub(crate) fn refill_ready(&mut self, number: QueueNumber) {
-        let low = self.low_water();
+        let size = self.window_size(number);
+        let low = (size / 2).max(1);
         let Some(queue) = self.queues.get_mut(&number) else { return };
         if queue.ready.len() >= low {
             return;
         }
         let first = queue.ready.is_unread();
         let Some((after, era)) = queue.ready.begin_scan() else { return };
-        let limit = self.page_rows(first);
+        let limit = self.page_rows(first).min(size);
         let ticket = ScanTicket::Window { queue: number, state: DeliveryState::Ready, era };
         self.batch.scans.push(WantedScan { ticket, scan: Scan::Ready { queue: number, after, limit } });
     }
 
     /// Reads on if few due times are left in memory.
     pub(crate) fn refill_due(&mut self, number: QueueNumber) {
-        let low = self.low_water();
+        let size = self.window_size(number);
+        let low = (size / 2).max(1);
         for state in [DeliveryState::Delayed, DeliveryState::Leased] {
             let Some(queue) = self.queues.get_mut(&number) else { return };
             let window = if state == DeliveryState::Delayed { &mut queue.delayed } else { &mut queue.leased };
@@ -272,7 +270,7 @@ impl Core {
             }
             let first = window.is_unread();
             let Some((after, era)) = window.begin_scan() else { continue };
-            let limit = self.page_rows(first);
+            let limit = self.page_rows(first).min(size);
             let ticket = ScanTicket::Window { queue: number, state, era };
             let scan = Scan::Due { queue: number, state, after, limit };
             self.batch.scans.push(WantedScan { ticket, scan });
@@ -343,6 +341,7 @@ impl Core {
     /// A page came. It is part of the batch being applied.
     pub fn absorb(&mut self, ticket: ScanTicket, page: Page, stamp: &Stamp) {
         self.set_stamp(stamp);
+        self.window_sizes.rows_seen += page.deliveries.len();
         match ticket {
             ScanTicket::Window { queue, state, era } => {
                 self.absorb_window(queue, state, era, page);

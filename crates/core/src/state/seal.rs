@@ -7,12 +7,8 @@ use crate::id::{CommitSequence, QueueNumber};
 use crate::outcome::Effect;
 use crate::planted;
 use crate::row::{DeliveryRow, MessageRow, RunRow};
-use crate::state::queue::Part;
-use crate::state::rows::{Resident, Rows};
+use crate::state::rows::Rows;
 use crate::state::{Batch, Core, WantedScan};
-
-/// Messages that memory keeps at the end of a log: groups that keep up read there, others read pages.
-const TAIL_ENTRIES: usize = 1_000;
 
 /// Remembered calls, or their absence, that memory keeps although no commit changed them.
 const LOOKED_UP_KEYS_MAX: usize = 4_096;
@@ -124,45 +120,6 @@ impl Core {
                 let (put, removed) = log.take_touched(number);
                 changes.segments_put.extend(put);
                 changes.segments_removed.extend(removed);
-            }
-        }
-    }
-
-    /// Cuts the windows of the queues that the batch touched back to their size.
-    fn cut_windows(&mut self) {
-        let entries = self.settings.window_entries;
-        let settled = self.rows.settled;
-        for number in &self.batch.queues {
-            let Some(queue) = self.queues.get_mut(number) else { continue };
-            let mut cut = Vec::new();
-            let tail = entries.min(TAIL_ENTRIES);
-            if let Part::Log(log) = &mut queue.part
-                && log.tail_len() > tail.saturating_mul(2)
-            {
-                let rows = &self.rows;
-                let unsettled = |sequence| {
-                    rows.get(sequence).is_some_and(|row: &Resident| row.touched || row.changed_in > settled)
-                };
-                cut.extend(log.trim(tail, unsettled));
-            }
-            if queue.ready.len() > entries.saturating_mul(2) {
-                cut.extend(queue.ready.trim(entries).into_iter().map(|key| key.sequence));
-            }
-            for window in [&mut queue.delayed, &mut queue.leased] {
-                if window.len() > entries.saturating_mul(2) {
-                    cut.extend(window.trim(entries).into_iter().map(|key| key.sequence));
-                }
-            }
-            for sequence in cut {
-                let Some(resident) = self.rows.map.get(&sequence) else { continue };
-                let Some(row) = &resident.row else { continue };
-                if resident.touched || resident.changed_in > settled {
-                    queue.keep_aside(row);
-                } else if Rows::worth_caching(row) {
-                    self.rows.cache(sequence);
-                } else if !resident.cached {
-                    self.rows.forget(sequence);
-                }
             }
         }
     }

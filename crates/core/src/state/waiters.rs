@@ -142,6 +142,11 @@ impl Waiters {
         self.add(id, Waiter { min_messages: 1, ..waiter });
     }
 
+    /// Returns the largest `min_messages` of any waiter.
+    pub(crate) fn largest_minimum(&self) -> u32 {
+        self.by_kind.last_key_value().map_or(0, |((least, _), _)| *least)
+    }
+
     /// The first waiter that `available` messages satisfy.
     pub(crate) fn first_served_by(&self, available: u32) -> Option<WaiterId> {
         // No reading sorts before the one that is nothing special.

@@ -140,3 +140,15 @@ fn sent_order_keeps_the_place_of_a_retried_message_behind_the_window() {
         -> b#1 deliveries=1 until=30",
     );
 }
+
+#[test]
+fn many_backlogs_share_one_budget_and_a_waiting_batch_is_still_filled() {
+    let mut transcript = "with window=100 cached=400\n".to_owned();
+    for queue in 0..40 {
+        let names: Vec<_> = (0..60).map(|message| format!("m{queue}x{message}")).collect();
+        transcript += &format!("create q{queue}\nsend {} queue=q{queue}\n-> sent\n", names.join(" "));
+    }
+    let batch: Vec<_> = (0..50).map(|message| format!("m0x{message}#1 deliveries=1 until=30")).collect();
+    transcript += "resident max=400\n-> within\nlease queue=q0 min=50 max=50 wait=10\n-> waits\n";
+    check(&format!("{transcript}-> it: {}", batch.join(", ")));
+}

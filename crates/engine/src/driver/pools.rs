@@ -220,6 +220,10 @@ fn run_read(job: ReadJob) {
     let event = match job.work {
         ReadWork::Chunk(message, number, reply) => {
             let chunk = on(&mut taken, |reader| reader.chunk(message, number));
+            // Before the reply, so that the reader's next request finds it recorded.
+            if chunk.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Corrupt) {
+                slot.bring(opening, Event::Damaged(message));
+            }
             // Whoever asked may have left.
             let _ = reply.send(chunk);
             None

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use millpond_core::app::{AppOutcome, BatchMessage};
+use millpond_core::command::LeaseRef;
 use millpond_core::id::Sequence;
 use millpond_core::outcome::Rejection;
 use millpond_core::row::MessageContent;
@@ -130,15 +131,16 @@ impl Environment {
                 self.content_reads.remove(&id);
             }
         }
-        let Held { ticket, reply, contents, .. } = answer;
+        let Held { ticket, mut reply, mut contents, .. } = answer;
+        let damaged = self.withhold_damaged(&mut reply, &mut contents);
         let mut outcome = match reply {
             Reply::Queue(outcome) => outcome,
             Reply::Job(outcome) => {
-                return actions.push(Action::JobAnswer(ticket, self.fill_jobs(outcome, contents)));
+                return actions.push(Action::JobAnswer(ticket, self.fill_jobs(outcome, contents, &damaged)));
             }
         };
         if contents.iter().any(Option::is_none) {
-            self.take_back_missing(&outcome, &contents);
+            self.take_back_missing(&outcome, &contents, &damaged);
             take_out_missing(&mut outcome, &contents);
         }
         let contents = contents.into_iter().flatten().collect();
@@ -151,6 +153,7 @@ impl Environment {
         &mut self,
         mut outcome: JobOutcome,
         contents: Vec<Option<Arc<MessageContent>>>,
+        damaged: &[LeaseRef],
     ) -> JobOutcome {
         let mut lost = Vec::new();
         if let JobOutcome::Fetched(jobs) | JobOutcome::Found(jobs, _) = &mut outcome {
@@ -168,17 +171,25 @@ impl Environment {
         if let JobOutcome::Fetched(jobs) = &mut outcome {
             lost.extend(jobs.extract_if(.., |job| job.content.is_none()).map(|job| job.lease()));
         }
-        if !lost.is_empty() {
-            self.notify(Command::Undo(lost));
-        }
+        self.revoke(lost, damaged);
         outcome
     }
 
     /// A topic's message may have left while a group was granted it: nobody gets that grant.
-    fn take_back_missing(&mut self, outcome: &Outcome, contents: &[Option<Arc<MessageContent>>]) {
+    fn take_back_missing(
+        &mut self,
+        outcome: &Outcome,
+        contents: &[Option<Arc<MessageContent>>],
+        damaged: &[LeaseRef],
+    ) {
         let Outcome::Leased(grants) = outcome else { return };
         let gone = grants.iter().zip(contents).filter(|(_, content)| content.is_none());
-        let leases: Vec<_> = gone.map(|(grant, _)| grant.lease()).collect();
+        self.revoke(gone.map(|(grant, _)| grant.lease()).collect(), damaged);
+    }
+
+    /// Revokes undelivered leases, except those that the core is quarantining.
+    fn revoke(&mut self, mut leases: Vec<LeaseRef>, damaged: &[LeaseRef]) {
+        leases.retain(|lease| !damaged.contains(lease));
         if !leases.is_empty() {
             self.notify(Command::Undo(leases));
         }

@@ -6,6 +6,7 @@ use millpond_core::id::Sequence;
 use millpond_core::remembered::Remembered;
 use millpond_core::row::{Data, DeliveryRow, MessageRow};
 use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_store::checksum::{self, MessageColumns};
 use millpond_store::persisted::{answer_to_text, data_kind_code, dead_reason_code, hold_code, state_code};
 use millpond_store::{StoreError, StoreErrorKind};
 
@@ -16,14 +17,14 @@ use crate::row::queue_of;
 pub(crate) const COPY_CHUNKS: &str = concat!(
     "with wanted as (select n.target, t.sequence, t.chunks from ",
     lookup!("unnest($2::bigint[], $3::bigint[]) n(source, target)", "message", "t.sequence = n.source"),
-    "), copied as (insert into chunk select $1, n.target, t.number, t.data from ",
+    "), copied as (insert into chunk select $1, n.target, t.number, t.data, t.checksum from ",
     lookup!("wanted n", "chunk", "t.sequence = n.sequence and t.number < n.chunks"),
     " returning 1) \
      select demand((select count(*) from copied), (select coalesce(sum(chunks), 0)::bigint from wanted), 'MP002')"
 );
 pub(crate) const COPY_MESSAGES: &str = concat!(
     "with copied as (insert into message \
-     select $1, n.target, t.attributes, t.data_kind, t.data_bytes, t.chunks, t.data from ",
+     select $1, n.target, t.attributes, t.data_kind, t.data_bytes, t.chunks, t.data, t.checksum from ",
     lookup!("unnest($2::bigint[], $3::bigint[]) n(source, target)", "message", "t.sequence = n.source"),
     " returning 1) select demand(count(*), $4, 'MP002') from copied"
 );
@@ -85,7 +86,8 @@ pub(crate) const UPDATE_DELIVERIES: &str = concat!(
 );
 
 pub(crate) const INSERT_MESSAGES: &str = "insert into message \
-     select $1, n.* from unnest($2::bigint[], $3::text[], $4::smallint[], $5::bigint[], $6::bigint[], $7::bytea[]) n";
+     select $1, n.* from unnest($2::bigint[], $3::text[], $4::smallint[], $5::bigint[], $6::bigint[], $7::bytea[], \
+     $8::integer[]) n";
 
 /// Far beyond, so that nobody who draws at this moment is set back, and most pages of an import find it done.
 pub(crate) const PASS_SEQUENCE: &str = "select setval('external_sequence', least($1::bigint + 1000000, 281474976710655)) \
@@ -121,11 +123,8 @@ pub(super) fn write_deliveries(steps: &mut Steps, environment: i32, changes: &Ch
             column(messages, |row| small(data_kind_code(row.content.data_kind))),
             column(messages, |row| row.content.data.size_bytes().cast_signed()),
             column(messages, |row| i64::from(row.chunks)),
-            column(messages, |row| if row.chunks == 0 {
-                row.content.data.held().to_vec()
-            } else {
-                Vec::new()
-            }),
+            column(messages, |row| MessageColumns::of(row).data.to_vec()),
+            column(messages, |row| MessageColumns::of(row).checksum()),
         );
     }
     if !inserted.is_empty() {
@@ -217,7 +216,7 @@ pub(super) fn put_dedup(steps: &mut Steps, environment: i32, changes: &ChangeSet
 }
 
 pub(crate) const INSERT_CHUNKS: &str =
-    "insert into chunk select $1, n.* from unnest($2::bigint[], $3::bigint[], $4::bytea[]) n";
+    "insert into chunk select $1, n.* from unnest($2::bigint[], $3::bigint[], $4::bytea[], $5::integer[]) n";
 pub(crate) const REMOVE_CHUNKS: &str = concat!(
     "with gone as (",
     delete_keyed!(
@@ -233,21 +232,23 @@ pub(crate) const REMOVE_UPLOADS: &str =
     delete_keyed!("upload", "unnest($2::bigint[]) n(sequence)", "t.sequence = n.sequence");
 
 pub(super) fn write_chunks(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
-    let (mut sequences, mut numbers, mut data) = (Vec::new(), Vec::new(), Vec::new());
-    for message in changes.messages.iter().filter(|message| message.chunks == 1) {
-        if let Data::Whole(whole) = &message.content.data {
-            sequences.push(message.sequence.0.cast_signed());
-            numbers.push(0_i64);
-            data.push(whole.to_vec());
-        }
-    }
-    for chunk in &changes.chunks {
-        sequences.push(chunk.sequence.0.cast_signed());
-        numbers.push(i64::from(chunk.number));
-        data.push(chunk.data.to_vec());
-    }
-    if !sequences.is_empty() {
-        step!(steps, INSERT_CHUNKS, environment, sequences, numbers, data);
+    let single = changes.messages.iter().filter(|message| message.chunks == 1);
+    let single = single.filter_map(|message| match &message.content.data {
+        Data::Whole(whole) => Some((message.sequence, 0, &**whole)),
+        Data::Chunked { .. } => None,
+    });
+    let parts = changes.chunks.iter().map(|chunk| (chunk.sequence, chunk.number, &*chunk.data));
+    let chunks: Vec<(Sequence, u32, &[u8])> = single.chain(parts).collect();
+    if !chunks.is_empty() {
+        step!(
+            steps,
+            INSERT_CHUNKS,
+            environment,
+            column(&chunks, |(sequence, ..)| sequence.0.cast_signed()),
+            column(&chunks, |(_, number, _)| i64::from(*number)),
+            column(&chunks, |(.., data)| data.to_vec()),
+            column(&chunks, |(_, number, data)| checksum::of_chunk(*number, data)),
+        );
     }
     let ranges = &changes.chunks_removed;
     if !ranges.is_empty() {

@@ -1,8 +1,11 @@
 //! Tables are kept in shape while the server works.
 
+use std::sync::Arc;
+
 use millpond_core::id::{CommitSequence, QueueNumber, Sequence};
 use millpond_core::record::Record;
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_core::row::ChunkRow;
+use millpond_core::{ChangeSet, ChunkRange, DeliveryChange};
 use millpond_store_conformance::rows::{Owner, delivery, environment, insert};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_postgres::Cluster;
@@ -57,4 +60,20 @@ fn removed_records_are_vacuumed_without_autovacuum() {
         owner.commit(|changes| changes.records_removed = records.iter().map(Record::key).collect());
         vacuums(&cluster).contains(&vec![Some("record".to_owned())])
     });
+}
+
+#[test]
+fn tables_shrink_after_a_large_removal_without_autovacuum() {
+    let cluster = Cluster::start_with(&[("autovacuum", "off")]).expect("PostgreSQL is installed");
+    let factory =
+        PostgresFactory::open(&cluster.url(DATABASE), PostgresSettings::default()).expect("it is reachable");
+    let mut owner = Owner::open_named(&factory, ENVIRONMENT);
+    let (sequence, data) = (Sequence(1), Arc::<[u8]>::from(vec![7; 64 << 10]));
+    let chunk = |number| ChunkRow { sequence, number, data: Arc::clone(&data) };
+    owner.commit(|changes| changes.chunks = (0..256).map(chunk).collect());
+    let is_large =
+        || sql(&cluster, "select pg_table_size('millpond.chunk') > 1 << 20") == [[Some("t".to_owned())]];
+    assert!(is_large());
+    owner.commit(|changes| changes.chunks_removed = vec![ChunkRange { sequence, from: 0, until: 256 }]);
+    eventually("the table has shrunk", || !is_large());
 }

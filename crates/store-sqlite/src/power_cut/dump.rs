@@ -77,8 +77,8 @@ fn all_rows(connection: &Connection) -> Result<MemoryDump, Error> {
     let uploads = list(connection, sql, row::upload)?;
     let sql = format!("select {CONTENT_COLUMNS}, sequence from message not indexed order by sequence");
     let messages = list(connection, &sql, |row| {
-        let sequence = Sequence(unsigned(row, 5)?);
-        let (mut content, count) = row::content(row)?;
+        let sequence = Sequence(unsigned(row, 6)?);
+        let (mut content, count) = row::known(0, row::content(row))?;
         let first = chunks.iter().find(|chunk: &&ChunkRow| chunk.sequence == sequence && chunk.number == 0);
         if let Some(first) = first.filter(|_| count == 1) {
             content.data = Data::from(&*first.data);

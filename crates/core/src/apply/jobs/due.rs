@@ -20,6 +20,7 @@ const STEP_JOBS: usize = 250;
 
 const TIMED_OUT: &str = r#"{"value":{"message":"job timed out"}}"#;
 const HEARTBEAT_MISSED: &str = r#"{"value":{"message":"job heartbeat timeout"}}"#;
+const DAMAGED: &str = r#"{"message":"the job's stored data is damaged"}"#;
 
 impl Core {
     pub(super) fn step_jobs(&self) -> usize {
@@ -53,6 +54,18 @@ impl Core {
         self.maintain(stamp, |own| own.each(leases, |own, lease| own.undo(&lease)))?;
         self.jobs.undoing.clear();
         Ok(())
+    }
+
+    pub(in crate::apply) fn fail_damaged_jobs(
+        &mut self,
+        leases: Vec<LeaseRef>,
+        stamp: &Stamp,
+    ) -> Result<(), Unfinished> {
+        let fail = |own: &mut Transaction<'_>, lease: LeaseRef| match own.job_of_lease(&lease)? {
+            Some(job) => own.fail(&job, Some(DAMAGED), false),
+            None => Ok(false),
+        };
+        self.maintain(stamp, |own| own.each(leases, fail)).map(drop)
     }
 
     /// Deletes a page of a deleted queue's entries. The core's own sweep deletes its deliveries.

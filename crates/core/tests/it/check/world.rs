@@ -51,6 +51,7 @@ impl World {
         for line in transcript.lines().map(str::trim).filter(|line| line.starts_with("with ")) {
             let words = Words::of(line);
             settings.window_entries = words.number("window").unwrap_or(settings.window_entries);
+            settings.cached_rows = words.number("cached").unwrap_or(settings.cached_rows);
             settings.due_per_batch = words.number("due").unwrap_or(settings.due_per_batch);
             settings.due_per_busy_batch = words.number("busy_due").unwrap_or(settings.due_per_busy_batch);
             settings.dedup_keys = words.number("keys").unwrap_or(settings.dedup_keys);
@@ -170,6 +171,10 @@ impl World {
             }
             "memory" => {
                 vec![format!("calls={} walks={}", self.core.resident_calls(), self.core.owed_walks())]
+            }
+            "resident" => {
+                let (rows, most) = (self.core.resident_rows(), words.number("max").expect("a bound"));
+                vec![if rows <= most { "within".to_owned() } else { format!("{rows} rows") }]
             }
             // One batch, and nothing after it.
             "batch" => {

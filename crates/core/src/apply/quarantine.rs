@@ -1,0 +1,67 @@
+//! Ends the leases of messages whose stored content is damaged. The engine withholds such a lease from its response.
+//!
+//! - A queue's message goes to that queue's own dead-letter set, whatever its policy: it is never dropped, and a
+//!   dead-letter queue's consumer could not read it either.
+//! - A group skips the message, which stays in its topic.
+//! - A job fails without a retry.
+
+use crate::alert::AlertKind;
+use crate::apply::jobs::Unfinished;
+use crate::command::LeaseRef;
+use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState};
+use crate::stamp::Stamp;
+use crate::state::{Core, Task};
+
+impl Core {
+    /// Quarantines the messages of these leases in the next [`Core::run_jobs`]. A lease that has ended is ignored.
+    pub fn quarantine(&mut self, leases: impl IntoIterator<Item = LeaseRef>) {
+        self.jobs.damaged.extend(leases);
+        if !self.jobs.damaged.is_empty() {
+            self.jobs.tasks.add(Task::Quarantine);
+        }
+    }
+
+    pub(super) fn run_quarantine(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
+        let missing = self.missing_leases(self.jobs.damaged.iter());
+        if !missing.is_empty() {
+            return Err(Unfinished::Needs(missing));
+        }
+        let held = |lease: &LeaseRef| {
+            let row = self.rows.live(lease.delivery)?;
+            (row.state == DeliveryState::Leased && row.lease() == *lease).then(|| row.clone())
+        };
+        let mut rows: Vec<DeliveryRow> = self.jobs.damaged.iter().filter_map(held).collect();
+        rows.sort_unstable_by_key(|row| row.sequence);
+        rows.dedup();
+        let jobs = rows.iter().filter(|row| self.jobs.is_job_queue(row.queue));
+        self.fail_damaged_jobs(jobs.map(DeliveryRow::lease).collect(), stamp)?;
+        self.jobs.damaged.clear();
+        for row in rows {
+            let name = self.name_of(self.reader_of(row.queue));
+            let id = row.message_id();
+            let message = || {
+                format!("The stored payload of message {id} in {name} is damaged, so it was not delivered.")
+            };
+            self.raise(AlertKind::QueueFailed, &name, stamp, message);
+            if !self.jobs.is_job_queue(row.queue) {
+                self.quarantine_message(row, name, stamp);
+            }
+        }
+        Ok(())
+    }
+
+    fn quarantine_message(&mut self, mut row: DeliveryRow, queue: Box<str>, stamp: &Stamp) {
+        let is_deleted = self.queues.get(&row.queue).is_none_or(|queue| queue.row.deleted);
+        if is_deleted || self.leaves_for_good(&row, stamp.now) {
+            return;
+        }
+        if let Some(queue) = self.queues.get_mut(&row.queue) {
+            queue.counters.total_dead += 1;
+        }
+        if row.is_progress() {
+            return self.erase_row(row.sequence, true);
+        }
+        row.dead_letter = Some(Box::new(DeadLetter { at: stamp.now, reason: DeadReason::Refused, queue }));
+        self.keep_dead(row, stamp.now);
+    }
+}

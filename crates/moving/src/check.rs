@@ -1,0 +1,160 @@
+//! Verifies an environment's checksums and counters in one pass over a snapshot. Nothing is changed.
+
+use std::collections::BTreeMap;
+
+use millpond_core::id::{MessageId, QueueNumber, Sequence};
+use millpond_core::row::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
+use millpond_store::{Snapshots, StoreError, StoreErrorKind, StoredRow};
+
+use crate::MoveProgress;
+
+/// Damage that [`check`] found.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Damage {
+    /// The name of the queue, topic or group, if the damage is within one.
+    pub queue: Option<String>,
+    /// The message, if the damage is within one.
+    pub message: Option<MessageId>,
+    /// A description of the damage.
+    pub problem: String,
+}
+
+/// Checks an environment, reports each damage as it is found, and returns the number of messages checked. A database
+/// that is too damaged to be read to its end is reported as damage too.
+///
+/// # Errors
+/// `Unavailable` if the store cannot be reached.
+pub fn check(
+    from: &dyn Snapshots,
+    environment: &str,
+    report: &mut dyn FnMut(Damage),
+    progress: &mut dyn FnMut(MoveProgress),
+) -> Result<u64, StoreError> {
+    let mut checker = Checker { queues: BTreeMap::new(), chunks: BTreeMap::new(), messages: 0, report };
+    match checker.run(from, environment, progress) {
+        Err(error) if error.kind == StoreErrorKind::Corrupt => {
+            let cause = error.source.map(|source| format!(": {source}")).unwrap_or_default();
+            checker.found(None, None, format!("the check stopped early: {}{cause}", error.context));
+        }
+        other => other?,
+    }
+    Ok(checker.messages)
+}
+
+struct Checker<'a> {
+    queues: BTreeMap<QueueNumber, Queue>,
+    /// The intact bytes in each message's chunks. A snapshot has them before the messages.
+    chunks: BTreeMap<Sequence, u64>,
+    messages: u64,
+    report: &'a mut dyn FnMut(Damage),
+}
+
+struct Queue {
+    row: QueueRow,
+    stored: CountersRow,
+    counted: CountersRow,
+}
+
+impl Checker<'_> {
+    fn run(
+        &mut self,
+        from: &dyn Snapshots,
+        environment: &str,
+        progress: &mut dyn FnMut(MoveProgress),
+    ) -> Result<(), StoreError> {
+        let mut snapshot = from.snapshot(environment)?;
+        let mut done = MoveProgress { rows: 0, rows_total: snapshot.head().counts.total() };
+        progress(done);
+        for problem in snapshot.storage_faults()? {
+            self.found(None, None, problem);
+        }
+        loop {
+            let page = snapshot.next_page()?;
+            if page.is_empty() {
+                self.check_counters();
+                return Ok(());
+            }
+            done.rows += page.len() as u64;
+            page.into_iter().for_each(|row| self.take(row));
+            progress(done);
+        }
+    }
+
+    fn take(&mut self, row: StoredRow) {
+        let is_damaged = row.is_damaged();
+        match row {
+            StoredRow::Queue(mut row, stored) => {
+                // Owners come first. What a deleted one owns is gone with it.
+                let is_gone = |owner| self.queues.get(&owner).is_none_or(|owner| owner.row.deleted);
+                row.deleted |= match row.role {
+                    Role::Queue | Role::Topic => false,
+                    Role::Partition { topic } | Role::Group { topic } => is_gone(topic),
+                    Role::Cursor { group, log, .. } => is_gone(group) || is_gone(log),
+                };
+                let stored = stored.map(|counters| *counters).unwrap_or_default();
+                self.queues.insert(row.number, Queue { row: *row, stored, counted: CountersRow::default() });
+            }
+            StoredRow::Chunk(chunk) => {
+                *self.chunks.entry(chunk.sequence).or_default() += chunk.data.len() as u64
+            }
+            StoredRow::Delivery(delivery, message) => {
+                self.check_delivery(&delivery, message.as_ref(), is_damaged)
+            }
+            _ => {}
+        }
+    }
+
+    fn check_delivery(&mut self, delivery: &DeliveryRow, message: Option<&MessageRow>, is_damaged: bool) {
+        let chunk_bytes = self.chunks.remove(&delivery.sequence).unwrap_or(0);
+        let is_orphan = match self.queues.get_mut(&delivery.queue) {
+            Some(queue) if queue.row.is_gone(delivery) => return,
+            Some(queue) => {
+                queue.counted.count(delivery);
+                false
+            }
+            None => delivery.queue != QueueNumber::NONE,
+        };
+        self.messages += u64::from(!delivery.is_progress());
+        let problem = match message {
+            _ if is_orphan => "its queue does not exist",
+            None if delivery.is_progress() => return,
+            None => "its payload is missing",
+            Some(_) if is_damaged => "its payload or attributes fail their checksum",
+            Some(message) if message.chunks > 0 && chunk_bytes != message.content.data.size_bytes() => {
+                "a chunk of its payload is missing or fails its checksum"
+            }
+            Some(_) => return,
+        };
+        self.found(Some(delivery.queue), Some(delivery.message_id()), problem.to_owned());
+    }
+
+    fn check_counters(&mut self) {
+        let mut wrong = Vec::new();
+        for queue in self.queues.values().filter(|queue| !queue.row.deleted) {
+            for (name, stored, counted) in queue.stored.beside(&queue.counted) {
+                if stored != counted {
+                    wrong.push((
+                        queue.row.number,
+                        format!("the counter {name} is {stored}, but its rows add up to {counted}"),
+                    ));
+                }
+            }
+        }
+        for (queue, problem) in wrong {
+            self.found(Some(queue), None, problem);
+        }
+    }
+
+    fn found(&mut self, queue: Option<QueueNumber>, message: Option<MessageId>, problem: String) {
+        let queue = queue.and_then(|number| self.name_of(number));
+        (self.report)(Damage { queue, message, problem });
+    }
+
+    /// A cursor has no name, so it goes by its group's.
+    fn name_of(&self, number: QueueNumber) -> Option<String> {
+        let row = &self.queues.get(&number)?.row;
+        let named =
+            if let Role::Cursor { group, .. } = row.role { &self.queues.get(&group)?.row } else { row };
+        Some(named.name.to_string())
+    }
+}
