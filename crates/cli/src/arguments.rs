@@ -5,6 +5,7 @@ use clap::{Parser, Subcommand};
 use crate::commands::alert::AlertCommand;
 use crate::commands::app::AppCommand;
 use crate::commands::backup::Backup;
+use crate::commands::check::Check;
 use crate::commands::completions::Completions;
 use crate::commands::config::ConfigCommand;
 use crate::commands::dead::DeadCommand;
@@ -60,6 +61,8 @@ pub(crate) enum Command {
     Backup(Backup),
     /// Benchmark a server's throughput and latency
     Bench(millpond_load::Arguments),
+    /// Verify the checksums and counters of a data directory, backup or database
+    Check(Check),
     /// Generate a shell completion script
     Completions(Completions),
     /// Inspect the configuration

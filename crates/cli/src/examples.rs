@@ -25,6 +25,7 @@ millpond app cap none
 millpond backup
 millpond backup --data-dir ./data --to ./backup
 millpond bench --own --seconds 5 --rounds 3 sends latency
+millpond check --data-dir ./backup
 millpond completions bash
 millpond config print --listen 127.0.0.1:9000
 millpond dead list mail --since 2h

@@ -163,6 +163,7 @@ fn roughly(duration: Duration) -> String {
 /// The data of an event on one line, or its beginning.
 pub(crate) fn data_line(event: &Event) -> String {
     let text = match &event.data {
+        None if event.kind == "millpond.damaged" => return "(the stored payload is damaged)".to_owned(),
         None => return String::new(),
         Some(Data::Url(url)) => return format!("(at {url})"),
         Some(Data::Bytes(bytes)) => return format!("({})", count_of(bytes.len() as u64, "byte")),
