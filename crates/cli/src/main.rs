@@ -36,9 +36,7 @@ use serve_arguments::ArgumentError;
 fn main() -> ExitCode {
     let matches = examples::add_to(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    if let Err(failure) = unused_options::check(&matches) {
-        return failure.report().into();
-    }
+    unused_options::warn(&matches);
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
         Command::Serve(command) => return finish(command.run(&matches)),

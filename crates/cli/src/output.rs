@@ -160,10 +160,13 @@ fn roughly(duration: Duration) -> String {
     whole.split(' ').take(2).collect::<Vec<_>>().join(" ")
 }
 
+/// The type of the event that the server shows in place of a damaged message.
+pub(crate) const DAMAGED_TYPE: &str = "millpond.damaged";
+
 /// The data of an event on one line, or its beginning.
 pub(crate) fn data_line(event: &Event) -> String {
     let text = match &event.data {
-        None if event.kind == "millpond.damaged" => return "(the stored payload is damaged)".to_owned(),
+        None if event.kind == DAMAGED_TYPE => return "(the stored payload is damaged)".to_owned(),
         None => return String::new(),
         Some(Data::Url(url)) => return format!("(at {url})"),
         Some(Data::Bytes(bytes)) => return format!("({})", count_of(bytes.len() as u64, "byte")),

@@ -1,24 +1,22 @@
-//! Refuses options that would have no effect, where clap's `requires` and `conflicts_with` cannot.
+//! Warns about options that have no effect. Scripts written for a release may pass them, so they are not refused.
 //!
-//! Clap counts an environment variable as a given option. A variable is shared by many commands, so only options on
-//! the command line are refused here.
+//! An environment variable is shared by many commands, so only options on the command line count.
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
-use crate::exit::{Failure, Outcome};
+use crate::output::tell;
 
 /// Checks the options of the innermost subcommand.
-pub(crate) fn check(mut matches: &ArgMatches) -> Outcome<()> {
+pub(crate) fn warn(mut matches: &ArgMatches) {
     let mut words = Vec::new();
     while let Some((word, inner)) = matches.subcommand() {
         words.push(word);
         matches = inner;
     }
     let options = Options(matches);
-    match unused(&words, &options).or_else(|| contradiction(&options)) {
-        Some(why) => Err(Failure::usage(format!("cannot run {}", words.join(" ")), why)),
-        None => Ok(()),
+    for warning in unused(&words, &options).into_iter().chain(contradiction(&options)) {
+        tell(&format!("warning: {warning}"));
     }
 }
 
@@ -42,14 +40,20 @@ impl Options<'_> {
     }
 }
 
-fn unused(command: &[&str], options: &Options<'_>) -> Option<String> {
+fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
     let has_database = options.values("database_url").iter().any(|url| !url.is_empty());
     let is_offline = command == ["backup"] && options.is_given("data_dir");
     let is_server_wide = matches!(command, ["environment", _] | ["key", "list" | "revoke"]);
     let waits_for_several = command == ["lease"] && options.values("min") != ["1"];
+    let names_queue = matches!(command, ["lease" | "stats" | "why" | "work"]) && options.is_given("queue");
     let scenarios = options.values("scenarios");
     let skips = |scenario| command == ["bench"] && !scenarios.is_empty() && !scenarios.contains(&scenario);
     let rules = [
+        ("group", names_queue, "with a queue; it needs --topic"),
+        ("partition", names_queue, "with a queue; it needs --topic"),
+        ("lease_generation", command == ["message", "show"] && !options.is_given("data"), "without --data"),
+        ("server_pid", options.is_given("own"), "with --own"),
+        ("directory", command == ["bench"] && options.is_given("server"), "with --server"),
         ("database_schema", !has_database, "without --database-url"),
         ("backup_dir", has_database, "with a PostgreSQL database"),
         ("server", is_offline, "with --data-dir"),
@@ -62,8 +66,8 @@ fn unused(command: &[&str], options: &Options<'_>) -> Option<String> {
         ("rate", skips("latency"), "without the latency scenario"),
         ("receive_rate", skips("receives"), "without the receives scenario"),
     ];
-    let (id, _, when) = rules.into_iter().find(|(id, is_unused, _)| *is_unused && options.is_given(id))?;
-    Some(format!("--{} has no effect {when}", id.replace('_', "-")))
+    let unused = rules.into_iter().filter(|(id, is_unused, _)| *is_unused && options.is_given(id));
+    unused.map(|(id, _, when)| format!("--{} has no effect {when}", id.replace('_', "-"))).collect()
 }
 
 /// Finds a field or label that is both set and removed.

@@ -201,6 +201,8 @@ pub struct Environment {
     /// Commands that would end a lease by time, while leases wait for the intake.
     held_back: Vec<Mail>,
     contents: Contents,
+    /// Whether a download has found damage since the last round.
+    has_new_damage: bool,
     rounds: u64,
     /// When a round last found commands.
     mail_seen_at: Timestamp,
@@ -249,6 +251,7 @@ impl Environment {
             claim_reads: Vec::new(),
             held_back: Vec::new(),
             contents: Contents::default(),
+            has_new_damage: false,
             rounds: 0,
             mail_seen_at: Timestamp::ZERO,
             busy: false,

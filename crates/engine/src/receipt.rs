@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond_core::Command;
 use millpond_core::command::{LeaseRef, PinId};
-use millpond_core::id::UploadId;
+use millpond_core::id::{MessageId, UploadId};
 use tokio::sync::oneshot;
 
 use crate::EngineError;
@@ -80,12 +80,13 @@ pub struct Pin {
     slot: Arc<Slot>,
     /// A stream does not go on in the next opening: there the same sequence may be another message.
     opening: u64,
+    message: MessageId,
     pin: PinId,
 }
 
 impl Pin {
-    pub(crate) fn new(slot: Arc<Slot>, opening: u64, pin: PinId) -> Self {
-        Self { slot, opening, pin }
+    pub(crate) fn new(slot: Arc<Slot>, opening: u64, message: MessageId, pin: PinId) -> Self {
+        Self { slot, opening, message, pin }
     }
 
     /// Reads the chunk with the given zero-based index.
@@ -95,7 +96,7 @@ impl Pin {
     /// reopened; `ShuttingDown`.
     pub async fn chunk(&self, number: u32) -> Result<Vec<u8>, EngineError> {
         let (reply, receiver) = oneshot::channel();
-        let work = ReadWork::Chunk(self.pin.sequence, number, reply);
+        let work = ReadWork::Chunk(self.message, number, reply);
         self.slot.read(ReadJob { slot: Arc::clone(&self.slot), opening: self.opening, work });
         match receiver.await {
             Ok(Ok(Some(chunk))) => Ok(chunk),

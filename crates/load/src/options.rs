@@ -68,7 +68,7 @@ pub struct Arguments {
     pub server: Option<String>,
 
     /// Local process ID of --server, to report its CPU time and memory
-    #[arg(long, value_name = "PID", requires = "server", conflicts_with = "own")]
+    #[arg(long, value_name = "PID", requires = "server")]
     pub server_pid: Option<u32>,
 
     /// Start a temporary server for each measurement, on a free port with an empty data directory
@@ -76,7 +76,7 @@ pub struct Arguments {
     pub own: bool,
 
     /// Parent of the temporary data directories used by --own
-    #[arg(long, default_value = ".", value_name = "DIR", conflicts_with = "server")]
+    #[arg(long, default_value = ".", value_name = "DIR")]
     pub directory: PathBuf,
 
     /// Number of messages to preload in the backlog scenario

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 
 use millpond_core::id::{MessageId, QueueNumber, Sequence};
+use millpond_core::job::{JobEntry, JobId, JobValue};
+use millpond_core::record::Record;
 use millpond_core::row::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
 use millpond_store::{Snapshots, StoreError, StoreErrorKind, StoredRow};
 
@@ -15,11 +17,13 @@ pub struct Damage {
     pub queue: Option<String>,
     /// The message, if the damage is within one.
     pub message: Option<MessageId>,
+    /// The job, if the message is one.
+    pub job: Option<JobId>,
     /// A description of the damage.
     pub problem: String,
 }
 
-/// Checks an environment, reports each damage as it is found, and returns the number of messages checked. A database
+/// Checks an environment, and returns the number of messages checked and the damage. A database
 /// that is too damaged to be read to its end is reported as damage too.
 ///
 /// # Errors
@@ -27,10 +31,9 @@ pub struct Damage {
 pub fn check(
     from: &dyn Snapshots,
     environment: &str,
-    report: &mut dyn FnMut(Damage),
     progress: &mut dyn FnMut(MoveProgress),
-) -> Result<u64, StoreError> {
-    let mut checker = Checker { queues: BTreeMap::new(), chunks: BTreeMap::new(), messages: 0, report };
+) -> Result<(u64, Vec<Damage>), StoreError> {
+    let mut checker = Checker::default();
     match checker.run(from, environment, progress) {
         Err(error) if error.kind == StoreErrorKind::Corrupt => {
             let cause = error.source.map(|source| format!(": {source}")).unwrap_or_default();
@@ -38,15 +41,18 @@ pub fn check(
         }
         other => other?,
     }
-    Ok(checker.messages)
+    Ok((checker.messages, checker.found))
 }
 
-struct Checker<'a> {
+#[derive(Default)]
+struct Checker {
     queues: BTreeMap<QueueNumber, Queue>,
     /// The intact bytes in each message's chunks. A snapshot has them before the messages.
     chunks: BTreeMap<Sequence, u64>,
     messages: u64,
-    report: &'a mut dyn FnMut(Damage),
+    found: Vec<Damage>,
+    /// The index in `found` of each damaged message, by the `entered` of its delivery. A snapshot has job rows last.
+    positions: BTreeMap<Sequence, usize>,
 }
 
 struct Queue {
@@ -55,7 +61,7 @@ struct Queue {
     counted: CountersRow,
 }
 
-impl Checker<'_> {
+impl Checker {
     fn run(
         &mut self,
         from: &dyn Snapshots,
@@ -100,6 +106,12 @@ impl Checker<'_> {
             StoredRow::Delivery(delivery, message) => {
                 self.check_delivery(&delivery, message.as_ref(), is_damaged)
             }
+            StoredRow::Record(Record::Job(JobEntry { key, value: JobValue::Row(job) })) => {
+                if let Some(damage) = self.positions.get(&key.order()).and_then(|at| self.found.get_mut(*at))
+                {
+                    damage.job = Some(job.id);
+                }
+            }
             _ => {}
         }
     }
@@ -125,6 +137,7 @@ impl Checker<'_> {
             }
             Some(_) => return,
         };
+        self.positions.insert(delivery.entered, self.found.len());
         self.found(Some(delivery.queue), Some(delivery.message_id()), problem.to_owned());
     }
 
@@ -147,7 +160,7 @@ impl Checker<'_> {
 
     fn found(&mut self, queue: Option<QueueNumber>, message: Option<MessageId>, problem: String) {
         let queue = queue.and_then(|number| self.name_of(number));
-        (self.report)(Damage { queue, message, problem });
+        self.found.push(Damage { queue, message, job: None, problem });
     }
 
     /// A cursor has no name, so it goes by its group's.

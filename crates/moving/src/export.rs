@@ -4,7 +4,7 @@ use std::io::Write;
 
 use millpond_core::id::Incarnation;
 use millpond_core::time::Timestamp;
-use millpond_store::{RowCounts, Snapshots, StoreError, StoreErrorKind};
+use millpond_store::{RowCounts, Snapshots};
 
 use crate::format::{Check, Checksum, Counts, End, Header, Line};
 use crate::{MoveError, MoveProgress, Moved};
@@ -46,11 +46,6 @@ pub fn export(
         }
         let mut rows = 0;
         for row in page {
-            // An import would give the damaged content a valid checksum.
-            if row.is_damaged() {
-                let context = format!("a stored payload in {environment} is damaged");
-                return Err(StoreError::new(StoreErrorKind::Corrupt, context).into());
-            }
             counts.add(row.kind(), 1);
             rows += 1;
             lines.write(&Line::Row(row.into()))?;

@@ -10,13 +10,13 @@ use millpond_core::row::{
     QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
 };
 use millpond_core::time::Timestamp;
-use millpond_store::StoredRow;
 use millpond_store::persisted::{
     LIVE_BYTES, answer_from_text, answer_to_text, data_kind_code, data_kind_of, dead_reason_code,
     dead_reason_of, hold_code, hold_of, live_from_bytes, live_to_bytes, queue_spec_from_text,
     queue_spec_to_text, record_from_text, record_to_text, role_columns, role_of, state_code, state_of,
     trigger_spec_from_text, trigger_spec_to_text,
 };
+use millpond_store::{StoredRow, checksum};
 use serde::{Deserialize, Serialize};
 
 /// A row.
@@ -145,6 +145,8 @@ pub(crate) struct ChunkLine {
     sequence: u64,
     number: u32,
     data: String,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    damaged: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -198,6 +200,8 @@ pub(crate) struct ContentLine {
     data: Option<String>,
     data_bytes: u64,
     chunks: u32,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    damaged: bool,
 }
 
 impl From<StoredRow> for RowLine {
@@ -221,6 +225,7 @@ impl From<StoredRow> for RowLine {
             StoredRow::Dedup(row) => Self::Dedup(Box::new(dedup_line(*row))),
             StoredRow::Record(record) => Self::Record(record_to_text(&record)),
             StoredRow::Chunk(row) => Self::Chunk(ChunkLine {
+                damaged: checksum::is_damaged_chunk(&row),
                 sequence: row.sequence.0,
                 number: row.number,
                 data: STANDARD.encode(&row.data),
@@ -261,6 +266,9 @@ impl RowLine {
             }),
             Self::Dedup(line) => StoredRow::Dedup(Box::new(dedup(*line)?)),
             Self::Record(text) => StoredRow::Record(record_from_text(&text).ok_or("record")?),
+            Self::Chunk(ChunkLine { sequence, number, damaged: true, .. }) => {
+                StoredRow::Chunk(checksum::chunk_or_damaged(Sequence(sequence), number, None))
+            }
             Self::Chunk(line) => StoredRow::Chunk(ChunkRow {
                 sequence: Sequence(line.sequence),
                 number: line.number,
@@ -479,6 +487,7 @@ fn content_line(message: &MessageRow) -> ContentLine {
         data,
         data_bytes: content.data.size_bytes(),
         chunks: message.chunks,
+        damaged: checksum::is_damaged(content),
     }
 }
 
@@ -492,7 +501,12 @@ fn delivery(line: DeliveryLine) -> Result<(DeliveryRow, Option<MessageRow>), &'s
             queue: dead.queue,
         })),
     };
-    let message = line.content.map(|line| content(sequence, line)).transpose()?;
+    let message = match line.content {
+        Some(ContentLine { damaged: true, .. }) => {
+            Some(MessageRow { sequence, content: checksum::damaged_content(), chunks: line.chunks })
+        }
+        other => other.map(|line| content(sequence, line)).transpose()?,
+    };
     let row = DeliveryRow {
         sequence,
         message: Sequence(line.message),

@@ -1,8 +1,8 @@
 //! Refuses conditional headers that an operation would not evaluate. Ignoring one would turn a conditional
 //! write into an unconditional one.
 
-use axum::http::HeaderMap;
 use axum::http::header::{IF_MATCH, IF_NONE_MATCH};
+use axum::http::{HeaderMap, Method};
 
 use crate::error::ApiError;
 use crate::operations::{Mount, Operation};
@@ -14,7 +14,9 @@ pub(crate) fn check(operation: &Operation, headers: &HeaderMap) -> Result<(), Ap
     }
     for name in [IF_MATCH, IF_NONE_MATCH] {
         let Some(value) = headers.get(&name) else { continue };
-        if name == IF_NONE_MATCH || !operation.entry.has_parameter("etag") {
+        // A POST fails anyway if it creates what exists, or acts on what does not.
+        let is_implied = value == "*" && operation.method == Method::POST;
+        if !is_implied && (name == IF_NONE_MATCH || !operation.entry.has_parameter("etag")) {
             let detail = format!("{name} is not supported by this operation");
             return Err(ApiError::field(name.as_str(), String::from_utf8_lossy(value.as_bytes()), detail));
         }

@@ -9,6 +9,7 @@ pub mod auditor;
 mod beside;
 pub mod clock;
 pub mod coverage;
+mod damage;
 mod disk;
 mod driver;
 mod fan_out;
@@ -121,6 +122,14 @@ pub fn run_jobs(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fai
 /// The broken guarantee.
 pub fn run_pools(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
     simulate::<jobs::pools::World>(seed, trace, "pools_keep")
+}
+
+/// Runs the simulation of damaged messages for a seed.
+///
+/// # Errors
+/// The first check that fails.
+pub fn run_damage(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<damage::World>(seed, trace, "damaged_messages")
 }
 
 /// Runs the simulation of redrives to a group for a seed.

@@ -228,12 +228,12 @@ impl World {
     }
 }
 
-fn content_of(token: Token) -> MessageContent {
+pub(crate) fn content_of(token: Token) -> MessageContent {
     let data = b"1\n".repeat(usize::try_from(token - 1).unwrap_or_default());
     MessageContent { attributes: token.to_string().into(), data_kind: DataKind::Binary, data: data.into() }
 }
 
-fn lease(group: &str) -> Command {
+pub(crate) fn lease(group: &str) -> Command {
     Command::Lease(Lease {
         queue: group.into(),
         max_messages: 2,

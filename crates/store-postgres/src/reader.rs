@@ -273,7 +273,9 @@ impl StoreReader for PostgresReader {
         let (environment, sequence, place) = (self.environment, message.0.cast_signed(), i64::from(number));
         let queries: [Query<'_>; 1] = [(CHUNK, vec![&environment, &sequence, &place])];
         let (_, answers) = self.ask(&queries, "reading a chunk")?;
-        let data = |answer| row::chunk_data(answer, 0, number).map(Vec::from).ok_or_else(|| damaged_chunk(message, number));
+        let data = |answer| {
+            row::chunk_data(answer, 0, number).map(Vec::from).ok_or_else(|| damaged_chunk(message, number))
+        };
         answers.iter().flatten().next().map(data).transpose()
     }
 

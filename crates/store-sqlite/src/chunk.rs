@@ -4,19 +4,14 @@
 
 use millpond_core::ChangeSet;
 use millpond_core::id::Sequence;
-use millpond_core::row::Data;
 use millpond_store::checksum;
 use rusqlite::{Connection, Error, params};
 
 /// Writes and removes; `false`: a chunk that should be there is not.
 pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<bool, Error> {
-    for message in changes.messages.iter().filter(|message| message.chunks == 1) {
-        if let Data::Whole(data) = &message.content.data {
-            insert(connection, message.sequence, 0, data)?;
-        }
-    }
-    for chunk in &changes.chunks {
-        insert(connection, chunk.sequence, chunk.number, &chunk.data)?;
+    for (sequence, number, data, checksum) in checksum::new_chunks(changes) {
+        let sql = "insert into chunk values (?1, ?2, ?3, ?4)";
+        connection.prepare_cached(sql)?.execute(params![sequence.0.cast_signed(), number, data, checksum])?;
     }
     let mut fits = true;
     for range in &changes.chunks_removed {
@@ -45,12 +40,5 @@ pub(crate) fn copy(connection: &Connection, from: Sequence, to: Sequence, chunks
     for number in 0..chunks {
         statement.execute(params![from.0.cast_signed(), to.0.cast_signed(), number])?;
     }
-    Ok(())
-}
-
-fn insert(connection: &Connection, sequence: Sequence, number: u32, data: &[u8]) -> Result<(), Error> {
-    let sql = "insert into chunk values (?1, ?2, ?3, ?4)";
-    let values = params![sequence.0.cast_signed(), number, data, checksum::of_chunk(number, data)];
-    connection.prepare_cached(sql)?.execute(values)?;
     Ok(())
 }

@@ -49,7 +49,7 @@ pub(crate) trait Marker: Send + std::fmt::Debug {
 
 pub(crate) const MISSING_COMMITS_ADVICE: &str = "This is expected if you put an older copy of the database in place. \
     Otherwise the write-ahead log was damaged or deleted, and the last sends are lost and the last acks undone: check the \
-    disk, run `millpond check`, and have producers resend their most recent messages.";
+    disk, and have producers resend their most recent messages.";
 
 /// Returns how many commits a database lacks that its marker knows to have been durable.
 pub(crate) fn missing_commits(mark: Option<&Mark>, lineage: &str, commit: CommitSequence) -> u64 {

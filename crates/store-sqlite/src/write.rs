@@ -12,7 +12,7 @@ use millpond_core::row::{
     CountersRow, DedupKey, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow,
 };
 use millpond_core::{ChangeSet, DeliveryChange, MessageCopy};
-use millpond_store::checksum::MessageColumns;
+use millpond_store::checksum::{self, MessageColumns};
 use millpond_store::persisted::{
     answer_to_text, dead_reason_code, hold_code, queue_spec_to_text, role_columns, state_code,
 };
@@ -159,7 +159,7 @@ fn insert_messages(connection: &Connection, rows: &[MessageRow]) -> Result<(), E
         statement.raw_bind_parameter(first + 3, columns.data_bytes)?;
         statement.raw_bind_parameter(first + 4, columns.chunks)?;
         statement.raw_bind_parameter(first + 5, columns.data)?;
-        statement.raw_bind_parameter(first + 6, columns.checksum())
+        statement.raw_bind_parameter(first + 6, checksum::of_message(row))
     })
 }
 

@@ -7,6 +7,7 @@
 use std::sync::{Arc, LazyLock};
 
 use crc32fast::Hasher;
+use millpond_core::ChangeSet;
 use millpond_core::id::Sequence;
 use millpond_core::row::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
 
@@ -61,9 +62,7 @@ impl<'a> MessageColumns<'a> {
         }
     }
 
-    /// Returns the checksum of all columns.
-    #[must_use]
-    pub fn checksum(&self) -> i32 {
+    fn checksum(&self) -> i32 {
         let mut hasher = Hasher::new();
         let numbers = [self.data_kind, self.data_bytes, self.chunks].map(i64::to_le_bytes);
         for part in [numbers.as_flattened(), self.attributes, self.data] {
@@ -98,9 +97,29 @@ pub fn row_or_damaged(sequence: Sequence, decoded: Option<(MessageContent, u32)>
     MessageRow { sequence, content, chunks }
 }
 
-/// Returns the checksum of a chunk.
+/// Returns the checksum to store with a message. That of [`damaged_content`] is wrong, so that an imported message stays
+/// damaged.
 #[must_use]
-pub fn of_chunk(number: u32, data: &[u8]) -> i32 {
+pub fn of_message(row: &MessageRow) -> i32 {
+    MessageColumns::of(row).checksum() ^ i32::from(is_damaged(&row.content))
+}
+
+/// Returns the chunks that a change set adds, as sequence, number, data and checksum. As in [`of_message`], a damaged one
+/// stays damaged.
+pub fn new_chunks(changes: &ChangeSet) -> impl Iterator<Item = (Sequence, u32, &[u8], i32)> {
+    let single =
+        changes.messages.iter().filter(|message| message.chunks == 1 && !is_damaged(&message.content));
+    let single = single.filter_map(|message| match &message.content.data {
+        Data::Whole(data) => Some((message.sequence, 0, &**data, of_chunk(0, data))),
+        Data::Chunked { .. } => None,
+    });
+    single.chain(changes.chunks.iter().map(|chunk| {
+        let checksum = of_chunk(chunk.number, &chunk.data) ^ i32::from(is_damaged_chunk(chunk));
+        (chunk.sequence, chunk.number, &*chunk.data, checksum)
+    }))
+}
+
+fn of_chunk(number: u32, data: &[u8]) -> i32 {
     let mut hasher = Hasher::new();
     hasher.update(&number.to_le_bytes());
     hasher.update(data);
@@ -119,7 +138,9 @@ pub fn chunk_or_damaged(sequence: Sequence, number: u32, data: Option<&[u8]>) ->
     ChunkRow { sequence, number, data: data.map_or_else(|| Arc::clone(&DAMAGED_CHUNK), Arc::from) }
 }
 
-pub(crate) fn is_damaged_chunk(chunk: &ChunkRow) -> bool {
+/// Returns whether [`chunk_or_damaged`] found a chunk damaged.
+#[must_use]
+pub fn is_damaged_chunk(chunk: &ChunkRow) -> bool {
     Arc::ptr_eq(&chunk.data, &DAMAGED_CHUNK)
 }
 

@@ -90,6 +90,15 @@ fn problems(launch: &Launch) -> Vec<Value> {
     problems
 }
 
+/// Exports the store into a new data directory, and checks that.
+fn problems_after_import(launch: &Launch) -> Vec<Value> {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, copy) = (directory.path().join("export"), Launch::on_files(&directory.path().join("data")));
+    assert!(launch.offline(&["export", "--to", file.to_str().unwrap()]).status.success());
+    assert!(copy.offline(&["import", "--from", file.to_str().unwrap()]).status.success());
+    problems(&copy)
+}
+
 fn post(client: &mut Client, path: &str, body: &Value) -> Value {
     client.call("POST", &format!("/v1/{path}"), &[], Some(body)).expect(path)
 }
@@ -122,10 +131,7 @@ fn none_of_a_thousand_flipped_bits_is_delivered_and_the_other_messages_are() {
             named.iter().map(|problem| problem["message_id"].as_str().unwrap()).collect::<BTreeSet<_>>(),
             damaged
         );
-        let export = launch.offline(&["export", "--to", "-"]);
-        assert!(
-            !export.status.success() && String::from_utf8_lossy(&export.stderr).contains("millpond check")
-        );
+        assert_eq!(problems_after_import(launch), named);
 
         let server = launch.start();
         let (mut client, mut delivered) = (server.client(), Vec::new());
@@ -181,8 +187,9 @@ fn a_group_skips_a_damaged_message_and_a_damaged_job_fails() {
         assert_eq!((&failed["state"], &failed["data"]), (&json!("failed"), &Value::Null));
         assert_eq!(failed["output"]["message"], "the job's stored data is damaged");
         server.stop();
-        let queues: Vec<_> = problems(launch).iter().map(|problem| problem["queue"].clone()).collect();
-        assert_eq!(queues, ["topics/t", "j"]);
+        let named: Vec<_> =
+            problems(launch).iter().map(|problem| json!([problem["queue"], problem["job_id"]])).collect();
+        assert_eq!(named, [json!(["topics/t", null]), json!(["j", job])]);
     });
 }
 
@@ -191,7 +198,7 @@ fn a_damaged_chunk_is_never_downloaded() {
     on_both_stores(|launch, tables| {
         let server = launch.start();
         let mut client = server.client();
-        client.create_queue(QUEUE, json!({})).unwrap();
+        client.create_queue(QUEUE, json!({"max_deliveries": 1, "at_limit": "drop"})).unwrap();
         // One chunk, which is read with its message, and three, which are streamed.
         for bytes in [100 << 10, 600 << 10] {
             let headers = [("ce-specversion", "1.0"), ("ce-id", "1"), ("ce-source", "/"), ("ce-type", "t")];
@@ -203,7 +210,7 @@ fn a_damaged_chunk_is_never_downloaded() {
         }
         server.stop();
         tables.flip("chunk", &[(0, 99), (2, 99)]);
-        assert_eq!(problems(launch).len(), 2);
+        assert_eq!((problems(launch).len(), problems_after_import(launch).len()), (2, 2));
 
         let server = launch.start();
         let mut client = server.client();
@@ -214,11 +221,9 @@ fn a_damaged_chunk_is_never_downloaded() {
         );
         let download = client.exchange(&Request { method: "GET", target: &target, headers: &[], body: &[] });
         assert!(download.is_err(), "the response is cut short");
-        client.nack(QUEUE, &[lease]).unwrap();
-        eventually("both are quarantined", || {
-            assert!(client.lease_one(QUEUE, 3_600, 0).is_none());
-            client.counts(QUEUE).unwrap().dead == 2
-        });
+        let (id, _stale) = (lease.message_id.clone(), client.nack(QUEUE, &[lease]));
+        assert_eq!(client.counts(QUEUE).unwrap().dead, 2, "the nack does not drop it");
+        assert!(server.stop().log.contains(&id));
     });
 }
 

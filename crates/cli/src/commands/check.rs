@@ -48,12 +48,27 @@ struct Problem {
     queue: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     message_id: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job_id: Option<String>,
     problem: String,
 }
 
 impl Problem {
+    fn of(Damage { queue, message, job, problem }: Damage) -> Self {
+        Self {
+            queue,
+            message_id: message.map(|id| id.to_string()),
+            job_id: job.map(|id| id.to_string()),
+            problem,
+        }
+    }
+
     fn line(&self) -> String {
-        let parts = [self.queue.as_deref(), self.message_id.as_deref(), Some(&self.problem)];
+        let parts = [
+            self.queue.as_deref(),
+            self.job_id.as_deref().or(self.message_id.as_deref()),
+            Some(&self.problem),
+        ];
         format!("\n  {}", safe(&parts.into_iter().flatten().collect::<Vec<_>>().join(": ")))
     }
 }
@@ -83,9 +98,8 @@ impl Check {
             return Ok(Exit::Done);
         }
         let why = format!("{} in {location}", count_of(problems, "problem"));
-        Err(Failure::new(Exit::Refused, "the data is damaged", why).advise(
-            "check the disk; delete and resend damaged messages, or restore a backup; see docs/operations/durability.md",
-        ))
+        Err(Failure::new(Exit::Refused, "the data is damaged", why)
+            .advise("check the disk, and see docs/operations/durability.md for the remedy of each problem"))
     }
 
     /// Prints an environment's report, and returns its number of problems.
@@ -95,20 +109,15 @@ impl Check {
         snapshots: &dyn Snapshots,
         name: &str,
     ) -> Outcome<u64> {
-        let (mut problems, mut count) = (Vec::new(), 0);
-        let mut found = |Damage { queue, message, problem }| {
-            count += 1;
-            if problems.len() < LISTED_MAX {
-                problems.push(Problem { queue, message_id: message.map(|id| id.to_string()), problem });
-            }
-        };
         let bar = progress::of_rows();
-        let messages = check(snapshots, name, &mut found, &mut |done| {
+        let checked = check(snapshots, name, &mut |done| {
             bar.set_length(done.rows_total);
             bar.set_position(done.rows);
         });
         bar.finish_and_clear();
-        let messages = messages.map_err(|error| location.failure(WHAT, &error))?;
+        let (messages, found) = checked.map_err(|error| location.failure(WHAT, &error))?;
+        let count = found.len() as u64;
+        let problems = found.into_iter().take(LISTED_MAX).map(Problem::of).collect();
         let (message_count, problem_count) = (messages.to_string(), count.to_string());
         let report = Report { environment: name.to_owned(), message_count, problem_count, problems };
         self.format.show(&report, || {

@@ -14,7 +14,7 @@ use crate::value;
 #[derive(Debug, Args)]
 pub(crate) struct Lease {
     /// ID or full name of the queue
-    #[arg(required_unless_present = "topic", conflicts_with_all = ["topic", "group", "partition"])]
+    #[arg(required_unless_present = "topic", conflicts_with = "topic")]
     queue: Option<String>,
 
     #[command(flatten)]

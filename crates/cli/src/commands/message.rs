@@ -7,7 +7,7 @@ use serde_json::json;
 use super::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{fields, print_bytes, safe, when};
+use crate::output::{DAMAGED_TYPE, fields, print_bytes, safe, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessageCommand {
@@ -39,7 +39,7 @@ pub(crate) struct Show {
     data: bool,
 
     /// Lease generation, required to read a large payload while the message is leased
-    #[arg(long, requires = "data", conflicts_with = "json", value_name = "GENERATION")]
+    #[arg(long, requires = "data", value_name = "GENERATION")]
     lease_generation: Option<u64>,
 
     #[command(flatten)]
@@ -52,9 +52,12 @@ impl Show {
         let failed = |error| Failure::call(&format!("show message {}", self.message), &error);
         let message = client.get_message(&self.queue, &self.message).await.map_err(failed)?;
         if self.data {
-            let Some(data) = &message.event.data else { return Ok(Exit::Done) };
-            // Only the download checks the lease.
-            match data.bytes().filter(|_| self.lease_generation.is_none()) {
+            let data = message.event.data.as_ref();
+            if data.is_none() && message.event.kind != DAMAGED_TYPE {
+                return Ok(Exit::Done);
+            }
+            // Only the download checks the lease, and reports damage.
+            match data.and_then(|data| data.bytes()).filter(|_| self.lease_generation.is_none()) {
                 Some(bytes) => print_bytes(&bytes)?,
                 None => {
                     let generation = self.lease_generation;

@@ -50,10 +50,6 @@ pub(super) fn show(format: Format, file: &Path, moved: &Moved) -> Outcome {
 /// `what` completes "cannot".
 pub(super) fn failure(what: &str, location: &DataLocation, error: &MoveError) -> Failure {
     let why = match error {
-        MoveError::Store(error) if error.context.starts_with("a stored payload") => {
-            let advice = "run `millpond check` to name the damaged messages, delete them, and export again";
-            return location.failure(what, error).advise(advice);
-        }
         MoveError::Store(error) => return location.failure(what, error),
         MoveError::Write(error) if error.kind() == io::ErrorKind::BrokenPipe => return Failure::unread(),
         MoveError::Read(cause) | MoveError::Write(cause) => format!("{error}: {cause}"),

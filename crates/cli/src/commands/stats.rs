@@ -15,7 +15,7 @@ use crate::value;
 #[derive(Debug, Args)]
 pub(crate) struct Stats {
     /// ID or full name of the queue or job queue
-    #[arg(required_unless_present = "topic", conflicts_with_all = ["topic", "group"])]
+    #[arg(required_unless_present = "topic", conflicts_with = "topic")]
     queue: Option<String>,
 
     #[command(flatten)]

@@ -16,7 +16,7 @@ use crate::output::{count_of, safe};
 #[derive(Debug, Args)]
 pub(crate) struct Why {
     /// ID or full name of the queue
-    #[arg(required_unless_present = "topic", conflicts_with_all = ["topic", "group"])]
+    #[arg(required_unless_present = "topic", conflicts_with = "topic")]
     queue: Option<String>,
 
     #[command(flatten)]

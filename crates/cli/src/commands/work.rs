@@ -31,7 +31,7 @@ const FAULT_DELAY: Duration = Duration::from_secs(30);
 #[derive(Debug, Args)]
 pub(crate) struct Work {
     /// ID or full name of the queue
-    #[arg(required_unless_present = "topic", conflicts_with_all = ["topic", "group", "partition"])]
+    #[arg(required_unless_present = "topic", conflicts_with = "topic")]
     queue: Option<String>,
 
     #[command(flatten)]

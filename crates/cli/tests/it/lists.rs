@@ -214,12 +214,10 @@ fn bounds_of_a_lease_reach_the_server() {
     server.run(&["send", "mail", "1"]).done();
     let options = ["mail", "--max", "2", "--min", "2", "--wait", "0s", "--max-wait", "0s"];
     assert_eq!(server.json("lease", &options).len(), 1);
-    for (options, field) in [
-        (&["--max", "2", "--min", "2", "--wait", "0s", "--max-wait", "21s"][..], "max_wait"),
-        (&["--wait", "21s"], "wait"),
-        (&["--wait", "0s", "--min", "101"], "min_messages"),
-    ] {
-        let refused = server.run(&[&["lease", "mail"], options].concat()).failed(1);
+    for (option, value, field) in
+        [("--max-wait", "21s", "max_wait"), ("--wait", "21s", "wait"), ("--min", "101", "min_messages")]
+    {
+        let refused = server.run(&["lease", "mail", option, value]).failed(1);
         assert!(refused.contains(field) && refused.contains("invalid_field"), "{refused}");
     }
 }

@@ -48,7 +48,8 @@ impl Ran {
     #[track_caller]
     pub(crate) fn failed(self, code: i32) -> String {
         assert_eq!(self.code, Some(code), "{self:?}");
-        assert!(self.stderr.starts_with("millpond: "), "{}", self.stderr);
+        let first = self.stderr.lines().find(|line| !line.starts_with("warning: "));
+        assert!(first.is_some_and(|line| line.starts_with("millpond: ")), "{}", self.stderr);
         self.stderr
     }
 }

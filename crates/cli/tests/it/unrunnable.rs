@@ -1,5 +1,7 @@
 //! A worker whose command cannot run stops, and the backlog is kept.
 
+use std::os::unix::fs::PermissionsExt as _;
+
 use serde_json::json;
 
 use crate::jobs::{self, QUEUE};
@@ -18,7 +20,16 @@ fn work_keeps_the_messages() {
         server.run(&["queue", "create", queue, "--set", deliveries]).done();
         server.feed(&["send", queue, "-"], "1\n2\n3\n").done();
     }
+    let script = |name: &str, text: &str| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        path.display().to_string()
+    };
     for (exec, why) in [
+        (&*script("crlf", "#!/bin/sh\r\n"), "ends in CRLF"),
+        (&script("missing", "#!/no/such -e\n"), "its interpreter /no/such"),
+        (&script("env", "#!/usr/bin/env nosuch\n"), "it is not in PATH"),
         ("./no-such --flag", "./no-such cannot be run: No such file"),
         ("no-such-program", "it is not in PATH"),
         (&plain, "Permission denied"),
@@ -41,16 +52,20 @@ fn work_keeps_the_messages() {
 }
 
 #[test]
-fn job_work_spends_no_attempt() {
+fn job_work_spends_an_attempt_only_if_the_command_started() {
     let (directory, server) = jobs::server(&["--set", "retry_limit=0"]);
     let plain = directory.path().join("not-executable").display().to_string();
     std::fs::write(&plain, "#!/bin/sh\n").unwrap();
     let id = jobs::send(&server, &[]);
-    for command in [&["./no-such"][..], &[&plain], &["sh", "-c", "./no-such"], &["env", &plain]] {
+    for command in [&["./no-such"][..], &[&plain]] {
         let ran = server.run(&[&["job", "work", QUEUE, "--drain", "--"], command].concat());
         assert_eq!(ran.code, Some(3), "{ran:?}");
     }
     assert_eq!(server.run(&["job", "work", QUEUE, "--drain", "--", "true"]).code, Some(0));
     let job = jobs::show(&server, &id);
     assert_eq!((&job["state"], &job["retry_count"]), (&json!("completed"), &json!(0)));
+
+    let ids = [jobs::send(&server, &[]), jobs::send(&server, &[])];
+    assert_eq!(server.run(&["job", "work", QUEUE, "--drain", "--", "sh", "-c", "./no-such"]).code, Some(3));
+    assert_eq!(ids.map(|id| jobs::show(&server, &id)["state"].clone()), ["failed", "created"]);
 }

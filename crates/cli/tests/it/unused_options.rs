@@ -1,47 +1,63 @@
-//! Every option is applied or refused.
+//! No option is ignored silently.
 
 use serde_json::json;
 
 use crate::jobs;
+use crate::process::Ran;
+
+/// Runs each line, and asserts its outcome together with the option that it has to name.
+fn run_each(lines: &[(&str, &str)], is_expected: impl Fn(&Ran, &str) -> bool) {
+    let (directory, server) = jobs::server(&[]);
+    for (line, option) in lines {
+        let mut command = server.command(&line.split(' ').collect::<Vec<_>>());
+        let ran = Ran::of(crate::process::run(command.current_dir(directory.path())));
+        assert!(is_expected(&ran, option), "{line}: {ran:?}");
+    }
+}
 
 #[test]
-fn an_option_that_would_have_no_effect_is_refused() {
-    let (directory, server) = jobs::server(&[]);
-    for (line, option) in [
+fn an_option_that_has_no_effect_gets_a_warning() {
+    let lines = [
         ("backup --data-dir a --to b --server unix:none", "--server"),
-        ("bench --own --server-pid 1", "--server-pid"),
+        ("bench --own --server-pid 1 --directory missing/a", "--server-pid"),
         ("bench --server unix:none --directory a", "--directory"),
         ("bench --server unix:none latency --backlog 200", "--backlog"),
         ("config print --database-schema a", "--database-schema"),
         ("config print --database-url postgres:///a --backup-dir a", "--backup-dir"),
         ("environment list --environment a", "--environment"),
         ("export --data-dir a --to b --database-schema a", "--database-schema"),
-        ("group delete g --topic t --yes --etag=", "--etag"),
-        ("job send q 1 --split", "--split"),
-        ("job update q id --no-group --tier a", "--tier"),
         ("job-queue update q --set heartbeat=10s --unset heartbeat", "--unset"),
         ("key create --scope admin --parent a --environment b", "--environment"),
         ("lease q --group g", "--group"),
-        ("lease q --partition p", "--partition"),
+        ("lease q --group g --partition p", "--partition"),
         ("lease q --max 2 --min 2", "--min"),
         ("lease q --wait 1s --max-wait 1s", "--max-wait"),
         ("message show q m --json --lease-generation 1", "--lease-generation"),
-        ("queue delete q --yes --etag=", "--etag"),
-        ("queue update q --set delay=1s --etag=", "--etag"),
         ("queue update q --label a=1 --unlabel a", "--unlabel"),
         ("queue update q --set backoff.max=1s --unset backoff", "--unset"),
-        ("send q --data-file a --split", "--split"),
-        ("send q [1] --split --content-type text/csv", "--split"),
         ("stats q --group g", "--group"),
-        ("topic delete t --yes --etag=", "--etag"),
         ("why q --group g", "--group"),
         ("work q --exec true --drain --group g", "--group"),
-        ("work q --exec true --drain --partition p", "--partition"),
-    ] {
-        let mut command = server.command(&line.split(' ').collect::<Vec<_>>());
-        let ran = crate::process::Ran::of(crate::process::run(command.current_dir(directory.path())));
-        assert!(ran.code == Some(2) && ran.stderr.contains(option), "{line}: {ran:?}");
-    }
+        ("work q --exec true --drain --group g --partition p", "--partition"),
+    ];
+    run_each(&lines, |ran, option| {
+        ran.stderr.lines().any(|line| line.starts_with("warning: ") && line.contains(option))
+    });
+}
+
+#[test]
+fn an_empty_etag_and_conflicting_options_are_refused() {
+    let lines = [
+        ("group delete g --topic t --yes --etag=", "--etag"),
+        ("job send q 1 --split", "--split"),
+        ("job update q id --no-group --tier a", "--tier"),
+        ("queue delete q --yes --etag=", "--etag"),
+        ("queue update q --set delay=1s --etag=", "--etag"),
+        ("send q --data-file a --split", "--split"),
+        ("send q [1] --split --content-type text/csv", "--split"),
+        ("topic delete t --yes --etag=", "--etag"),
+    ];
+    run_each(&lines, |ran, option| ran.code == Some(2) && ran.stderr.contains(option));
 }
 
 #[test]

@@ -57,7 +57,11 @@ impl Core {
         let sequence = row.sequence;
         // Passing through the log gives it an offset, which is how purges tell older deliveries from newer ones.
         self.move_row(row, topic, stamp.now);
-        let Some(message) = self.rows.live(sequence).cloned() else { return };
+        let Some(mut message) = self.rows.live(sequence).cloned() else { return };
+        // It may be older than the topic's retention, so it gets as long as a new message does.
+        if let Some(retention) = self.queues.get(&topic).and_then(|topic| topic.row.spec.retention) {
+            message.expires_at = message.expires_at.max(stamp.now.plus(retention));
+        }
         let cursor = self.cursor_of(group, Lane { log: topic, cursor: None }, stamp);
         let delivery = self.first_delivery(cursor, &message);
         self.write_row(DeliveryRow { state: DeliveryState::Completed, ..message });

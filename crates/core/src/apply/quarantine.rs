@@ -8,6 +8,7 @@
 use crate::alert::AlertKind;
 use crate::apply::jobs::Unfinished;
 use crate::command::LeaseRef;
+use crate::id::MessageId;
 use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState};
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
@@ -19,6 +20,13 @@ impl Core {
         if !self.jobs.damaged.is_empty() {
             self.jobs.tasks.add(Task::Quarantine);
         }
+    }
+
+    /// Returns the lease on a queue's message, if it is leased and cached.
+    #[must_use]
+    pub fn lease_on(&self, message: MessageId) -> Option<LeaseRef> {
+        let row = self.rows.live(message.sequence)?;
+        (row.state == DeliveryState::Leased && row.message_id() == message).then(|| row.lease())
     }
 
     pub(super) fn run_quarantine(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {

@@ -68,7 +68,8 @@ impl JobKey {
     }
 
     /// Returns the order with which this key ends.
-    pub(crate) fn order(&self) -> Sequence {
+    #[must_use]
+    pub fn order(&self) -> Sequence {
         let digits = self.0.get(self.0.len().saturating_sub(12)..).unwrap_or_default();
         Sequence(u64::from_str_radix(digits, 16).unwrap_or_default())
     }

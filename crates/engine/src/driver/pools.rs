@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
-use millpond_core::id::Sequence;
+use millpond_core::id::{MessageId, Sequence};
 use millpond_core::{ChangeSet, RowKey, Scan};
 use millpond_store::{Store, StoreError, StoreErrorKind, StoreReader};
 use tokio::sync::oneshot;
@@ -46,7 +46,7 @@ pub(crate) struct ReadJob {
 
 pub(crate) enum ReadWork {
     /// Past the environment, straight to whoever reads: the chunk is pinned.
-    Chunk(Sequence, u32, ChunkReply),
+    Chunk(MessageId, u32, ChunkReply),
     Rows(ReadId, Vec<RowKey>),
     Contents(ReadId, Vec<Sequence>),
     Scan(ReadId, Scan),
@@ -219,7 +219,7 @@ fn run_read(job: ReadJob) {
     let mut taken = take_reader(slot, opening);
     let event = match job.work {
         ReadWork::Chunk(message, number, reply) => {
-            let chunk = on(&mut taken, |reader| reader.chunk(message, number));
+            let chunk = on(&mut taken, |reader| reader.chunk(message.sequence, number));
             // Before the reply, so that the reader's next request finds it recorded.
             if chunk.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Corrupt) {
                 slot.bring(opening, Event::Damaged(message));

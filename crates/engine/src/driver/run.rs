@@ -247,7 +247,7 @@ impl Slot {
             _ => None,
         };
         let pin = match &outcome {
-            Outcome::Data(view) => view.pin.map(|pin| Pin::new(slot(), opening, pin)),
+            Outcome::Data(view) => view.pin.map(|pin| Pin::new(slot(), opening, view.message, pin)),
             _ => None,
         };
         Answer { outcome, contents, receipt, pin }

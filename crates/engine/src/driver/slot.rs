@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use millpond_core::id::{CommitSequence, Sequence};
+use millpond_core::id::{CommitSequence, MessageId};
 use millpond_core::row::MessageContent;
 use millpond_core::{ChangeSet, Command, EventOutcome, Page, Rows};
 use millpond_store::{ExternalPage, Outage, Store, StoreError, StoreReader};
@@ -50,7 +50,7 @@ pub(crate) enum Event {
     Page(ReadId, Result<Page, StoreError>),
     External(ReadId, Result<ExternalPage, StoreError>),
     /// A download found a damaged chunk of this message.
-    Damaged(Sequence),
+    Damaged(MessageId),
     /// The store broke a promise in a way that only a panic tells.
     Panicked,
     Space(bool),

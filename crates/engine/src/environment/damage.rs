@@ -2,13 +2,13 @@
 //!
 //! A leased one is removed from its response and quarantined by the core. Reads that only show a message show the
 //! store's placeholder. A payload of several chunks is verified as it is downloaded: that download fails, and the
-//! message's next lease quarantines it.
+//! message is quarantined at once if it is leased, or else by its next lease.
 
 use std::sync::Arc;
 
 use millpond_core::app::BatchMessage;
 use millpond_core::command::LeaseRef;
-use millpond_core::id::Sequence;
+use millpond_core::id::MessageId;
 use millpond_core::outcome::Rejection;
 use millpond_core::row::MessageContent;
 use millpond_core::{Command, JobOutcome, Outcome};
@@ -19,8 +19,11 @@ use super::answers::Reply;
 
 impl Environment {
     /// Records that a download found a damaged chunk.
-    pub fn chunk_damaged(&mut self, message: Sequence) {
-        self.contents.mark_damaged(message);
+    pub fn chunk_damaged(&mut self, message: MessageId) {
+        report(message);
+        self.contents.mark_damaged(message.sequence);
+        self.core.quarantine(self.core.lease_on(message));
+        self.has_new_damage = true;
     }
 
     /// Quarantines the damaged messages that a reply leases, and sets their contents to `None`. Returns their leases.
@@ -45,13 +48,17 @@ impl Environment {
         let mut withheld = Vec::new();
         for (lease, content) in leases(reply).into_iter().zip(contents) {
             if content.take_if(|content| is_damaged(content)).is_some() {
-                tracing::error!(message_id = %lease.message, "a stored payload is damaged and was not delivered; run `millpond check`");
+                report(lease.message);
                 withheld.push(lease);
             }
         }
         self.core.quarantine(withheld.iter().copied());
         withheld
     }
+}
+
+fn report(message: MessageId) {
+    tracing::error!(message_id = %message, "a stored payload is damaged and was not delivered; run `millpond check`");
 }
 
 /// Returns the leases of a reply, in the order of its contents.

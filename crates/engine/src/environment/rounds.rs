@@ -25,6 +25,10 @@ impl Environment {
         }
         self.busy = stamp.now.since(self.mail_seen_at) < BUSY_AFTER_MAIL;
         self.core.set_busy(self.busy);
+        // Before the worker's nack, which could drop the message.
+        if std::mem::take(&mut self.has_new_damage) {
+            self.run_jobs(stamp, &mut answers, actions);
+        }
         self.absorb_pages(stamp);
         // What was seen on a page is answered before what is applied from now on.
         self.carry_out_effects(&mut answers);

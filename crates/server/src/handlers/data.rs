@@ -58,6 +58,10 @@ pub(crate) async fn get(
                 format!("message {message} is leased; the lease holder must send {LEASE_GENERATION}");
             ApiError::new(ErrorCode::InvalidState, detail)
         }
+        ErrorCode::UnsuitedResource => ApiError::new(
+            ErrorCode::UnsuitedResource,
+            format!("the stored payload of message {message} is damaged"),
+        ),
         _ => error,
     })?;
     let Outcome::Data(view) = outcome else { return Err(unexpected(&outcome)) };

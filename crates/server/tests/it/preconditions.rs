@@ -42,6 +42,8 @@ async fn conditional_headers_are_evaluated_or_refused() {
         (Method::PATCH, "/v1/subscriptions/s", ("if-match", "*"), refused(404, "subscription_not_found")),
         (Method::PATCH, "/v1/queues/q", ("if-none-match", "*"), refused(400, "invalid_field")),
         (Method::POST, "/v1/queues/q:purge", ("if-match", "\"old\""), refused(400, "invalid_field")),
+        (Method::POST, "/v1/queues?queue_id=q", ("if-none-match", "*"), refused(409, "queue_already_exists")),
+        (Method::POST, "/v1/queues/none:pause", ("if-match", "*"), refused(404, "queue_not_found")),
     ] {
         let body = if method == Method::PATCH { r#"{"meta": {"labels": {}}}"# } else { "{}" };
         assert_eq!(server.call(method, path, &[JSON, header], body).await.refusal(), expected, "{path}");

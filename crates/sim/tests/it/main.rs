@@ -2,6 +2,7 @@
 
 mod apps;
 mod beside;
+mod damage;
 mod driven;
 mod fan_out;
 mod jobs;

@@ -175,6 +175,12 @@ impl Pass<'_> {
         match config.connect(self.connector.clone()).await {
             Err(first) if config.get_ssl_mode() == SslMode::Prefer && may_depend_on_tls(&first) => {
                 let second = config.ssl_mode(SslMode::Disable).connect(self.connector.clone()).await;
+                if second.is_ok() {
+                    tracing::warn!(
+                        error = causes(&first),
+                        "TLS failed, so the database connection is not encrypted; set sslmode=require to forbid that"
+                    );
+                }
                 second.map_err(|second| match (causes(&first), causes(&second)) {
                     (first, second) if first == second => first,
                     (first, second) => format!("{first}; without TLS: {second}"),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use millpond_core::id::Sequence;
 use millpond_core::remembered::Remembered;
-use millpond_core::row::{Data, DeliveryRow, MessageRow};
+use millpond_core::row::{DeliveryRow, MessageRow};
 use millpond_core::{ChangeSet, DeliveryChange};
 use millpond_store::checksum::{self, MessageColumns};
 use millpond_store::persisted::{answer_to_text, data_kind_code, dead_reason_code, hold_code, state_code};
@@ -124,7 +124,7 @@ pub(super) fn write_deliveries(steps: &mut Steps, environment: i32, changes: &Ch
             column(messages, |row| row.content.data.size_bytes().cast_signed()),
             column(messages, |row| i64::from(row.chunks)),
             column(messages, |row| MessageColumns::of(row).data.to_vec()),
-            column(messages, |row| MessageColumns::of(row).checksum()),
+            column(messages, checksum::of_message),
         );
     }
     if !inserted.is_empty() {
@@ -232,22 +232,16 @@ pub(crate) const REMOVE_UPLOADS: &str =
     delete_keyed!("upload", "unnest($2::bigint[]) n(sequence)", "t.sequence = n.sequence");
 
 pub(super) fn write_chunks(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
-    let single = changes.messages.iter().filter(|message| message.chunks == 1);
-    let single = single.filter_map(|message| match &message.content.data {
-        Data::Whole(whole) => Some((message.sequence, 0, &**whole)),
-        Data::Chunked { .. } => None,
-    });
-    let parts = changes.chunks.iter().map(|chunk| (chunk.sequence, chunk.number, &*chunk.data));
-    let chunks: Vec<(Sequence, u32, &[u8])> = single.chain(parts).collect();
+    let chunks: Vec<_> = checksum::new_chunks(changes).collect();
     if !chunks.is_empty() {
         step!(
             steps,
             INSERT_CHUNKS,
             environment,
             column(&chunks, |(sequence, ..)| sequence.0.cast_signed()),
-            column(&chunks, |(_, number, _)| i64::from(*number)),
-            column(&chunks, |(.., data)| data.to_vec()),
-            column(&chunks, |(_, number, data)| checksum::of_chunk(*number, data)),
+            column(&chunks, |(_, number, ..)| i64::from(*number)),
+            column(&chunks, |(.., data, _)| data.to_vec()),
+            column(&chunks, |(.., checksum)| *checksum),
         );
     }
     let ranges = &changes.chunks_removed;

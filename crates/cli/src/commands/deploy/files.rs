@@ -62,8 +62,11 @@ pub(super) fn find(directory: &Path, key: &str) -> Result<String, NoFile> {
 /// Returns whether a directory is the root of an app.
 pub(super) fn is_app(directory: &Path) -> bool {
     let parent = directory.parent().and_then(Path::file_name).unwrap_or_default();
-    WORKSPACES.iter().any(|name| parent == *name)
-        || MANIFESTS.iter().any(|name| directory.join(name).is_file())
+    WORKSPACES.iter().any(|name| parent == *name) || has_manifest(directory)
+}
+
+pub(super) fn has_manifest(directory: &Path) -> bool {
+    MANIFESTS.iter().any(|name| directory.join(name).is_file())
 }
 
 /// Returns the apps of a monorepo in which a key matches any file, relative to `directory`.

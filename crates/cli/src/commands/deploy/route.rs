@@ -7,7 +7,7 @@ use std::path::Path;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use self::conventions::{File, Segments};
-use super::files::{WORKSPACES, is_app};
+use super::files::{WORKSPACES, has_manifest, is_app};
 use super::package::{ToolConfig, depends_on};
 
 /// Settings that move routes, by the tool whose configuration program has them.
@@ -45,6 +45,9 @@ pub(super) struct UrlStyle {
     pub(super) trailing_slash: bool,
 }
 
+/// The directories whose contents frameworks turn into routes.
+const ROUTERS: [&str; 5] = ["api", "app", "pages", "routes", "server"];
+
 /// A derived route.
 #[derive(Debug)]
 pub(super) struct Route {
@@ -67,9 +70,12 @@ impl Route {
 pub(super) fn derive(directory: &Path, file: &str, style: UrlStyle) -> Result<Route, String> {
     let segments: Vec<&str> = file.split('/').filter(|segment| !segment.is_empty()).collect();
     let root = |depth: usize| directory.join(segments[..depth].join("/"));
+    // Inside a router's directory, a name such as apps or services is part of a route.
+    let is_in_router = |depth: usize| segments[..depth - 1].iter().any(|name| ROUTERS.contains(name));
+    let is_root = |depth| if is_in_router(depth) { has_manifest(&root(depth)) } else { is_app(&root(depth)) };
     // The innermost app wins. A directory that is not recognizably an app counts only for a framework's layout,
     // since any directory can have a subdirectory named api.
-    let apps = (1..segments.len()).rev().filter(|&depth| is_app(&root(depth))).chain([0]);
+    let apps = (1..segments.len()).rev().filter(|&depth| is_root(depth)).chain([0]);
     let others = (1..segments.len()).filter(|&depth| !WORKSPACES.contains(&segments[depth - 1]));
     for (depth, is_app) in apps.map(|depth| (depth, true)).chain(others.map(|depth| (depth, false))) {
         let (root, file) = (root(depth), File::of(&segments[depth..]));

@@ -133,7 +133,7 @@ impl Runner {
             };
             let reason = format!("its payload cannot be read: {error}");
             match error.code() {
-                Some(ErrorCode::LeaseStale | ErrorCode::MessageNotFound) => {
+                Some(ErrorCode::LeaseStale | ErrorCode::MessageNotFound | ErrorCode::UnsuitedResource) => {
                     return Err(Ended::not_run(reason));
                 }
                 _ if error.is_retryable() => {

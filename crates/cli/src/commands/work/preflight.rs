@@ -3,10 +3,15 @@
 //! A delivery counts towards `max_deliveries` even if the command never starts, so a mistake that is found only
 //! afterwards can dead-letter the messages in flight.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use rustix::fs::{Access, access};
+
+/// The longest `#!` line that Linux reads.
+const SHEBANG_BYTES: u64 = 256;
 
 /// Checks the script's syntax and, if it is a single command, that its program can be run. Nothing is executed.
 pub(super) fn check(script: &str) -> Result<(), String> {
@@ -22,7 +27,29 @@ pub(super) fn check(script: &str) -> Result<(), String> {
     if Path::new(program).is_dir() {
         return Err(format!("{program} cannot be run: it is a directory"));
     }
-    access(program, Access::EXEC_OK).map_err(|error| format!("{program} cannot be run: {error}"))
+    access(program, Access::EXEC_OK).map_err(|error| format!("{program} cannot be run: {error}"))?;
+    check_interpreter(program).map_err(|why| format!("{program} cannot be run: {why}"))
+}
+
+/// Checks the `#!` line of a script, if the file is one and can be read.
+fn check_interpreter(program: &str) -> Result<(), String> {
+    let mut start = Vec::new();
+    let read = File::open(program).and_then(|file| file.take(SHEBANG_BYTES).read_to_end(&mut start));
+    let start = String::from_utf8_lossy(&start);
+    let Some(line) =
+        start.strip_prefix("#!").filter(|_| read.is_ok()).and_then(|rest| rest.split('\n').next())
+    else {
+        return Ok(());
+    };
+    if line.ends_with('\r') {
+        return Err("its #! line ends in CRLF; save it with Unix line ends".to_owned());
+    }
+    match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+        ["/usr/bin/env", interpreter] if !interpreter.contains(['-', '/']) => check(interpreter),
+        [interpreter, ..] => access(interpreter, Access::EXEC_OK)
+            .map_err(|error| format!("its interpreter {interpreter}: {error}")),
+        [] => Ok(()),
+    }
 }
 
 /// Returns the first word, unless the shell could expand it or the script could succeed without it.

@@ -117,7 +117,8 @@ impl Report {
     /// This machine can't work on messages: nothing more is taken.
     pub(crate) fn fault(&self, reason: &str) {
         let what = format!("cannot work on {}", self.reader.called());
-        let advice = "fix the problem and restart the worker; its messages will be redelivered";
+        let advice =
+            "fix the problem and restart the worker; messages with deliveries left will be redelivered";
         fail(&self.failure, Failure::new(Exit::Unreachable, what, reason).advise(advice));
         self.stop.cancel();
     }

@@ -143,3 +143,14 @@ fn a_setting_that_moves_routes_is_reported() {
         assert_eq!(route.expect("a route").unevaluated.as_deref(), setting);
     }
 }
+
+#[test]
+fn a_workspace_name_inside_a_router_is_part_of_the_route() {
+    let paths = [
+        ("src/app/apps/slack/api/queue/route.ts", "/apps/slack/api/queue"),
+        ("app/services/mail/api/send/route.ts", "/services/mail/api/send"),
+        ("app/api/apps/[id]/pages/sync/route.ts", "/api/apps/%5Bid%5D/pages/sync"),
+        ("apps/api/app/q/route.ts", "/q"),
+    ];
+    assert_paths(&[], UrlStyle::default(), &paths);
+}

@@ -127,7 +127,11 @@ impl Runner {
             Ok(()) => (Settled::Completed, captured.result()),
             Err(reason) if ended.is_fault => {
                 self.report.fault(reason);
-                (Settled::Released, None)
+                // A command that ran may have failed for this job alone, which would then block its queue.
+                match ended.code {
+                    Some(_) => (Settled::Failed, Some(captured.error(reason, ended.code))),
+                    None => (Settled::Released, None),
+                }
             }
             Err(_) if self.kill.is_cancelled() => (Settled::Released, None),
             Err(reason) => (Settled::Failed, Some(captured.error(reason, ended.code))),
