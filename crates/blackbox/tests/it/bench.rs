@@ -7,20 +7,7 @@ use millpond_blackbox::binary;
 use millpond_blackbox::server::Launch;
 use serde_json::Value;
 
-const SHORT: [&str; 12] = [
-    "--seconds",
-    "1",
-    "--rounds",
-    "1",
-    "--warm-up",
-    "0",
-    "--connections",
-    "4",
-    "--backlog",
-    "400",
-    "--rate",
-    "100",
-];
+const SHORT: [&str; 8] = ["--seconds", "1", "--rounds", "1", "--warm-up", "0", "--connections", "4"];
 
 fn bench(arguments: &[&str]) -> Output {
     let mut command = Command::new(binary::millpond());
@@ -46,7 +33,8 @@ fn is_empty(directory: &Path) -> bool {
 fn every_scenario_runs_on_servers_of_its_own() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let path = directory.path().to_str().expect("utf-8");
-    let report = report(&bench(&["--own", "--json", "--directory", path]));
+    let report =
+        report(&bench(&["--own", "--json", "--directory", path, "--backlog", "400", "--rate", "100"]));
     for scenario in ["sends", "lifecycle", "batches", "latency", "backlog"] {
         for figure in ["messages_per_second", "p99_micros", "server_peak_memory_kib"] {
             assert!(median(&report, scenario, figure) > 0.0, "{figure} of {scenario}: {report}");

@@ -12,7 +12,7 @@ use jsonschema::Validator;
 use millpond_engine::{Engine, EngineSettings};
 use millpond_server::{App, CONNECTIONS, RUNTIME_CACHE_BYTES_MIN};
 use millpond_test_stores::new_store;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use crate::harness::{Reply, Server};
 
@@ -27,7 +27,8 @@ struct Document {
 
 impl Document {
     fn new() -> Self {
-        let whole: Value = serde_json::from_str(millpond_server::openapi::text()).expect("json");
+        // The committed copy, which a test below compares with the server's, is much quicker to get.
+        let whole: Value = serde_json::from_str(include_str!("../../../../docs/openapi.json")).expect("json");
         let mut components = whole["components"].clone();
         for schema in components["schemas"].as_object_mut().expect("an object").values_mut() {
             close(schema);
@@ -56,10 +57,28 @@ impl Document {
         }
     }
 
+    /// Collects the components that a schema refers to. Compiling all of them for each response would dominate most tests.
+    fn add_referenced(&self, schema: &Value, used: &mut Map<String, Value>) {
+        match schema {
+            Value::Object(members) => members.values().for_each(|member| self.add_referenced(member, used)),
+            Value::Array(items) => items.iter().for_each(|item| self.add_referenced(item, used)),
+            Value::String(text) => {
+                let Some(name) = text.strip_prefix("#/components/schemas/") else { return };
+                let component = &self.components["schemas"][name];
+                if used.insert(name.to_owned(), component.clone()).is_none() {
+                    self.add_referenced(component, used);
+                }
+            }
+            _ => {}
+        }
+    }
+
     fn validator(&self, name: &str, schema: &Value) -> &'static Validator {
         let mut validators = self.validators.lock().expect("no test fails with it");
         validators.entry(name.to_owned()).or_insert_with(|| {
-            let schema = json!({ "allOf": [schema], "components": self.components });
+            let mut used = Map::new();
+            self.add_referenced(schema, &mut used);
+            let schema = json!({ "allOf": [schema], "components": { "schemas": used } });
             let built = jsonschema::draft202012::options().should_validate_formats(true).build(&schema);
             Box::leak(Box::new(built.unwrap_or_else(|error| panic!("{name}: {error}"))))
         })
