@@ -183,7 +183,8 @@ async fn written_is_not_delivered_before_it_is_flushed() {
 #[tokio::test]
 async fn a_refusal_is_there_for_who_sends_the_whole_body_first() {
     let server = Server::with_queue(json!({})).await;
-    let (mut client, serving) = connect(&server, 1 << 10);
+    // Far smaller than any of the bodies, yet large enough to drain them long before the server stops lingering.
+    let (mut client, serving) = connect(&server, 128 << 10);
     let event = "ce-specversion: 1.0\r\nce-id: 1\r\nce-source: /s\r\nce-type: t\r\n";
     for (queue, headers, length, status) in [
         ("q", "content-type: application/json\r\n", 2 << 20, 413),
