@@ -594,6 +594,22 @@ fn a_redrive_returns_a_dead_letter_to_its_group_only() {
 }
 
 #[test]
+fn a_dead_letter_older_than_its_topics_retention_gets_a_full_retention_from_the_redrive() {
+    check(&format!(
+        "{DEAD_LETTER}
+        after 2000
+        move copy1 queue=failed
+        -> copy1 to topics/t/groups/g
+        after 999
+        show queue=topics/t/groups/g
+        -> ready=1 why=delivering
+        after 1
+        show queue=topics/t/groups/g
+        -> why=empty"
+    ));
+}
+
+#[test]
 fn only_a_purge_after_the_redrive_removes_it_from_its_group() {
     check(&format!(
         "{DEAD_LETTER}

@@ -15,7 +15,7 @@ use millpond_api::access::Scope;
 use millpond_api::name::Kind;
 use millpond_api::{ErrorCode, Fault};
 use millpond_core::command::{MessageRef, OpenData};
-use millpond_core::id::LeaseGeneration;
+use millpond_core::id::{LeaseGeneration, MessageId};
 use millpond_core::outcome::DataView;
 use millpond_core::row::Data;
 use millpond_core::{Command, Outcome, Rejection};
@@ -52,18 +52,7 @@ pub(crate) async fn get(
     let MessageRef { queue, message } = named(app, path).await?;
     let open = Command::OpenData(OpenData { queue, message, generation });
     let answer = app.submit(&path.environment, open).await;
-    let Answer { outcome, contents, pin, .. } = answer.map_err(|error| match error.code() {
-        ErrorCode::InvalidState => {
-            let detail =
-                format!("message {message} is leased; the lease holder must send {LEASE_GENERATION}");
-            ApiError::new(ErrorCode::InvalidState, detail)
-        }
-        ErrorCode::UnsuitedResource => ApiError::new(
-            ErrorCode::UnsuitedResource,
-            format!("the stored payload of message {message} is damaged"),
-        ),
-        _ => error,
-    })?;
+    let Answer { outcome, contents, pin, .. } = answer.map_err(|error| explain(error, message))?;
     let Outcome::Data(view) = outcome else { return Err(unexpected(&outcome)) };
     let Some(content) = contents.first() else {
         return Err(Rejection::MessageNotFound { message: view.message }.into());
@@ -106,6 +95,18 @@ pub(crate) async fn get(
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
     }
     Ok(response)
+}
+
+/// Restates the core's refusals in terms of a download.
+fn explain(error: ApiError, message: MessageId) -> ApiError {
+    let detail = match error.code() {
+        ErrorCode::InvalidState => {
+            format!("message {message} is leased; the lease holder must send {LEASE_GENERATION}")
+        }
+        ErrorCode::UnsuitedResource => format!("the stored payload of message {message} is damaged"),
+        _ => return error,
+    };
+    ApiError::new(error.code(), detail)
 }
 
 fn generation_in(query: &Query<'_>) -> Result<Option<LeaseGeneration>, ApiError> {
