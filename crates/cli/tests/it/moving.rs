@@ -118,8 +118,9 @@ fn a_directory_that_nobody_serves_is_backed_up_and_moved_without_changing_it() {
     take_three(&server, &["--environment", name]);
     let taken = take_three(&server, &[]);
     let ids = taken.iter().filter_map(|message| message["lease"]["message_id"].as_str());
-    let large = ids.map(|id| server.run(&["message", "show", "mail", id, "--json"]).done());
-    let large = large.filter(|shown| shown.contains("data_url") || shown.contains("700000")).count();
+    let shown = ids.map(|id| server.json_one("message-show", &["mail", id]));
+    let sizes = shown.map(|message| message["size_bytes"].as_str().expect("a size").parse::<u64>());
+    let large = sizes.filter(|size| *size.as_ref().expect("a number") >= 700_000).count();
     assert_eq!(large, 1, "{taken:?}");
 }
 
