@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { serializeError } from 'serialize-error'
 
 import type { JobBatcher } from './batching.js'
+import { errorText } from './error-text.js'
 import { messageOf, MillpondError } from './errors.js'
 import type { JobQueue } from './job-queue.js'
 import type { ActiveJob } from './types.js'
@@ -125,8 +126,9 @@ export class Attempt {
       this.#settings.report(error)
       // An output that is too large or not JSON must not make a finished job run again.
       const invalidOutput = !(error instanceof MillpondError) || error.status === 400 || error.status === 413
-      if (invalidOutput)
-        await this.#store(job, verb, undefined).catch((error) => this.#settings.report(error))
+      if (!invalidOutput) return
+      const output = outcome.status === 'rejected' ? { message: errorText(reason) } : undefined
+      await this.#store(job, verb, output).catch((error) => this.#settings.report(error))
     }
   }
 
@@ -147,6 +149,8 @@ export class Attempt {
 }
 
 function storedError(reason: unknown): unknown {
+  // A failed connection to a host with several addresses has no message of its own.
+  if (reason instanceof AggregateError) return { ...serializeError(reason), message: messageOf(reason) }
   return typeof reason === 'object' && reason !== null
     ? serializeError(reason)
     : { message: messageOf(reason) }

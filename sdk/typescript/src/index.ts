@@ -10,6 +10,7 @@ export {
   type LeaseOptions,
   type Message,
   type MessageOptions,
+  type NackOptions,
   type QueueOptions
 } from './queue.js'
 export type * from './types.js'

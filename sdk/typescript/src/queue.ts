@@ -4,6 +4,8 @@ import { randomUUID } from 'node:crypto'
 
 import { call, type CallOptions } from './api.js'
 import type { Connection } from './connection.js'
+import { errorText } from './error-text.js'
+import { hasCode } from './errors.js'
 import { retryKey } from './ids.js'
 import { segment } from './paths.js'
 
@@ -50,6 +52,13 @@ export interface LeaseOptions {
   visibilityTimeoutMs?: number
   /** Cancels the call. It still returns messages that the server had already delivered. */
   signal?: AbortSignal
+}
+
+export interface NackOptions {
+  /** Delay before the retry, up to 12 hours. Default: the queue's backoff. */
+  delayMs?: number
+  /** A string or any thrown value, to record in the messages' attempts. Its first 2,048 bytes are kept. */
+  error?: unknown
 }
 
 export interface Lease {
@@ -116,9 +125,16 @@ export class Queue<Data = unknown> {
     return this.#settle('ack', messages, {})
   }
 
-  /** Fails the attempts. `delayMs` replaces the queue's backoff. */
-  nack(messages: Leased, options: { delayMs?: number } = {}): Promise<Lease[]> {
-    return this.#settle('nack', messages, options)
+  /** Fails the attempts. */
+  async nack(messages: Leased, { error: thrown, ...options }: NackOptions = {}): Promise<Lease[]> {
+    const error = thrown === undefined ? undefined : errorText(thrown)
+    try {
+      return await this.#settle('nack', messages, { ...options, error })
+    } catch (refusal) {
+      // An older server does not record errors, and the nack matters more.
+      if (!hasCode(refusal, 'unknown_field') || refusal.field !== 'error') throw refusal
+      return this.#settle('nack', messages, options)
+    }
   }
 
   /** Extends the leases, by default by the queue's visibility timeout. */

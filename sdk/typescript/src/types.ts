@@ -1,8 +1,8 @@
 /** Types of the native client. Durations are milliseconds and times are `Date`s. */
 
-import type { Group, JobState, Policy, RefusalReason } from './wire.js'
+import type { AttemptOutcome, Group, JobState, Policy, RefusalReason } from './wire.js'
 
-export type { Group, JobState, Policy, RefusalReason }
+export type { AttemptOutcome, Group, JobState, Policy, RefusalReason }
 
 /** Options of a job. On a queue they are defaults, copied to each job when it is sent. */
 export interface JobOptions {
@@ -122,6 +122,19 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   }
   /** The first job in a chain of dead letters and redrives. */
   rootId?: string
+  /** The last 10 unsuccessful attempts, oldest first. Only `getJob` returns them, and only if there are any. */
+  attempts?: FailedAttempt[]
+}
+
+export interface FailedAttempt {
+  number: number
+  /** The queue in which the attempt was made. */
+  queue: string
+  outcome: AttemptOutcome
+  startTime: Date
+  endTime: Date
+  /** A summary on the first line, then any detail such as a stack. */
+  error?: string
 }
 
 /** A serialized error. A `Worker` stores `name`, `message`, `stack` and the error's own properties. */

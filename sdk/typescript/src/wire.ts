@@ -15,6 +15,7 @@ export type Time = string
 export type Policy = 'standard' | 'short' | 'singleton' | 'stately' | 'exclusive' | 'key_strict_fifo'
 export type JobState = 'created' | 'retry' | 'active' | 'completed' | 'cancelled' | 'failed'
 export type RefusalReason = 'duplicate_id' | 'policy' | 'throttled'
+export type AttemptOutcome = 'failed' | 'lease_expired' | 'damaged'
 
 /** Options of a job, or their defaults on a queue. `null` clears a setting. */
 export interface Options {
@@ -105,6 +106,16 @@ export interface Job extends FetchedJob, StoredOptions {
   output?: unknown
   source?: JobSource
   root_id?: string
+  attempts?: FailedAttempt[]
+}
+
+export interface FailedAttempt {
+  number: number
+  queue: string
+  outcome: AttemptOutcome
+  start_time: Time
+  end_time: Time
+  error?: string
 }
 
 export interface QueueInput extends Options {

@@ -78,6 +78,13 @@ test('a throw, a rejected waitUntil and an invalid retry fail the batch but keep
       app.stderr.lines[index].startsWith(`millpond: batch ${batch} of jobs: failed: ${reason.slice(0, 50)}`)
     )
   }
+  const { messages } = await app.connection.request('POST', '/queues/jobs:peek', {
+    body: { state: 'delayed', max_messages: 10 }
+  })
+  assert.deepEqual(
+    messages.map(({ attempts }) => attempts[0].error.slice(0, 20)).sort(),
+    batches.map(({ reason }) => reason.slice(0, 20)).sort()
+  )
 })
 
 test('an infinite loop times out with its acks and output, and affects no other batch or request', async (t) => {

@@ -143,6 +143,11 @@ export function taskTests(store) {
     const line = `queue emails: task ${id} (email:send) failed for good after 3 attempts: a b ${'😀'.repeat(296)}`
     assert.deepEqual(lines, [line])
     assert.deepEqual(results, [{ kind: 'failed', error }])
+    const { attempts } = await millpond.jobQueue('emails').getJob(id)
+    assert.deepEqual(
+      attempts.map((attempt) => attempt.error.slice(0, 10)),
+      Array(3).fill('Error: a\nb')
+    )
     const records = await collect(millpond.jobQueue(FAILURES).findJobs())
     assert.deepEqual(
       records.map(({ state, output }) => [state, output.name, output.message]),
