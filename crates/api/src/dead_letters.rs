@@ -5,7 +5,7 @@
 use crate::input_error::{Fault, InputError};
 use crate::limits::{DEAD_LETTERS_PAGE_MAX, MESSAGE_ID_BYTES_MAX, MESSAGE_IDS_PER_CALL_MAX};
 use crate::message::{Message, push_messages};
-use crate::name::{QueueName, QueueReference};
+use crate::name::QueueReference;
 use crate::reader::{Node, Object};
 use crate::{page, time, writer};
 
@@ -52,7 +52,7 @@ pub struct ListDeadLettersRequest {
 impl ListDeadLettersRequest {
     /// Reads the parameters of a list of the dead letters of `queue`.
     pub fn parse<'q>(
-        queue: &QueueName,
+        queue: &impl std::fmt::Display,
         parameter: impl Fn(&str) -> Option<&'q str>,
     ) -> Result<ListDeadLettersRequest, InputError> {
         let moment = |name: &str| {

@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::input_error::{Fault, InputError};
 use crate::limits::{DEPLOYMENT_ID_BYTES_MAX, TRIGGERS_MAX};
 use crate::name::check_topic_id;
+use crate::push::PushCounts;
 use crate::queue::as_time;
 use crate::reader::Node;
 use crate::trigger::{Trigger, TriggerBody};
@@ -62,6 +63,8 @@ pub struct Deployment {
     pub create_time: i64,
     /// Its triggers, in the order in which they were given.
     pub triggers: Vec<Trigger>,
+    /// The pushes of all its triggers. `None` if this server pushes none of them.
+    pub pushes: Option<PushCounts>,
 }
 
 impl Deployment {

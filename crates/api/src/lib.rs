@@ -15,6 +15,7 @@
 //! | [`duration`], [`time`] | ProtoJSON durations and RFC 3339 timestamps |
 //! | [`error_code`], [`problem`], [`input_error`] | error codes, error bodies and validation errors |
 //! | [`event`] | CloudEvents in four formats |
+//! | [`failures`] | retrying and deleting failures by their error |
 //! | [`filter`], [`page`] | filtering and pagination |
 //! | [`job`], [`shape`] | the requests of the job API, and the tables that declare them |
 //! | [`lease`], [`purge`], [`send`], [`settle`] | requests and responses of the custom verbs |
@@ -36,6 +37,7 @@ pub mod deployment;
 pub mod duration;
 pub mod error_code;
 pub mod event;
+pub mod failures;
 pub mod filter;
 pub mod input_error;
 pub mod job;

@@ -75,6 +75,8 @@ pub const MAX_DELIVERIES_MAX: u32 = 100;
 pub const MESSAGE_ID_BYTES_MAX: usize = 128;
 /// Messages that one replay or redrive names.
 pub const MESSAGE_IDS_PER_CALL_MAX: usize = 100;
+/// The longest error of a nack.
+pub const NACK_ERROR_BYTES_MAX: usize = 2_048;
 /// Entries on a page of a list unless the call says.
 pub const PAGE_SIZE_DEFAULT: u32 = 50;
 /// Bytes of a page token.

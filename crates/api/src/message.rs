@@ -9,7 +9,7 @@ use crate::reader::Node;
 use crate::{time, writer};
 
 /// Fields of a peek.
-pub(crate) const PEEK_NAMES: &[&str] = &["max_messages", "state"];
+pub(crate) const PEEK_NAMES: &[&str] = &["max_messages", "state", "page_token"];
 /// States that a peek can look into, with their words.
 pub(crate) const PEEK_STATES: [(&str, MessageState); 5] = [
     ("completed", MessageState::Completed),
@@ -19,8 +19,14 @@ pub(crate) const PEEK_STATES: [(&str, MessageState); 5] = [
     ("ready", MessageState::Ready),
 ];
 
+/// States of a group's messages.
+pub(crate) const GROUP_PEEK_STATES: [(&str, MessageState); 4] =
+    [PEEK_STATES[1], PEEK_STATES[2], PEEK_STATES[3], PEEK_STATES[4]];
+/// The longest page token of a peek.
+pub(crate) const PEEK_TOKEN_BYTES_MAX: usize = 256;
+
 /// Fields of a peek into a topic.
-pub(crate) const TOPIC_PEEK_NAMES: &[&str] = &["max_messages", "state", "partition"];
+pub(crate) const TOPIC_PEEK_NAMES: &[&str] = &["max_messages", "state", "partition", "page_token"];
 /// States of a topic's messages.
 pub(crate) const TOPIC_PEEK_STATES: [(&str, MessageState); 2] =
     [("delayed", MessageState::Delayed), ("ready", MessageState::Ready)];
@@ -65,21 +71,29 @@ pub struct PeekRequest {
     pub state: MessageState,
     /// Of the partition with this id; none: those of a topic that were sent to no partition.
     pub partition: Option<String>,
+    /// The previous page's token.
+    pub page_token: Option<String>,
 }
 
 impl PeekRequest {
-    /// Reads a body of a call on a queue or a topic. No body at all looks at the first ten that are ready.
+    /// Reads a body of a call on a queue, a topic or a group. No body at all looks at the first ten that are ready.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<PeekRequest, InputError> {
         let root = Node::optional_root(body)?;
         let of_topic = kind == Kind::Topic;
         let mut object = root.object(if of_topic { TOPIC_PEEK_NAMES } else { PEEK_NAMES })?;
         let max_messages = object.optional("max_messages", |node| node.integer(1..=PEEK_MESSAGES_MAX))?;
-        let states = if of_topic { &TOPIC_PEEK_STATES[..] } else { &PEEK_STATES };
+        let states = match kind {
+            Kind::Group => &GROUP_PEEK_STATES[..],
+            Kind::Partition | Kind::Topic => &TOPIC_PEEK_STATES,
+            Kind::Queue => &PEEK_STATES,
+        };
+        let page_token = object.optional("page_token", |node| node.string_of(0..=PEEK_TOKEN_BYTES_MAX))?;
         let state = object.optional("state", |node| node.word(states))?;
         Ok(PeekRequest {
             max_messages: max_messages.unwrap_or(PEEK_MESSAGES_DEFAULT),
             state: state.unwrap_or(MessageState::Ready),
             partition: object.optional("partition", |node| read_id(&node, Kind::Partition))?,
+            page_token: page_token.filter(|token| !token.is_empty()),
         })
     }
 }
@@ -91,6 +105,8 @@ pub struct Message {
     pub message_id: String,
     /// The queue or topic that holds it. A topic's has neither priority nor counts, which are its groups'.
     pub home: ResourceName,
+    /// The group whose state and counts it has.
+    pub group: Option<ResourceName>,
     /// Where it is on its way.
     pub state: MessageState,
     /// What was sent, without data if that is elsewhere.
@@ -119,6 +135,8 @@ pub struct Message {
     pub finish_time: Option<i64>,
     /// Bytes of attributes and data.
     pub size_bytes: u64,
+    /// Its unsuccessful attempts, each as a JSON object.
+    pub attempts: Vec<String>,
 }
 
 /// How a message came to be a dead letter.
@@ -144,10 +162,13 @@ impl Message {
         out.push('{');
         writer::push_text_field(out, "message_id", &self.message_id);
         writer::push_text_field(out, self.home.kind().noun(), &self.home.to_string());
+        if let Some(group) = &self.group {
+            writer::push_text_field(out, "group", &group.to_string());
+        }
         writer::push_text_field(out, "state", self.state.as_str());
         writer::push_name(out, "event");
         sylphx::render_with_data_url_into(out, &self.event, self.data_url.as_deref());
-        if self.home.kind() == Kind::Queue {
+        if self.home.kind() == Kind::Queue || self.group.is_some() {
             self.render_counts(out);
         }
         let death = self.dead_letter.as_ref();
@@ -168,6 +189,10 @@ impl Message {
             writer::push_text_field(out, "dead_letter_queue", &death.queue);
         }
         writer::push_text_field(out, "size_bytes", &self.size_bytes.to_string());
+        if !self.attempts.is_empty() {
+            writer::push_name(out, "attempts");
+            writer::push_list(out, &self.attempts, |out, attempt| out.push_str(attempt));
+        }
         out.push('}');
     }
 
@@ -186,9 +211,12 @@ impl Message {
 }
 
 /// The answer of `:peek`.
-pub fn render_messages(messages: &[Message]) -> String {
+pub fn render_messages(messages: &[Message], next_page_token: Option<&str>) -> String {
     let mut out = String::from("{");
     push_messages(&mut out, messages);
+    if let Some(token) = next_page_token {
+        writer::push_text_field(&mut out, "next_page_token", token);
+    }
     out.push('}');
     out
 }

@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::queue::{as_string, as_time};
+use crate::signing_secret::as_optional_time;
 
 /// Pushes of a trigger since the server was started. `total` is the sum of what ended, by its [`PushOutcome`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -35,6 +36,18 @@ pub struct PushCounts {
     pub duration_p50_ms: Option<u64>,
     /// Of a hundred of them 99 did.
     pub duration_p99_ms: Option<u64>,
+    /// The total duration of all pushes, in milliseconds.
+    pub duration_total_ms: u64,
+    /// The highest delivery count among the last 100 pushes, or 0 if there were none.
+    pub retry_depth_max: u32,
+    /// Whether most recent pushes failed or were repeated deliveries.
+    pub failing: bool,
+    /// The most recent error among the last 100 pushes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
+    /// When the last push ended, in Unix milliseconds.
+    #[serde(serialize_with = "as_optional_time", skip_serializing_if = "Option::is_none")]
+    pub last_time: Option<i64>,
 }
 
 /// One push.

@@ -10,6 +10,7 @@ mod app;
 mod backups;
 mod calls;
 mod events;
+mod evidence;
 mod jobs;
 mod messages;
 mod problem;
@@ -37,6 +38,7 @@ pub fn components() -> Map<String, Value> {
             access::all(),
             app::all(),
             backups::all(),
+            evidence::all(),
             jobs::all(),
             subscriptions::all(),
             triggers::all(),

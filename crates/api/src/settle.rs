@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::input_error::InputError;
 use crate::lease::{VISIBILITY_TIMEOUT, push_lease, read_id};
-use crate::limits::{LEASES_PER_CALL_MAX, MESSAGE_ID_BYTES_MAX};
+use crate::limits::{LEASES_PER_CALL_MAX, MESSAGE_ID_BYTES_MAX, NACK_ERROR_BYTES_MAX};
 use crate::name::Kind;
 use crate::reader::{Node, Object};
 use crate::send::DELAY;
@@ -34,7 +34,7 @@ impl Names {
 pub(crate) const ACK: Names = Names { of_queue: &["leases"], of_topic: &["leases", "group"] };
 /// Fields of a nack.
 pub(crate) const NACK: Names =
-    Names { of_queue: &["leases", "delay"], of_topic: &["leases", "delay", "group"] };
+    Names { of_queue: &["leases", "delay", "error"], of_topic: &["leases", "delay", "error", "group"] };
 /// Fields of an extension.
 pub(crate) const EXTEND: Names = Names {
     of_queue: &["leases", "visibility_timeout"],
@@ -75,6 +75,8 @@ pub struct NackRequest {
     pub leases: Vec<LeaseId>,
     /// How long the messages stay hidden. None is the queue's backoff; zero is at once.
     pub delay: Option<Duration>,
+    /// Why the attempts failed.
+    pub error: Option<String>,
 }
 
 /// What `:extend` asks for.
@@ -104,7 +106,12 @@ impl NackRequest {
         let mut object = root.object(NACK.of(kind))?;
         let delay = object.optional("delay", |node| node.duration(DELAY))?;
         let group = read_group(kind, &mut object)?;
-        Ok(NackRequest { group, leases: read_leases(kind, &mut object)?, delay })
+        Ok(NackRequest {
+            group,
+            leases: read_leases(kind, &mut object)?,
+            delay,
+            error: read_error(&mut object)?,
+        })
     }
 }
 
@@ -126,6 +133,10 @@ fn read_group(kind: Kind, object: &mut Object<'_, '_>) -> Result<Option<String>,
         return Ok(None);
     }
     read_id(&object.require("group")?, Kind::Group).map(Some)
+}
+
+fn read_error(object: &mut Object<'_, '_>) -> Result<Option<String>, InputError> {
+    object.optional("error", |node| node.string_of(1..=NACK_ERROR_BYTES_MAX))
 }
 
 fn read_leases(kind: Kind, object: &mut Object<'_, '_>) -> Result<Vec<LeaseId>, InputError> {

@@ -57,6 +57,9 @@ impl std::fmt::Debug for SigningSecret {
     }
 }
 
-fn as_optional_time<S: serde::Serializer>(millis: &Option<i64>, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn as_optional_time<S: serde::Serializer>(
+    millis: &Option<i64>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     millis.map(time::render).serialize(serializer)
 }

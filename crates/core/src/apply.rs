@@ -47,6 +47,7 @@ use crate::apply::idempotency::call_key;
 pub(crate) use crate::apply::retire::Retirement;
 use crate::change::RowKey;
 use crate::command::{Command, Send};
+use crate::evidence::NackErrors;
 use crate::outcome::{Outcome, Rejection};
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -86,11 +87,32 @@ impl Core {
         }
     }
 
+    /// As [`Core::apply`], and records `errors` with the attempts that the command's nacks end.
+    ///
+    /// # Errors
+    /// As [`Core::apply`].
+    pub fn apply_reporting(
+        &mut self,
+        command: &Command,
+        errors: NackErrors,
+        stamp: &Stamp,
+    ) -> Result<Outcome, Needs> {
+        self.reporting(errors, |core| core.apply(command, stamp))
+    }
+
+    /// Runs `work`, whose nacks have these errors.
+    fn reporting<T>(&mut self, errors: NackErrors, work: impl FnOnce(&mut Self) -> T) -> T {
+        self.histories.reported = errors;
+        let result = work(self);
+        self.histories.reported.clear();
+        result
+    }
+
     fn dispatch(&mut self, command: &Command, stamp: &Stamp) -> Result<Outcome, Stop> {
         match command {
             Command::AppendUpload(append) => self.append_upload(append, stamp),
             Command::BeginUpload(begin) => self.begin_upload(begin, stamp),
-            Command::Browse(browse) => self.browse(browse),
+            Command::Browse(browse) => self.browse(browse, stamp),
             Command::CancelUpload(upload) => Ok(self.cancel_upload(*upload, stamp)),
             Command::CancelWait(waiter) => Ok(self.cancel_wait(*waiter, stamp)),
             Command::CloseData(pin) => Ok(self.close_data(*pin)),

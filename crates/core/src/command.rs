@@ -17,7 +17,7 @@ pub enum Command {
     AppendUpload(AppendUpload),
     /// Starts a chunked upload of a large message.
     BeginUpload(BeginUpload),
-    /// Reads a page of a queue's messages in one state, without leasing them.
+    /// Reads a page of a queue's or group's messages in one state, without leasing them.
     Browse(Browse),
     /// Cancels an upload.
     CancelUpload(UploadId),

@@ -137,7 +137,7 @@ fn decode_base32(text: &str) -> Option<u128> {
 /// It encodes the send time (44 bits, enough until 2527), the sequence (48 bits) and a nonce (36 bits). IDs
 /// therefore sort by send time and need no separate index, and a guessed or obsolete ID fails the nonce
 /// check.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub struct MessageId {
     /// When the message was sent.
     pub sent_at: Timestamp,

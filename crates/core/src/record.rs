@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::alert::{AlertRow, AlertSettings};
 use crate::app::{AppRow, BatchRow, VersionRow};
 use crate::event::SubscriptionSpec;
+use crate::evidence::EvidenceRow;
 use crate::id::{QueueNumber, Sequence, Uid};
 use crate::job::{JobEntry, JobKey, JobQueueRow, ScheduleRow, Span};
 use crate::time::Timestamp;
@@ -24,6 +25,8 @@ pub enum Record {
     Batch(Box<BatchRow>),
     /// A deleted queue whose job entries have yet to be deleted.
     DeletedQueue(QueueNumber),
+    /// A queue's losses and latest failure.
+    Evidence(Arc<EvidenceRow>),
     /// Copies of a message that have yet to be made.
     FanOut(FanOutRow),
     /// A job entry. These are not loaded when the environment opens.
@@ -53,6 +56,8 @@ pub enum RecordKey {
     Batch(QueueNumber, u64),
     /// The deleted queue.
     DeletedQueue(QueueNumber),
+    /// [`EvidenceRow::queue`].
+    Evidence(QueueNumber),
     /// [`FanOutRow::entered`].
     FanOut(Sequence),
     /// [`JobEntry::key`].
@@ -79,6 +84,7 @@ impl Record {
             Self::App(_) => RecordKey::App,
             Self::Batch(row) => RecordKey::Batch(row.queue, row.number),
             Self::DeletedQueue(queue) => RecordKey::DeletedQueue(*queue),
+            Self::Evidence(row) => RecordKey::Evidence(row.queue),
             Self::FanOut(row) => RecordKey::FanOut(row.entered),
             Self::Job(entry) => RecordKey::Job(entry.key.clone()),
             Self::JobQueue(row) => RecordKey::JobQueue(row.queue),

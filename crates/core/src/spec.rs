@@ -47,7 +47,13 @@ pub struct QueueSpec {
 }
 
 impl QueueSpec {
-    /// Returns the defaults for topics and groups, which follow Vercel: 7 days of retention, 60 s leases, no
+    /// Returns the server's defaults for groups: those of [`QueueSpec::topic`], with a dead-letter set.
+    #[must_use]
+    pub fn group() -> Self {
+        Self { at_limit: AtLimit::DeadLetterSet, ..Self::topic() }
+    }
+
+    /// Returns defaults that suit topics and groups, and follow Vercel: 7 days of retention, 60 s leases, no
     /// attempt limit, and new messages before retries.
     #[must_use]
     pub fn topic() -> Self {
@@ -182,7 +188,7 @@ pub struct TriggerSpec {
     /// The maximum number of the group's messages in flight, including those of other consumers. Range: 1 to
     /// 1,000,000. Default: only the group's own limits apply.
     pub max_concurrency: Option<u32>,
-    /// The queue that receives messages after `max_deliveries`. Default: none; the group drops them.
+    /// The queue that receives messages after `max_deliveries`. Default: none; the group's `at_limit` applies.
     pub dead_letter_queue: Option<Box<str>>,
     /// The lease duration for each push. Range: 1 s to 12 h. Default: 300 s.
     pub lease: Duration,
@@ -208,7 +214,7 @@ impl TriggerSpec {
         QueueSpec {
             at_limit: match &self.dead_letter_queue {
                 Some(queue) => AtLimit::MoveTo { queue: queue.clone(), otherwise: Gone::Drop },
-                None => AtLimit::Drop,
+                None => group.at_limit.clone(),
             },
             attempt_limit: self.max_deliveries.map(|max| AttemptLimit { max, counts: Counted::Deliveries }),
             backoff: Some(Backoff::fixed(self.retry_after)),

@@ -12,11 +12,13 @@ mod cursor;
 mod fan_outs;
 mod group;
 mod hash;
+mod histories;
 mod job_entries;
 mod job_tasks;
 mod jobs;
 mod lanes;
 mod log;
+mod losses;
 mod queue;
 mod reads;
 mod records;
@@ -39,6 +41,7 @@ use std::sync::Arc;
 
 use crate::change::{ChunkRange, LeaseKey, LowWater, MessageCopy};
 use crate::command::WaiterId;
+use crate::evidence::EvidenceRow;
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, Incarnation, LogNumber, QueueNumber, Sequence};
 use crate::limits::CoreSettings;
@@ -57,7 +60,7 @@ use alerts::Alerts;
 pub(crate) use alerts::DeliveryKey;
 use app::App;
 pub(crate) use app::Fate;
-pub(crate) use browsing::Browsing;
+use browsing::Browsing;
 pub use check::Violation;
 pub(crate) use claims::Beside;
 use claims::Claims;
@@ -65,6 +68,7 @@ pub(crate) use cursor::RunChange;
 use fan_outs::FanOuts;
 pub(crate) use group::Named;
 use hash::NumberMap;
+use histories::Histories;
 pub(crate) use job_tasks::{Task, Tasks};
 use jobs::Jobs;
 pub(crate) use lanes::{Lane, Pick, Picked};
@@ -74,7 +78,7 @@ pub use reads::{ScanTicket, WantedScan};
 pub(crate) use rows::Resident;
 use rows::Rows;
 use subscriptions::Subscriptions;
-pub use survey::QueueReading;
+pub use survey::{Details, JobQueueReading, QueueReading, ScheduleReading};
 pub(crate) use totals::Totals;
 pub(crate) use triggers::Triggers;
 pub(crate) use uploads::InLine;
@@ -126,6 +130,8 @@ pub struct Core {
     pub(crate) jobs: Jobs,
     pub(crate) app: App,
     pub(crate) alerts: Alerts,
+    pub(crate) evidence: NumberMap<QueueNumber, Arc<EvidenceRow>>,
+    pub(crate) histories: Histories,
     /// Whether the store supports records.
     pub(crate) keeps_records: bool,
     pub(crate) rows: Rows,
@@ -246,6 +252,8 @@ impl Core {
             jobs: Jobs::default(),
             app: App::default(),
             alerts: Alerts::default(),
+            evidence: NumberMap::default(),
+            histories: Histories::default(),
             keeps_records: false,
             rows: Rows::settled_at(open.commit),
             window_sizes: WindowSizes::default(),

@@ -398,7 +398,12 @@ impl Environment {
         let readings =
             if read_heads { self.core.survey(after, most) } else { self.core.readings(after, most) };
         self.start_scans(actions);
-        (self.commits.back().map_or(self.durable, |last| last.commit), readings)
+        (self.last_commit(), readings)
+    }
+
+    /// Returns the commit that must be durable before the current state is exposed.
+    pub(crate) fn last_commit(&self) -> CommitSequence {
+        self.commits.back().map_or(self.durable, |last| last.commit)
     }
 
     /// Records that a commit is durable and releases its responses.

@@ -26,6 +26,7 @@ use std::sync::Arc;
 
 use millpond_core::alert::AlertDispatch;
 use millpond_core::command::Idempotency;
+use millpond_core::evidence::NackErrors;
 use millpond_core::row::MessageContent;
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, EventCommand, EventOutcome, Outcome, QueueReading, Rejection};
@@ -38,6 +39,7 @@ pub use commit::{CommitFailure, commit};
 pub use driver::{BackupProgress, EngineMetrics, EngineStats, ExternalRefused, Failures, Survey, SurveyPage};
 use driver::{Response, Shared};
 pub use environment::PushNotice;
+use environment::Request;
 pub use error::EngineError;
 pub use jobs::JobAnswer;
 pub use receipt::{Pin, Receipt};
@@ -126,7 +128,29 @@ impl Engine {
     /// # Errors
     /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with [`Outcome::Rejected`].
     pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
-        match self.shared.submit(environment, command.into()).await? {
+        self.submit_reporting(environment, command, Vec::new()).await
+    }
+
+    /// As [`Engine::submit`], and records `errors` in the histories of the messages that the command nacks.
+    ///
+    /// # Errors
+    /// As [`Engine::submit`].
+    pub async fn submit_reporting(
+        &self,
+        environment: &str,
+        command: Command,
+        errors: NackErrors,
+    ) -> Result<Answer, EngineError> {
+        let settles = match &command {
+            Command::Once(once) => matches!(*once.command, Command::Settle(_)),
+            command => matches!(command, Command::Settle(_)),
+        };
+        let request = if settles && !errors.is_empty() {
+            Request::Reporting(Box::new(command), errors)
+        } else {
+            command.into()
+        };
+        match self.shared.submit(environment, request).await? {
             Response::Queue(answer) => Ok(answer),
             _ => unreachable!("a response has the family of its request"),
         }

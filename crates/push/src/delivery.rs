@@ -81,16 +81,17 @@ impl Delivery {
         format!("topics/{}/groups/{}", self.topic, self.feed.trigger().group).into()
     }
 
-    async fn settle(&self, action: SettleAction) -> Option<Outcome> {
+    async fn settle(&self, action: SettleAction, error: Option<String>) -> Option<Outcome> {
         let lease = self.grant.lease();
         let settlement = Settlement { queue: self.group(), lease, action, holder: Holder::default() };
         let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
-        self.shared.insist(self.environment(), Command::Settle(settle)).await
+        let errors = error.map(|error| (lease.delivery, error.into())).into_iter().collect();
+        self.shared.insist_reporting(self.environment(), Command::Settle(settle), errors).await
     }
 
     /// Whether nobody can have the message but by its id now.
     async fn reserve(&self) -> bool {
-        let outcome = self.settle(SettleAction::Reserve).await;
+        let outcome = self.settle(SettleAction::Reserve, None).await;
         matches!(outcome, Some(Outcome::Settled { stale, .. }) if stale.is_empty())
     }
 
@@ -198,9 +199,28 @@ impl Delivery {
                 (Ended::Unwritable { error }, Some(SettleAction::Nack(None)))
             }
         };
+        let error = self.error_of(&ended);
         self.record(mode, duration, ended);
         if let Some(action) = action {
-            self.settle(action).await;
+            self.settle(action, error).await;
+        }
+    }
+
+    /// Returns the error for the message's history, in case this push ends its attempt.
+    fn error_of(&self, ended: &Ended) -> Option<String> {
+        let trigger = &self.feed.trigger().id;
+        match ended {
+            Ended::Failed { status, body } if body.is_empty() => {
+                Some(format!("HTTP {status} from trigger {trigger}"))
+            }
+            Ended::Failed { status, body } => Some(format!("HTTP {status} from trigger {trigger}: {body}")),
+            Ended::Succeeded { status } => {
+                Some(format!("HTTP {status} from trigger {trigger}, whose handler did not ack the message"))
+            }
+            Ended::Broken { error } | Ended::Unwritable { error } => {
+                Some(format!("the push of trigger {trigger} failed: {error}"))
+            }
+            Ended::GaveUp | Ended::Unreachable { .. } => None,
         }
     }
 

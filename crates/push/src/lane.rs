@@ -82,7 +82,7 @@ async fn make_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
     let create = Command::CreateQueue(CreateQueue {
         name: group.into(),
         start: Start::Earliest,
-        spec: QueueSpec::topic(),
+        spec: QueueSpec::group(),
         annotations: "{}".into(),
         validate_only: false,
     });

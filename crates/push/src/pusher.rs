@@ -12,7 +12,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use millpond_core::command::{Listed, SetSecret};
+use millpond_core::evidence::NackErrors;
 use millpond_core::id::Uid;
+use millpond_core::row::TriggerRow;
 use millpond_core::{Command, Outcome};
 use millpond_engine::{Engine, EngineError, PushNotice};
 use tokio::sync::{mpsc, watch};
@@ -129,6 +131,19 @@ impl Pusher {
         Some(feed.standing.statistics())
     }
 
+    /// Returns the environments that this pusher [knows](Pusher::knows), in no particular order.
+    #[must_use]
+    pub fn environments(&self) -> Vec<Box<str>> {
+        self.shared.environments().keys().cloned().collect()
+    }
+
+    /// Returns an environment's running triggers, in no particular order, without opening it.
+    #[must_use]
+    pub fn triggers(&self, environment: &str) -> Vec<TriggerRow> {
+        let Some(pushed) = self.shared.known(environment) else { return Vec::new() };
+        pushed.feeds().values().map(|feed| feed.trigger().clone()).collect()
+    }
+
     /// Returns whether this environment has had triggers, or a token checked, since the pusher started.
     #[must_use]
     pub fn knows(&self, environment: &str) -> bool {
@@ -200,10 +215,20 @@ impl Shared {
 
     /// Gives the engine a command until it is carried out; `None`: the server stops, or the environment is gone.
     pub(crate) async fn insist(&self, environment: &str, command: Command) -> Option<Outcome> {
+        self.insist_reporting(environment, command, Vec::new()).await
+    }
+
+    /// The same for a command whose nacks have errors.
+    pub(crate) async fn insist_reporting(
+        &self,
+        environment: &str,
+        command: Command,
+        errors: NackErrors,
+    ) -> Option<Outcome> {
         let mut patience = Patience::default();
         let mut stopped = self.stopped.subscribe();
         loop {
-            match self.engine.submit(environment, command.clone()).await {
+            match self.engine.submit_reporting(environment, command.clone(), errors.clone()).await {
                 Ok(answer) => return Some(answer.outcome),
                 Err(EngineError::ShuttingDown | EngineError::EnvironmentNotFound(_)) => return None,
                 Err(error) => tracing::debug!(environment, %error, "command failed; retrying"),

@@ -111,11 +111,16 @@ impl Statistics {
     #[must_use]
     pub fn percentile(&self, percent: usize) -> Option<Duration> {
         let reached = self.last.iter().filter(|record| !matches!(record.ended, Ended::Unreachable { .. }));
-        let mut durations: Vec<_> = reached.map(|record| record.duration).collect();
-        durations.sort_unstable();
-        let last = durations.len().checked_sub(1)?;
-        durations.get((last * percent.min(100)).div_ceil(100)).copied()
+        percentile(reached.map(|record| record.duration).collect(), percent)
     }
+}
+
+/// Returns the value that `percent` (0 to 100) of the values do not exceed, or `None` if there are none.
+#[must_use]
+pub fn percentile<T: Ord + Copy>(mut values: Vec<T>, percent: usize) -> Option<T> {
+    values.sort_unstable();
+    let last = values.len().checked_sub(1)?;
+    values.get((last * percent.min(100)).div_ceil(100)).copied()
 }
 
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ use axum::Router;
 use millpond_api::limits::BINARY_BODY_BYTES_MAX;
 use millpond_api::name::EnvironmentName;
 use millpond_core::command::Idempotency;
+use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome};
 use millpond_core::{Command, EventCommand, EventOutcome, Outcome};
 use millpond_engine::{Answer, Engine};
 
@@ -19,6 +20,7 @@ use crate::envelope;
 use crate::error::ApiError;
 use crate::extract::Environment;
 use crate::guard::AllowedHosts;
+use crate::making::Reporting;
 use crate::metrics::Metrics;
 use crate::pushes::Pushes;
 use crate::request::{Observer, Phases};
@@ -180,6 +182,18 @@ impl App {
         Ok(answer)
     }
 
+    /// Applies an evidence command. A rejection is an error here.
+    pub(crate) async fn submit_evidence(
+        &self,
+        environment: &Environment,
+        command: EvidenceCommand,
+    ) -> Result<EvidenceOutcome, ApiError> {
+        match self.submit_job(environment, millpond_core::JobCommand::Evidence(command)).await?.outcome {
+            millpond_core::JobOutcome::Evidence(outcome) => Ok(outcome),
+            other => Err(crate::handlers::unexpected(&other)),
+        }
+    }
+
     /// Has the engine do it. A refusal is an error here.
     pub(crate) async fn submit(
         &self,
@@ -190,8 +204,13 @@ impl App {
     }
 
     /// The same, but a refusal is an answer as well.
-    pub(crate) async fn ask(&self, environment: &Environment, command: Command) -> Result<Answer, ApiError> {
-        Ok(Phases::engine(self.engine.submit(&environment.text, command)).await?)
+    pub(crate) async fn ask(
+        &self,
+        environment: &Environment,
+        command: impl Into<Reporting>,
+    ) -> Result<Answer, ApiError> {
+        let Reporting(command, errors) = command.into();
+        Ok(Phases::engine(self.engine.submit_reporting(&environment.text, command, errors)).await?)
     }
 
     /// Has the engine do it, at most once where there is a key. Tells with the outcome whether it was given before.

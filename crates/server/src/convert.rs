@@ -3,9 +3,11 @@
 pub(crate) mod alert;
 pub(crate) mod app;
 pub(crate) mod app_input;
+pub(crate) mod evidence;
 pub(crate) mod job;
 pub(crate) mod job_input;
 pub(crate) mod message;
+pub(crate) mod message_why;
 pub(crate) mod name;
 pub(crate) mod queue;
 pub(crate) mod settle;

@@ -6,13 +6,13 @@
 use millpond_api::ErrorCode;
 use millpond_api::publish::DEFAULT_TOPIC;
 use millpond_core::command::{CreateQueue, Idempotency, Once, Start};
-use millpond_core::spec::QueueSpec;
+use millpond_core::evidence::NackErrors;
 use millpond_core::{Command, EventCommand, EventOutcome, Outcome, Rejection};
 use millpond_engine::Answer;
 
 use crate::app::App;
 use crate::convert::name;
-use crate::convert::queue::NO_ANNOTATIONS;
+use crate::convert::queue::{NO_ANNOTATIONS, default_of};
 use crate::error::ApiError;
 use crate::extract::Environment;
 
@@ -22,11 +22,21 @@ const TRIES: usize = 10;
 /// A topic, group or partition of this name, with the policies that such a thing has unless told.
 pub(crate) fn make(name: Box<str>, start: Start) -> CreateQueue {
     CreateQueue {
+        spec: default_of(name::called(&name).0),
         name,
         start,
-        spec: QueueSpec::topic(),
         annotations: NO_ANNOTATIONS.into(),
         validate_only: false,
+    }
+}
+
+/// A command, and the errors of its nacks.
+#[derive(Clone)]
+pub(crate) struct Reporting(pub(crate) Command, pub(crate) NackErrors);
+
+impl From<Command> for Reporting {
+    fn from(command: Command) -> Self {
+        Self(command, Vec::new())
     }
 }
 
@@ -64,8 +74,9 @@ impl App {
         &self,
         environment: &Environment,
         makes: &[CreateQueue],
-        command: Command,
+        command: impl Into<Reporting>,
     ) -> Result<Answer, ApiError> {
+        let command = command.into();
         for _ in 1..TRIES {
             if makes.is_empty() {
                 break;
@@ -98,7 +109,7 @@ impl App {
         &self,
         environment: &Environment,
         makes: &[CreateQueue],
-        command: Command,
+        command: impl Into<Reporting>,
     ) -> Result<Answer, ApiError> {
         let answer = self.ask_making(environment, makes, command).await?;
         match answer.outcome {
@@ -113,13 +124,14 @@ impl App {
         environment: &Environment,
         makes: &[CreateQueue],
         key: Option<Idempotency>,
-        command: Command,
+        command: impl Into<Reporting>,
     ) -> Result<(Outcome, bool), ApiError> {
+        let Reporting(command, errors) = command.into();
         let command = match key {
             Some(idempotency) => Command::Once(Once { idempotency, command: Box::new(command) }),
             None => command,
         };
-        match self.submit_making(environment, makes, command).await?.outcome {
+        match self.submit_making(environment, makes, Reporting(command, errors)).await?.outcome {
             Outcome::Repeated(first) => Ok((*first, true)),
             outcome => Ok((outcome, false)),
         }

@@ -6,26 +6,32 @@
 //! | `text` | the exposition format |
 //! | `http` | request and connection counters |
 //! | `queues` | queue statistics, collected on each scrape |
+//! | `details` | groups, job queues and schedules, collected on each scrape |
+//! | `pushes` | push statistics by trigger |
 //! | `process` | process statistics |
 //!
 //! Invariant: a scrape never blocks sends or leases. Counters are lock-free, and each environment is read a
 //! bounded number of queues at a time.
 
+mod details;
 mod http;
 mod names;
 mod process;
+mod pushes;
 mod queues;
 mod text;
 
 use std::sync::Arc;
 
 use millpond_api::access::Parent;
+use millpond_engine::EngineMetrics;
 use millpond_engine::histogram::HistogramReading;
-use millpond_engine::{Engine, EngineMetrics};
 use tokio::sync::Mutex;
 
+use crate::app::App;
 use crate::error::ApiError;
-use crate::runtime_cache::{CacheReading, RuntimeCache};
+use crate::runtime_cache::CacheReading;
+use details::Details;
 pub(crate) use http::{Ending, HttpMetrics};
 use queues::{Queues, Risen};
 pub(crate) use text::MEDIA_TYPE;
@@ -49,36 +55,31 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// A page.
-    pub(crate) async fn page(
-        &self,
-        engine: &Engine,
-        cache: Option<&Arc<RuntimeCache>>,
-    ) -> Result<String, ApiError> {
-        let mut risen = self.risen.lock().await;
-        let queues = Queues::survey(engine, &Parent::server(), self.queues_max, &mut risen).await;
-        let (engine, http) = (engine.clone(), Arc::clone(&self.http));
-        let cache = cache.map(|cache| cache.read()).unwrap_or_default();
+    /// Returns the series of the environments within `parent`, and those of the server if that is the parent.
+    pub(crate) async fn page(&self, app: &App, parent: &Parent) -> Result<String, ApiError> {
+        let (most, mut risen) = (self.queues_max, self.risen.lock().await);
+        let queues = Queues::survey(&app.engine, parent, most, &mut risen).await;
+        let details = Details::survey(&app.engine, queues.environments(), most).await;
+        let (engine, http, pushes) = (app.engine.clone(), Arc::clone(&self.http), app.pushes.clone());
+        let cache = app.runtime_cache.as_ref().map(|cache| cache.read()).unwrap_or_default();
+        let parent = parent.clone();
         // Thousands of lines take milliseconds to write, which the threads that serve have better use for.
         let written = tokio::task::spawn_blocking(move || {
             let mut text = Text::default();
-            text.begin(&names::BUILD_INFO);
-            text.sample(&names::BUILD_INFO, &[("version", env!("CARGO_PKG_VERSION"))], 1);
-            http.write(&mut text);
-            write_engine(&engine.metrics(), &mut text);
             queues.write(&mut text);
-            write_cache(&cache, &mut text);
-            process::write(&mut text);
+            details.write(&mut text);
+            pushes::write(pushes.as_deref(), &parent, most, engine.now(), &mut text);
+            if parent.is_server() {
+                text.begin(&names::BUILD_INFO);
+                text.sample(&names::BUILD_INFO, &[("version", env!("CARGO_PKG_VERSION"))], 1);
+                http.write(&mut text);
+                write_engine(&engine.metrics(), &mut text);
+                write_cache(&cache, &mut text);
+                process::write(&mut text);
+            }
             text.finish()
         });
         written.await.map_err(|error| ApiError::internal(format!("metrics could not be written: {error}")))
-    }
-
-    /// Returns only the series of the environments within `parent`.
-    pub(crate) async fn page_within(&self, engine: &Engine, parent: &Parent) -> String {
-        let mut text = Text::default();
-        Queues::survey(engine, parent, self.queues_max, &mut *self.risen.lock().await).await.write(&mut text);
-        text.finish()
     }
 }
 

@@ -52,6 +52,7 @@ pub fn document() -> Value {
             { "name": "groups", "description": "Manage the consumer groups of a topic." },
             { "name": "messages", "description": "Send, lease, settle and inspect messages." },
             { "name": "dead letters", "description": "List, replay and redrive dead letters." },
+            { "name": "failures", "description": "Dead letters and failed jobs, grouped by error." },
             { "name": "events", "description": "Publish and read deduplicated events." },
             { "name": "subscriptions", "description": "Route a topic's events into queues." },
             { "name": "job queues", "description": "Manage job queues, their schedules and subscriptions." },

@@ -41,6 +41,8 @@ mod access;
 mod app;
 mod cache;
 mod events;
+mod evidence;
+mod group_messages;
 mod jobs;
 mod parameters;
 mod queues;
@@ -61,6 +63,8 @@ pub(crate) static OPERATIONS: LazyLock<Vec<Operation>> = LazyLock::new(|| {
         access::all,
         queues::all,
         topics::all,
+        group_messages::all,
+        evidence::all,
         events::all,
         jobs::all,
         app::all,

@@ -1,10 +1,13 @@
 //! The server's interface to push delivery. Without an implementation, triggers are stored but inactive.
 
+mod health;
+
 use std::pin::Pin;
 use std::time::Duration;
 
 use millpond_api::Fault;
 use millpond_core::id::{MessageId, Uid};
+use millpond_core::row::TriggerRow;
 use millpond_core::time::Timestamp;
 use millpond_push::record::{Ended, Record, Statistics};
 use millpond_push::token::{Claims, TokenError};
@@ -28,6 +31,16 @@ pub trait Pushes: Send + Sync {
     /// Returns whether the environment has had triggers since the server started.
     fn knows(&self, _environment: &str) -> bool {
         false
+    }
+
+    /// Returns the environments that may have running triggers, for metrics.
+    fn environments(&self) -> Vec<Box<str>> {
+        Vec::new()
+    }
+
+    /// Returns an environment's running triggers without opening it, for metrics.
+    fn triggers(&self, _environment: &str) -> Vec<TriggerRow> {
+        Vec::new()
     }
 
     /// What a token says that came with a push.
@@ -55,6 +68,14 @@ impl Pushes for Pusher {
 
     fn knows(&self, environment: &str) -> bool {
         Pusher::knows(self, environment)
+    }
+
+    fn environments(&self) -> Vec<Box<str>> {
+        Pusher::environments(self)
+    }
+
+    fn triggers(&self, environment: &str) -> Vec<TriggerRow> {
+        Pusher::triggers(self, environment)
     }
 
     fn verify<'a>(&'a self, environment: &'a str, token: &'a str) -> Verified<'a> {
@@ -87,6 +108,7 @@ fn shown(statistics: &Statistics) -> PushStatistics {
         in_flight: u64::try_from(statistics.in_flight).unwrap_or(u64::MAX),
         duration_p50_ms: statistics.percentile(50).map(millis),
         duration_p99_ms: statistics.percentile(99).map(millis),
+        duration_total: totals.duration,
         last: statistics.last.iter().map(record).collect(),
     }
 }
@@ -112,7 +134,7 @@ fn record(record: &Record) -> PushRecord {
     }
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
@@ -151,6 +173,8 @@ pub struct PushStatistics {
     pub duration_p50_ms: Option<u64>,
     /// Of a hundred of them 99 did.
     pub duration_p99_ms: Option<u64>,
+    /// The total duration of all pushes.
+    pub duration_total: Duration,
     /// The last ones, newest first: at most [`PUSHES_KEPT_MAX`](millpond_api::limits::PUSHES_KEPT_MAX).
     pub last: Vec<PushRecord>,
 }

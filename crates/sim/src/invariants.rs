@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_core::CoreSettings;
+use millpond_core::evidence::{ATTEMPTS_KEPT, Attempt};
 use millpond_core::id::Sequence;
+use millpond_core::job::{JobEntry, JobValue};
+use millpond_core::record::Record;
 use millpond_core::row::DeliveryRow;
 use millpond_engine::environment::{Environment, EnvironmentSettings};
 use millpond_store::MemoryDump;
@@ -18,6 +21,24 @@ pub(crate) fn check(environment: &Environment, dump: &MemoryDump, settings: &Env
     environment.core().check_uploads(&dump.uploads).map_err(|violation| Breach(violation.0))?;
     check_disk(dump, &settings.core)?;
     check_memory(environment, dump, &settings.core)
+}
+
+/// Iterates over the stored histories, by delivery.
+pub(crate) fn histories(dump: &MemoryDump) -> impl Iterator<Item = (Sequence, &[Attempt])> {
+    dump.records.iter().filter_map(|record| match record {
+        Record::Job(JobEntry { key, value: JobValue::History(attempts) }) => Some((key.order(), &**attempts)),
+        _ => None,
+    })
+}
+
+/// Checks that every history is bounded and belongs to a stored delivery.
+pub(crate) fn check_histories(dump: &MemoryDump) -> Verdict {
+    for (delivery, attempts) in histories(dump) {
+        demand!((1..=ATTEMPTS_KEPT).contains(&attempts.len()), "{delivery} has the history {attempts:?}");
+        let is_stored = dump.deliveries.iter().any(|row| row.sequence == delivery);
+        demand!(is_stored, "the history of {delivery} has outlived it: {attempts:?}");
+    }
+    Ok(())
 }
 
 /// Messages and deliveries go in pairs; keys are counted.

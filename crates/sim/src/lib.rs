@@ -12,6 +12,7 @@ pub mod coverage;
 mod damage;
 mod disk;
 mod driver;
+mod evidence;
 mod fan_out;
 pub mod faults;
 mod harness;
@@ -138,6 +139,14 @@ pub fn run_damage(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<F
 /// The broken guarantee.
 pub fn run_redrives(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
     simulate::<redrive::World>(seed, trace, "redrives_keep")
+}
+
+/// Runs the simulation of histories, losses and groups' dead letters for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_evidence(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<evidence::World>(seed, trace, "evidence_accounts")
 }
 
 /// Runs the simulation of apps and alerts for a seed.

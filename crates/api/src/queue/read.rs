@@ -44,6 +44,8 @@ pub(super) const SPEC_NAMES: &[&str] = &[
 const GROUP_SPEC_NAMES: &[&str] = &[
     "visibility_timeout",
     "max_deliveries",
+    "dead_letter_queue",
+    "at_limit",
     "backoff",
     "concurrency_max",
     "fresh_first",

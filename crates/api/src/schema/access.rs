@@ -15,6 +15,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ])
     };
     vec![
+        ("Credential", credential()),
         ("EnvironmentList", page("environments", "Environment")),
         ("Key", key()),
         ("KeyInput", key_input()),
@@ -39,6 +40,17 @@ fn parent() -> Value {
 
 fn rate_limit() -> Value {
     about(integer(1..=RATE_LIMIT_MAX), "The maximum number of requests per second.")
+}
+
+fn credential() -> Value {
+    let string = || json!({ "type": "string" });
+    let always = vec![
+        ("enforced", about(super::boolean(), "Whether the server requires a credential.")),
+        ("parent", parent()),
+        ("scopes", json!({ "type": "array", "items": words(Scope::ALL.map(|(name, _)| name)) })),
+        ("environment", about(string(), "The full name of the environment that short paths address.")),
+    ];
+    answer_with(always, vec![("id", about(string(), "The credential's name in the audit log."))])
 }
 
 fn key() -> Value {

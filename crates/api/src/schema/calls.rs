@@ -3,16 +3,19 @@
 use serde_json::{Value, json};
 
 use super::{
-    about, answer, component, count, count_input, duration_in, input, integer, list, message_id_input, time,
-    topic_id, words,
+    about, answer, component, count, count_input, duration_in, input, integer, list, message_id_input, text,
+    time, topic_id, words,
 };
 use crate::dead_letters::{REDRIVE_NAMES, REPLAY_NAMES};
 use crate::lease::{LEASE_NAMES, TOPIC_LEASE_NAMES, VISIBILITY_TIMEOUT, WAIT};
 use crate::limits::{
     EVENTS_PER_CALL_MAX, LEASE_MESSAGES_MAX, LEASED_MAX, LEASES_PER_CALL_MAX, MESSAGE_IDS_PER_CALL_MAX,
-    PEEK_MESSAGES_MAX,
+    NACK_ERROR_BYTES_MAX, PEEK_MESSAGES_MAX,
 };
-use crate::message::{PEEK_NAMES, PEEK_STATES, TOPIC_PEEK_NAMES, TOPIC_PEEK_STATES};
+use crate::message::{
+    GROUP_PEEK_STATES, MessageState, PEEK_NAMES, PEEK_STATES, PEEK_TOKEN_BYTES_MAX, TOPIC_PEEK_NAMES,
+    TOPIC_PEEK_STATES,
+};
 use crate::name::{self, Kind};
 use crate::purge::{PURGE_NAMES, TARGETS};
 use crate::queue::STARTS;
@@ -26,7 +29,8 @@ pub(super) fn all() -> Fields {
         ("Empty", json!({ "type": "object", "maxProperties": 0 })),
         ("Environment", answer(vec![("name", json!({ "type": "string" }))])),
         ("Health", answer(vec![("status", json!({ "const": "ok" }))])),
-        ("PeekInput", peek_input()),
+        ("GroupPeekInput", peek_input(PEEK_NAMES, &GROUP_PEEK_STATES, Vec::new())),
+        ("PeekInput", peek_input(PEEK_NAMES, &PEEK_STATES, Vec::new())),
         ("PurgeInput", purge_input()),
         ("Purged", answer(vec![("purged_count", count())])),
         ("RedriveInput", redrive_input()),
@@ -104,7 +108,7 @@ fn of_leases(of: &Leases) -> Fields {
         (of.lease, of.lease_input()),
         (of.leased, answer(vec![("messages", list(component(of.message), 0..=leased_max()))])),
         (of.message, of.leased_message()),
-        (of.nack, call(&NACK, vec![("delay", nack_delay())])),
+        (of.nack, call(&NACK, nack_fields())),
         (of.settle, of.settle_input()),
         (of.settled, answer(vec![("stale_leases", of.stale_leases()), ("sends", sends)])),
         (of.stale, answer(vec![("stale_leases", of.stale_leases())])),
@@ -195,7 +199,7 @@ impl Leases {
             list(input(names.of(self.kind), self.lease_id_fields(), may), 0..=LEASES_PER_CALL_MAX)
         };
         let acks = list(component(self.id_input), 0..=LEASES_PER_CALL_MAX);
-        let nacks = entries(&NACK_ENTRY, vec![("delay", nack_delay())]);
+        let nacks = entries(&NACK_ENTRY, nack_fields());
         let extends = entries(&EXTEND_ENTRY, vec![("visibility_timeout", timeout())]);
         let sends = list(send_entry(), 0..=EVENTS_PER_CALL_MAX);
         let require =
@@ -236,8 +240,12 @@ fn timeout() -> Value {
     duration_in(VISIBILITY_TIMEOUT)
 }
 
-fn nack_delay() -> Value {
-    duration_in(DELAY)
+fn nack_fields() -> Fields {
+    let error = about(
+        text(1..=NACK_ERROR_BYTES_MAX),
+        "Why the attempt failed. Failures are grouped by its first line.",
+    );
+    vec![("delay", duration_in(DELAY)), ("error", error)]
 }
 
 fn events_input() -> Value {
@@ -248,29 +256,28 @@ fn send_input() -> Value {
     input(SEND_NAMES, vec![("events", events_input())], vec![("delay", duration_in(DELAY))])
 }
 
-fn peek_input() -> Value {
-    let may = vec![
+fn peek_input(
+    names: &'static [&'static str],
+    states: &[(&'static str, MessageState)],
+    mut may: Fields,
+) -> Value {
+    may.extend([
         (
             "max_messages",
             about(integer(1..=PEEK_MESSAGES_MAX), "The maximum number of messages. Default 10."),
         ),
-        ("state", about(words(PEEK_STATES.map(|(word, _)| word)), "The state to select. Default `ready`.")),
-    ];
-    input(PEEK_NAMES, Vec::new(), may)
+        (
+            "state",
+            about(words(states.iter().map(|(word, _)| *word)), "The state to select. Default `ready`."),
+        ),
+        ("page_token", about(text(0..=PEEK_TOKEN_BYTES_MAX), "The `next_page_token` of the previous page.")),
+    ]);
+    input(names, Vec::new(), may)
 }
 
 fn topic_peek_input() -> Value {
     let partition = about(topic_id(), "The partition to read. Default: unpartitioned messages.");
-    let states = words(TOPIC_PEEK_STATES.map(|(word, _)| word));
-    let may = vec![
-        (
-            "max_messages",
-            about(integer(1..=PEEK_MESSAGES_MAX), "The maximum number of messages. Default 10."),
-        ),
-        ("state", about(states, "The state to select. Default `ready`.")),
-        ("partition", partition),
-    ];
-    input(TOPIC_PEEK_NAMES, Vec::new(), may)
+    peek_input(TOPIC_PEEK_NAMES, &TOPIC_PEEK_STATES, vec![("partition", partition)])
 }
 
 fn purge_input() -> Value {

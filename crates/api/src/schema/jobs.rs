@@ -114,6 +114,7 @@ fn job() -> Value {
                 "The job that ended, for a dead letter or a notification.",
             ),
         ),
+        ("attempts", super::evidence::attempts()),
         ("root_id", about(uuid(), "The first job in its chain of dead letters and redrives.")),
     ];
     let times = [

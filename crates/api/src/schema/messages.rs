@@ -13,25 +13,34 @@ const DEATHS: [&str; 6] =
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     let messages =
         |name: &str, most: u32| list(component(name), 0..=usize::try_from(most).unwrap_or(usize::MAX));
-    let page = vec![
-        ("messages", messages("Message", DEAD_LETTERS_PAGE_MAX)),
-        ("next_page_token", next_page_token()),
-    ];
+    let dead = |name| {
+        answer(vec![
+            ("messages", messages(name, DEAD_LETTERS_PAGE_MAX)),
+            ("next_page_token", next_page_token()),
+        ])
+    };
+    let peeked = |name| {
+        let token = about(json!({ "type": "string" }), "The token of the next page. Omitted on the last.");
+        answer_with(vec![("messages", messages(name, PEEK_MESSAGES_MAX))], vec![("next_page_token", token)])
+    };
     vec![
-        ("DeadLetterList", answer(page)),
-        ("Message", message()),
-        ("MessageList", answer(vec![("messages", messages("Message", PEEK_MESSAGES_MAX))])),
+        ("DeadLetterList", dead("Message")),
+        ("GroupDeadLetterList", dead("GroupMessage")),
+        ("GroupMessage", message(&["topic", "group"])),
+        ("GroupMessageList", peeked("GroupMessage")),
+        ("Message", message(&["queue"])),
+        ("MessageList", peeked("Message")),
         ("TopicMessage", topic_message()),
-        ("TopicMessageList", answer(vec![("messages", messages("TopicMessage", PEEK_MESSAGES_MAX))])),
+        ("TopicMessageList", peeked("TopicMessage")),
     ]
 }
 
-fn message() -> Value {
+/// `homes` are the fields that name where the message is.
+fn message(homes: &[&'static str]) -> Value {
     let number = || json!({ "type": "integer", "minimum": 0 });
     let string = || json!({ "type": "string" });
-    let always = vec![
+    let mut always = vec![
         ("message_id", string()),
-        ("queue", about(string(), "The full name of the message's queue.")),
         ("state", words(["cancelled", "completed", "dead", "delayed", "leased", "ready"])),
         ("event", component("Event")),
         ("priority", integer(i32::MIN..=i32::MAX)),
@@ -49,7 +58,10 @@ fn message() -> Value {
         ("dead_letter_reason", words(DEATHS)),
         ("dead_letter_queue", about(string(), "The full name of the queue or group that dead-lettered it.")),
         ("finish_time", about(time(), "When the message was completed.")),
+        ("attempts", super::evidence::attempts()),
     ];
+    let home = |name| (name, about(string(), &format!("The full name of the message's {name}.")));
+    always.extend(homes.iter().copied().map(home));
     answer_with(always, sometimes)
 }
 

@@ -33,7 +33,6 @@ pub(super) fn all() -> Fields {
         ("QueueSpec", answer_with(Vec::new(), settings(answered))),
         ("QueueSpecInput", input(spec_names(Kind::Queue), Vec::new(), settings(sent))),
         ("QueueStatus", queue_status()),
-        ("QueueWhy", queue_why()),
         ("Why", why()),
     ]
 }
@@ -248,8 +247,4 @@ fn why() -> Value {
         answer_with(always, vec![("since", time()), ("until", time())]),
         "Why messages are, or are not, being delivered.",
     )
-}
-
-fn queue_why() -> Value {
-    answer(vec![("why", component("Why")), ("sentence", json!({ "type": "string" }))])
 }

@@ -111,6 +111,7 @@ fn group_status() -> Value {
         ("ready_count", about(count(), "Messages available to lease.")),
         ("leased_count", about(count(), "Messages currently leased.")),
         ("delayed_count", about(count(), "Failed messages waiting for a retry.")),
+        ("dead_letter_count", about(count(), "Messages in the group's dead-letter set.")),
         ("paused", boolean()),
     ];
     about(

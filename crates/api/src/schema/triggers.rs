@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::queues::queue_reference;
 use super::{
-    about, answer, boolean, component, count, duration_in, input, integer, list, nullable, time, topic_id,
-    words,
+    about, answer, answer_with, boolean, component, count, duration_in, input, integer, list, nullable, time,
+    topic_id, words,
 };
 use crate::deployment::DEPLOYMENT_NAMES;
 use crate::lease::VISIBILITY_TIMEOUT;
@@ -155,12 +155,16 @@ fn deployment() -> Value {
         ),
         ("create_time", about(time(), "When it was last deployed.")),
         ("triggers", all_of("Trigger")),
+        ("pushes", nullable(component("PushCounts"))),
     ];
     about(answer(fields), "Triggers that are deployed and removed together.")
 }
 
 fn push_counts() -> Value {
-    let milliseconds = || nullable(json!({ "type": "integer", "minimum": 0 }));
+    let number = || json!({ "type": "integer", "minimum": 0 });
+    let milliseconds = || nullable(number());
+    let failing = "Whether at least 3, and most, of a trigger's last 10 pushes in the past hour failed or were a \
+                   third or later delivery. A deployment is failing if one of its triggers is.";
     let fields = vec![
         ("total", about(count(), "Completed pushes.")),
         ("succeeded", about(count(), "Pushes with a 2xx response.")),
@@ -175,8 +179,18 @@ fn push_counts() -> Value {
             about(milliseconds(), "The median duration of recent pushes that reached the target."),
         ),
         ("duration_p99_ms", about(milliseconds(), "The 99th percentile of the same durations.")),
+        ("duration_total_ms", about(number(), "The total duration of all pushes.")),
+        (
+            "retry_depth_max",
+            about(number(), "The highest delivery count among each trigger's last 100 pushes."),
+        ),
+        ("failing", about(boolean(), failing)),
     ];
-    about(answer(fields), "Push counts since the server started. Null if it does not push.")
+    let recent = vec![
+        ("last_error", about(string(), "The most recent error among each trigger's last 100 pushes.")),
+        ("last_time", about(time(), "When the last push completed.")),
+    ];
+    about(answer_with(fields, recent), "Push counts since the server started. Null if it does not push.")
 }
 
 fn push_record() -> Value {

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{LeaseId, Names, push_stale, read_group, read_lease, take_lease};
+use super::{LeaseId, Names, push_stale, read_error, read_group, read_lease, take_lease};
 use crate::event::{Event, sylphx};
 use crate::input_error::{Fault, InputError};
 use crate::lease::{VISIBILITY_TIMEOUT, read_id};
@@ -22,8 +22,8 @@ pub(crate) const SETTLE: Names = Names {
 };
 /// Fields of an entry of `nacks`.
 pub(crate) const NACK_ENTRY: Names = Names {
-    of_queue: &["message_id", "lease_generation", "delay"],
-    of_topic: &["message_id", "lease_generation", "delivery", "delay"],
+    of_queue: &["message_id", "lease_generation", "delay", "error"],
+    of_topic: &["message_id", "lease_generation", "delivery", "delay", "error"],
 };
 /// Fields of an entry of `extends`.
 pub(crate) const EXTEND_ENTRY: Names = Names {
@@ -43,6 +43,8 @@ pub struct SettleRequest {
     pub acks: Vec<LeaseId>,
     /// Leases whose work failed, and how long their messages stay hidden. None is the queue's backoff.
     pub nacks: Vec<(LeaseId, Option<Duration>)>,
+    /// The errors of those nacks that have one.
+    pub errors: Vec<(LeaseId, String)>,
     /// Leases that go on, and how long from now. None is the queue's own timeout.
     pub extends: Vec<(LeaseId, Option<Duration>)>,
     /// What is sent in the same commit.
@@ -87,8 +89,11 @@ impl SettleRequest {
         let acks = read_entries(&mut object, "acks", &mut left, |node| read_lease(kind, node))?;
         let nacks = read_entries(&mut object, "nacks", &mut left, |node| {
             let mut entry = node.object(NACK_ENTRY.of(kind))?;
-            Ok((take_lease(kind, &mut entry)?, entry.optional("delay", |node| node.duration(DELAY))?))
+            let nack = (take_lease(kind, &mut entry)?, entry.optional("delay", |node| node.duration(DELAY))?);
+            Ok((read_error(&mut entry)?.map(|error| (nack.0.clone(), error)), nack))
         })?;
+        let (errors, nacks): (Vec<_>, _) = nacks.into_iter().unzip();
+        let errors = errors.into_iter().flatten().collect();
         let extends = read_entries(&mut object, "extends", &mut left, |node| {
             let mut entry = node.object(EXTEND_ENTRY.of(kind))?;
             let timeout = |node: Node<'_, '_>| node.duration(VISIBILITY_TIMEOUT);
@@ -100,7 +105,7 @@ impl SettleRequest {
         if left == LEASES_PER_CALL_MAX && sends.is_empty() {
             return Err(root.refuse(Fault::new("a lease in acks, nacks or extends, or a send")));
         }
-        Ok(SettleRequest { group, acks, nacks, extends, sends, require_all: require.is_some() })
+        Ok(SettleRequest { group, acks, nacks, errors, extends, sends, require_all: require.is_some() })
     }
 
     /// The leases in the order in which stale ones are answered: acks, nacks, extensions.

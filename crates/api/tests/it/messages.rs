@@ -33,6 +33,8 @@ fn message() -> Message {
         dead_letter: None,
         finish_time: None,
         size_bytes: u64::MAX,
+        group: None,
+        attempts: Vec::new(),
     }
 }
 
@@ -78,7 +80,7 @@ fn data_that_is_elsewhere_has_an_address() {
 
 #[test]
 fn lists_hold_messages() {
-    assert_eq!(render_messages(&[]), r#"{"messages":[]}"#);
+    assert_eq!(render_messages(&[], None), r#"{"messages":[]}"#);
     let page: Value = serde_json::from_str(&render_dead_letters(&[message(), message()], "t")).expect("json");
     assert_eq!(page["messages"].as_array().map(Vec::len), Some(2));
     assert_eq!(page["next_page_token"], "t");
@@ -88,7 +90,8 @@ fn lists_hold_messages() {
 
 #[test]
 fn a_peek_has_defaults_and_bounds() {
-    let ready = PeekRequest { max_messages: 10, state: MessageState::Ready, partition: None };
+    let ready =
+        PeekRequest { max_messages: 10, state: MessageState::Ready, partition: None, page_token: None };
     for body in ["", "{}", r#"{"max_messages":null,"state":null}"#] {
         assert_eq!(PeekRequest::parse(Kind::Queue, body.as_bytes()), Ok(ready.clone()), "{body}");
     }
@@ -102,7 +105,7 @@ fn a_peek_has_defaults_and_bounds() {
         let body = json!({"max_messages": limits::PEEK_MESSAGES_MAX, "state": state.as_str()}).to_string();
         assert_eq!(
             PeekRequest::parse(Kind::Queue, body.as_bytes()),
-            Ok(PeekRequest { max_messages: 100, state, partition: None })
+            Ok(PeekRequest { max_messages: 100, state, partition: None, page_token: None })
         );
     }
     for (body, field) in [

@@ -17,13 +17,13 @@ use millpond_api::settle::{AckRequest, ExtendRequest, NackRequest, SettleRequest
 use millpond_api::signing_secret::RotateRequest;
 use millpond_api::subscription::SubscriptionUpdate;
 use millpond_api::trigger::TriggerBody;
-use millpond_api::{alert, app, job};
+use millpond_api::{alert, app, failures, job};
 use serde_json::{Map, Value, json};
 
 type Parse = fn(&[u8]) -> Result<(), InputError>;
 
 /// Every schema of a body, and what reads it.
-const BODIES: [(&str, Parse); 27] = [
+const BODIES: [(&str, Parse); 28] = [
     ("AckInput", |body| AckRequest::parse(Kind::Queue, body).map(drop)),
     ("CloudEventBatchInput", |body| batch::parse(body).map(drop)),
     ("CloudEventInput", |body| structured::parse(body).map(drop)),
@@ -34,6 +34,7 @@ const BODIES: [(&str, Parse); 27] = [
     ("GroupInput", |body| QueueBody::parse(Kind::Group, body).map(drop)),
     ("GroupLeaseInput", |body| LeaseRequest::parse(Kind::Topic, body).map(drop)),
     ("GroupNackInput", |body| NackRequest::parse(Kind::Topic, body).map(drop)),
+    ("GroupPeekInput", |body| PeekRequest::parse(Kind::Group, body).map(drop)),
     ("GroupSettleInput", |body| SettleRequest::parse(Kind::Topic, body).map(drop)),
     ("KeyInput", |body| KeyRequest::parse(body, 0).map(drop)),
     ("LeaseInput", |body| LeaseRequest::parse(Kind::Queue, body).map(drop)),
@@ -60,6 +61,7 @@ fn bodies() -> impl Iterator<Item = (&'static str, Parser)> {
         .into_iter()
         .chain(app::BODIES)
         .chain(alert::BODIES)
+        .chain(failures::BODIES)
         .map(|(name, shape)| (name, Box::new(move |body: &[u8]| shape.parse(body).map(drop)) as Parser));
     BODIES.into_iter().map(|(name, parse)| (name, Box::new(parse) as Parser)).chain(tables)
 }
@@ -229,7 +231,9 @@ fn make_consistent(body: &mut Value) {
     }
     if body.get("end_time").is_some() {
         body["end_time"] = json!("2027-01-01T00:00:00Z");
-        body["message_ids"] = Value::Null;
+    }
+    if let Some(ids) = body.get_mut("message_ids") {
+        *ids = Value::Null;
     }
 }
 

@@ -132,8 +132,8 @@ fn a_topic_and_a_group_have_the_settings_that_concern_them() {
     for (kind, spec) in [
         (Kind::Topic, "visibility_timeout"),
         (Kind::Topic, "max_deliveries"),
-        (Kind::Group, "at_limit"),
-        (Kind::Group, "dead_letter_queue"),
+        (Kind::Topic, "at_limit"),
+        (Kind::Topic, "dead_letter_queue"),
         (Kind::Group, "finished_retention"),
     ] {
         let given = json!({ "spec": { spec: null } });
@@ -155,8 +155,12 @@ fn a_topic_and_a_group_have_the_settings_that_concern_them() {
 #[test]
 fn a_peek_into_a_topic_knows_two_states() {
     let peek = |body: &[u8]| PeekRequest::parse(Kind::Topic, body);
-    let whole =
-        PeekRequest { max_messages: 1, state: MessageState::Delayed, partition: Some("p".to_owned()) };
+    let whole = PeekRequest {
+        max_messages: 1,
+        state: MessageState::Delayed,
+        partition: Some("p".to_owned()),
+        page_token: None,
+    };
     assert_eq!(peek(br#"{"max_messages":1,"state":"delayed","partition":"p"}"#), Ok(whole));
     refuses(peek(br#"{"state":"leased"}"#), ErrorCode::InvalidField, "state");
     let of_queue = PeekRequest::parse(Kind::Queue, br#"{"partition":"p"}"#);

@@ -177,6 +177,7 @@ fn answers_have_all_their_fields_and_say_null_where_there_is_nothing() {
         "pushes": {
             "total": "18446744073709551615", "succeeded": "0", "failed": "0", "broken": "0", "gave_up": "0",
             "unreachable": "0", "unwritable": "0", "in_flight": "0", "duration_p50_ms": 5, "duration_p99_ms": null,
+            "duration_total_ms": 0, "retry_depth_max": 0, "failing": false,
         },
     });
     assert_eq!(read(trigger().render()), expected);
@@ -188,10 +189,11 @@ fn answers_have_all_their_fields_and_say_null_where_there_is_nothing() {
         current: true,
         create_time: 0,
         triggers: vec![trigger()],
+        pushes: None,
     };
     let expected = json!({
         "name": "orgs/o/projects/p/envs/e/deployments/dpl_1", "deployment_id": "dpl_1", "current": true,
-        "create_time": "1970-01-01T00:00:00Z", "triggers": [expected],
+        "create_time": "1970-01-01T00:00:00Z", "triggers": [expected], "pushes": null,
     });
     assert_eq!(read(render_deployments(&[deployment])), json!({ "deployments": [expected] }));
 }

@@ -1,4 +1,4 @@
-//! Reads a page of a queue's messages in one state (`state/browsing.rs`).
+//! Reads a page of a queue's, topic's or group's messages in one state (`state/browsing.rs`).
 //!
 //! Validation order: queue, page size, time range, cursor.
 
@@ -7,19 +7,14 @@ use crate::command::{Browse, Cursor};
 use crate::limits;
 use crate::outcome::{Outcome, Rejection};
 use crate::row::DeliveryState;
-use crate::state::{Browsing, Core};
+use crate::stamp::Stamp;
+use crate::state::Core;
 
 impl Core {
-    pub(super) fn browse(&mut self, browse: &Browse) -> Result<Outcome, Stop> {
+    pub(super) fn browse(&mut self, browse: &Browse, stamp: &Stamp) -> Result<Outcome, Stop> {
         let number = self.existing(&browse.queue)?;
-        if self.queues.get(&number).is_some_and(|queue| queue.group().is_some()) {
-            return Err(
-                Rejection::Unsuited { name: browse.queue.clone(), wanted: "a queue or a topic" }.into()
-            );
-        }
         check_browse(browse)?;
-        self.read_on(browse.waiter, Browsing::new(number, browse.clone()), browse.limit);
-        Ok(Outcome::Waiting)
+        Ok(self.begin_browse(number, browse, stamp).unwrap_or(Outcome::Waiting))
     }
 }
 

@@ -182,7 +182,7 @@ pub(super) fn check_queue(name: &str, annotations: &str, spec: &QueueSpec) -> Re
     if matches!(Named::of(name), None | Some(Named::Queue(_))) {
         return check_spec(spec, limits::RETENTION_MAX);
     }
-    check_topic_spec(spec)?;
+    check_topic_spec(spec, matches!(Named::of(name), Some(Named::Group { .. })))?;
     check_spec(spec, limits::TOPIC_RETENTION_MAX)
 }
 
@@ -196,9 +196,9 @@ pub(super) fn check_topic_id(field: &'static str, id: &str) -> Result<(), Reject
 }
 
 /// What topics and groups do not have yet.
-fn check_topic_spec(spec: &QueueSpec) -> Result<(), Rejection> {
-    if spec.at_limit != AtLimit::Drop {
-        let limit = "drop: groups have no dead-letter set";
+fn check_topic_spec(spec: &QueueSpec, is_group: bool) -> Result<(), Rejection> {
+    if !is_group && spec.at_limit != AtLimit::Drop {
+        let limit = "drop: dead letters belong to a topic's groups";
         return Err(Rejection::out_of_range("at_limit", "another", limit));
     }
     if !spec.finished_retention.is_zero() {

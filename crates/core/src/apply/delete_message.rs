@@ -1,4 +1,4 @@
-//! Deletes one message.
+//! Deletes one message of a queue, or one dead letter of a group.
 //!
 //! Validation order: queue, message, active lease.
 
@@ -16,15 +16,16 @@ impl Core {
         if number != QueueNumber::NONE {
             self.refuse_job_queue(&wanted.queue)?;
         }
-        if self.queues.get(&number).is_some_and(|queue| queue.row.role.is_log()) {
+        let is_log = self.queues.get(&number).is_some_and(|queue| queue.row.role.is_log());
+        if is_log || row.is_progress() && row.state != DeliveryState::Dead {
             // Groups may be reading it already.
-            let wanted = Rejection::Unsuited { name: wanted.queue.clone(), wanted: "a queue" };
-            return Err(wanted.into());
+            let kind = "a queue (only a dead letter can be deleted from a group)";
+            return Err(Rejection::Unsuited { name: wanted.queue.clone(), wanted: kind }.into());
         }
         if row.state == DeliveryState::Leased {
             return Err(Rejection::MessageLeased { message: wanted.message, until: row.due_at }.into());
         }
-        self.erase_row(wanted.message.sequence, true);
+        self.erase_row(row.sequence, true);
         if number != QueueNumber::NONE {
             self.batch.stirred.push(number);
         }

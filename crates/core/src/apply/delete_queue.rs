@@ -25,10 +25,8 @@ impl Core {
         }
         let names_it =
             |spec: &AtLimit| matches!(spec, AtLimit::MoveTo { queue, .. } if *queue == delete.name);
-        let user = self.names.values().find_map(|number| {
-            let user = self.queues.get(number)?;
-            names_it(&user.row.spec.at_limit).then(|| user.row.name.clone())
-        });
+        let user =
+            self.readers().find(|user| names_it(&user.row.spec.at_limit)).map(|user| user.row.name.clone());
         let user = user.or_else(|| self.job_queue_using(&delete.name));
         let app = self.app.current().filter(|_| self.is_declared(number));
         let user = user.or_else(|| app.map(|row| format!("app/versions/{}", row.number).into()));

@@ -1,15 +1,15 @@
-//! Reads one message.
+//! Reads one message, as its queue, topic or group has it.
 //!
 //! Validation order: queue, message.
 
 use crate::apply::Stop;
-use crate::change::RowKey;
+use crate::change::{ProgressKey, RowKey};
 use crate::command::MessageRef;
 use crate::id::{MessageId, QueueNumber, Sequence};
 use crate::outcome::{Outcome, Rejection};
-use crate::row::{DeliveryRow, Role};
+use crate::row::{DeliveryRow, DeliveryState, Role};
 use crate::stamp::Stamp;
-use crate::state::Core;
+use crate::state::{Core, QueueState};
 use crate::time::Timestamp;
 
 impl Core {
@@ -33,7 +33,8 @@ impl Core {
         }
         let number = self.existing(&wanted.queue)?;
         self.demand_messages(std::slice::from_ref(&message))?;
-        let row = self.shown(number, message, stamp.now);
+        self.demand_progress(number, &[message])?;
+        let row = self.shown_to(number, message, stamp.now);
         let number = row.map_or(number, |row| row.queue);
         Ok((number, row.ok_or(Rejection::MessageNotFound { message })?))
     }
@@ -42,6 +43,41 @@ impl Core {
     pub(super) fn demand_messages(&self, messages: &[MessageId]) -> Result<(), Stop> {
         let missing: Vec<_> = self.rows_of(messages.iter()).filter(|key| self.lacks(key)).collect();
         if missing.is_empty() { Ok(()) } else { Err(Stop::Needs(missing)) }
+    }
+
+    /// Stops unless a group's deliveries of these cached messages are cached too, or known not to exist.
+    pub(super) fn demand_progress(&self, reader: QueueNumber, messages: &[MessageId]) -> Result<(), Stop> {
+        let keys = messages.iter().filter_map(|message| self.rows.live(message.sequence));
+        let keys: Vec<_> =
+            keys.filter_map(|row| self.progress_key_of(reader, row)).map(RowKey::Progress).collect();
+        if keys.iter().any(|key| self.lacks(key)) { Err(Stop::Needs(keys)) } else { Ok(()) }
+    }
+
+    fn progress_key_of(&self, group: QueueNumber, message: &DeliveryRow) -> Option<ProgressKey> {
+        let cursor = *self.queues.get(&group)?.group()?.cursors.get(&message.queue)?;
+        Some(ProgressKey { cursor, message: message.sequence })
+    }
+
+    /// As [`Core::shown`]. For a group, it returns the group's unsettled delivery, or the topic's message if the
+    /// group has yet to receive it.
+    pub(super) fn shown_to(
+        &self,
+        reader: QueueNumber,
+        message: MessageId,
+        now: Timestamp,
+    ) -> Option<&DeliveryRow> {
+        let Role::Group { topic } = self.queues.get(&reader)?.row.role else {
+            return self.shown(reader, message, now);
+        };
+        let row = self.shown(topic, message, now)?;
+        let key = self.progress_key_of(reader, row);
+        let cursor = key.and_then(|key| self.queues.get(&key.cursor));
+        if let Some(own) = key.and_then(|key| self.rows.progress(&key)?) {
+            return cursor?.shows(own, now).then_some(own);
+        }
+        let has_passed = |cursor: &QueueState| cursor.has_passed(row.log_number());
+        let is_ahead = row.state == DeliveryState::Ready && !cursor.is_some_and(has_passed);
+        (is_ahead || row.state == DeliveryState::Delayed).then_some(row)
     }
 
     /// Deliveries of these messages, as far as there can be any.

@@ -10,9 +10,12 @@ mod cancel_all;
 mod check;
 mod commit;
 mod due;
+mod evidence;
 mod fetch;
 mod find;
 mod flow;
+mod health;
+mod history;
 mod index;
 mod intake;
 mod notify;
@@ -37,6 +40,7 @@ use crate::outcome::Rejection;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 pub(super) use check::check_span;
+pub(super) use history::error_in;
 use transaction::Transaction;
 pub(super) use transaction::{Halt, Step};
 
@@ -107,6 +111,10 @@ impl Core {
             Task::Cancel(queue) => self.cancel_queued_jobs(queue, stamp),
             Task::Due(queue) => self.run_due_jobs(queue, stamp),
             Task::Expire => self.expire_jobs(stamp),
+            Task::History => match self.write_pending_histories() {
+                reads if reads.is_empty() => Ok(()),
+                reads => Err(Unfinished::Needs(reads)),
+            },
             Task::Intake => Ok(()),
             Task::Quarantine => self.run_quarantine(stamp),
             Task::Sample => self.sample_changed(stamp),
@@ -160,6 +168,7 @@ impl Core {
                 self.create_job_queue(name, *policy, change, stamp)
             }
             JobCommand::DeleteSchedule(queue, key) => self.delete_schedule(queue, key),
+            JobCommand::Evidence(command) => self.dispatch_evidence(command, stamp).map(JobOutcome::Evidence),
             JobCommand::Fetch(queue, fetch) => {
                 return self.begin_fetch(id, queue, fetch, stamp).map(|()| None);
             }
@@ -220,7 +229,7 @@ impl Core {
             .ok_or_else(|| Rejection::Unsuited { name: name.into(), wanted: "a job queue" })
     }
 
-    pub(super) fn name_of(&self, queue: QueueNumber) -> Box<str> {
+    pub(crate) fn name_of(&self, queue: QueueNumber) -> Box<str> {
         self.queues.get(&queue).map(|queue| queue.row.name.clone()).unwrap_or_default()
     }
 

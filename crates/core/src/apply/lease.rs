@@ -91,6 +91,19 @@ impl Core {
         }
         self.note_waiting(number);
         self.refill_for(number);
+        self.read_due_for_overdue(number);
+    }
+
+    /// Reads the windows of due times for which overdue calls wait. Settlements can empty one, and nothing else reads
+    /// it again before the first lease that it held would have expired.
+    fn read_due_for_overdue(&mut self, number: QueueNumber) {
+        if self.queues.get(&number).is_none_or(|queue| queue.overdue.is_empty()) {
+            return;
+        }
+        let lanes = self.lanes(number, None).into_iter();
+        for part in lanes.flat_map(|lane| [Some(lane.log), lane.cursor]).flatten().chain([number]) {
+            self.refill_due(part);
+        }
     }
 
     /// A topic knows which of its groups have calls that wait.
@@ -188,6 +201,7 @@ impl Core {
         }
         self.refill_for(number);
         self.answer_overdue(number);
+        self.read_due_for_overdue(number);
         self.watch_fill(number, stamp.now);
     }
 

@@ -6,6 +6,7 @@
 
 use crate::apply::create_queue::draw_uid;
 use crate::command::Reading;
+use crate::evidence::LossKind;
 use crate::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
 use crate::outcome::Grant;
 use crate::row::{CountersRow, DeliveryRow, DeliveryState, Hold, QueueRow, Role};
@@ -112,6 +113,7 @@ impl Core {
             Picked::Again(sequence) => self.rows.live(sequence).cloned()?,
             Picked::Fresh(message) => {
                 let cursor = self.cursor_of(group, pick.lane, stamp);
+                self.note_passed_over(Lane { cursor: Some(cursor), ..pick.lane }, message.log_number());
                 self.move_position(cursor, message.log_number());
                 self.first_delivery(cursor, &message)
             }
@@ -138,6 +140,15 @@ impl Core {
         }
         self.write_row(row);
         Some(grant)
+    }
+
+    /// Counts the expired messages that a group steps over before the sweep has found them.
+    fn note_passed_over(&mut self, lane: Lane, next: LogNumber) {
+        let Some(cursor) = lane.cursor.and_then(|cursor| self.queues.get(&cursor)) else { return };
+        let position = cursor.counters.position;
+        if next > position.next() {
+            self.note_loss(cursor.number(), LossKind::Expired, self.fresh_between(lane, position, next), &[]);
+        }
     }
 
     /// A group's delivery of a message that it never had.

@@ -223,7 +223,7 @@ impl Core {
         let number = row.log_number();
         let cursor = lane.cursor.and_then(|cursor| self.queues.get(&cursor));
         let position = cursor.map(|cursor| cursor.counters.position).unwrap_or_default();
-        let is_next = number > position && !self.anything_fresh(lane, position, number);
+        let is_next = number > position && self.fresh_between(lane, position, number) == 0;
         if !is_next && self.runs_over(lane) >= self.settings.runs {
             self.forget_dead_runs(lane);
             if self.runs_over(lane) >= self.settings.runs {
@@ -249,15 +249,15 @@ impl Core {
         cursor.and_then(QueueState::cursor).map_or(0, |cursor| cursor.runs_len())
     }
 
-    /// Whether a message that the group never had lies between its position and a number.
-    fn anything_fresh(&self, lane: Lane, position: LogNumber, number: LogNumber) -> bool {
-        let Some((log, _)) = self.log_of(lane.log) else { return false };
+    /// Counts the messages that the group never had between its position and a number.
+    pub(super) fn fresh_between(&self, lane: Lane, position: LogNumber, number: LogNumber) -> u64 {
+        let Some((log, _)) = self.log_of(lane.log) else { return 0 };
         let last = LogNumber(number.0.saturating_sub(1));
         let cursor = lane.cursor.and_then(|cursor| self.queues.get(&cursor)).and_then(QueueState::cursor);
         let runs = cursor.into_iter().flat_map(|cursor| cursor.runs());
         let taken = runs.filter(|(first, _)| *first > position && *first <= last);
         let taken: u64 = taken.map(|(first, until)| log.live_within(first, until.min(last))).sum();
-        log.live_within(position.next(), last) > taken
+        log.live_within(position.next(), last).saturating_sub(taken)
     }
 
     /// Runs of which nothing is left in the log need not be remembered.

@@ -3,7 +3,7 @@
 //! They arrive like newly sent messages and are no longer dead letters. They keep their ID, and also their
 //! lease generation so that an old lease cannot match a new one.
 //!
-//! A trigger's dead letter returns to its group alone. It is stored in the topic as a completed message, which no
+//! A group's dead letter returns to that group alone. It is stored in the topic as a completed message, which no
 //! group reads from the log, and its group gets a ready delivery of it, as for a retry. Its partition is not
 //! recorded, so it returns unpartitioned, and the current deployment receives it.
 //!
@@ -35,22 +35,26 @@ impl Core {
         for message in distinct(&moves.messages) {
             let row = self.shown(number, message, stamp.now).filter(|row| is_dead_letter(row)).cloned();
             let target = row.as_ref().and_then(|row| to.or_else(|| self.home(row)));
-            let (Some(mut row), Some(target)) = (row, target) else {
+            let (Some(row), Some(target)) = (row, target) else {
                 skipped.push(message);
                 continue;
             };
-            row.dead_letter = None;
-            if planted!(MoveLosesGeneration) {
-                row.lease_generation = crate::id::LeaseGeneration::default();
-            }
-            match self.queues.get(&target).map(|queue| queue.row.role) {
-                Some(Role::Group { topic }) => self.return_to_group(row, target, topic, stamp),
-                _ => self.move_row(row, target, stamp.now),
-            }
+            self.redrive_row(row, target, stamp);
             moved.push((message, target));
         }
         self.batch.stirred.push(number);
         Ok(Outcome::Moved { moved, skipped })
+    }
+
+    pub(super) fn redrive_row(&mut self, mut row: DeliveryRow, target: QueueNumber, stamp: &Stamp) {
+        row.dead_letter = None;
+        if planted!(MoveLosesGeneration) {
+            row.lease_generation = crate::id::LeaseGeneration::default();
+        }
+        match self.queues.get(&target).map(|queue| queue.row.role) {
+            Some(Role::Group { topic }) => self.return_to_group(row, target, topic, stamp),
+            _ => self.move_row(row, target, stamp.now),
+        }
     }
 
     fn return_to_group(&mut self, row: DeliveryRow, group: QueueNumber, topic: QueueNumber, stamp: &Stamp) {
@@ -65,18 +69,20 @@ impl Core {
         let cursor = self.cursor_of(group, Lane { log: topic, cursor: None }, stamp);
         let delivery = self.first_delivery(cursor, &message);
         self.write_row(DeliveryRow { state: DeliveryState::Completed, ..message });
+        self.move_history(sequence, delivery.sequence);
+        self.note_restarted(&delivery);
         self.write_row(delivery);
     }
 
     /// The queue or group from which a dead letter came. One that died where it is came from nowhere.
-    fn home(&self, row: &DeliveryRow) -> Option<QueueNumber> {
+    pub(super) fn home(&self, row: &DeliveryRow) -> Option<QueueNumber> {
         let home = self.number_of(&row.dead_letter.as_ref()?.queue)?;
         (home != row.queue).then_some(home)
     }
 }
 
 /// Of the own set, or come as one and not in anybody's hands.
-fn is_dead_letter(row: &DeliveryRow) -> bool {
+pub(super) fn is_dead_letter(row: &DeliveryRow) -> bool {
     match row.state {
         DeliveryState::Dead => true,
         DeliveryState::Delayed | DeliveryState::Ready => row.dead_letter.is_some(),

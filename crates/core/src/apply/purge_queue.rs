@@ -4,11 +4,12 @@
 //! Until the rows are deleted, scans have to skip them. After a large purge this slows dead-letter listings
 //! and the first lease after a restart.
 //!
-//! Purging a topic or partition also removes its groups' pending retries. Purging a group skips its backlog
-//! and leaves the topic unchanged.
+//! Purging a topic or partition also removes its groups' pending retries and dead letters. Purging a group
+//! skips its backlog and leaves the topic unchanged.
 
 use crate::apply::Stop;
 use crate::command::PurgeTarget;
+use crate::evidence::LossKind;
 use crate::id::{LogNumber, QueueNumber, Sequence};
 use crate::outcome::Outcome;
 use crate::planted;
@@ -38,8 +39,11 @@ impl Core {
         let role = self.queues.get(&number).map(|queue| queue.row.role).unwrap_or_default();
         let through = Sequence(self.environment.next_sequence.0.saturating_sub(1));
         let states = target.states();
+        let readers = self.sampled_with(number).into_iter();
+        let before: Vec<_> = readers.map(|reader| (reader, self.unfinished(reader))).collect();
         let purged = match role {
             Role::Queue | Role::Cursor { .. } => self.purge_part(number, states, through, stamp),
+            Role::Group { .. } => self.purge_group(number, states, stamp),
             // Nothing of a topic is ever dead.
             _ if target == PurgeTarget::DeadLetters => 0,
             Role::Partition { .. } => self.purge_log(number, through, stamp),
@@ -48,8 +52,10 @@ impl Core {
                 let logs = partitions.into_iter().chain([number]);
                 logs.map(|log| self.purge_log(log, through, stamp)).sum()
             }
-            Role::Group { .. } => self.purge_group(number, stamp),
         };
+        for (reader, count) in before {
+            self.note_loss(reader, LossKind::Purged, count.saturating_sub(self.unfinished(reader)), &[]);
+        }
         Ok(Outcome::Purged(purged))
     }
 
@@ -100,15 +106,14 @@ impl Core {
         let states = PurgeTarget::Waiting.states();
         let last = self.log_of(log).map(|(_, last)| last).unwrap_or_default();
         for cursor in self.cursors_over(log) {
-            self.purge_part(cursor, states, Sequence(last.0), stamp);
+            self.purge_part(cursor, PurgeTarget::All.states(), Sequence(last.0), stamp);
         }
         self.purge_part(log, states, through, stamp)
     }
 
     /// Nothing that is there by now is handed out to a group any more, but for what it has in hand.
-    fn purge_group(&mut self, group: QueueNumber, stamp: &Stamp) -> u64 {
-        let states = PurgeTarget::Waiting.states();
-        let before = self.waiting_for(group);
+    fn purge_group(&mut self, group: QueueNumber, states: &[DeliveryState], stamp: &Stamp) -> u64 {
+        let before = self.unfinished(group);
         for lane in self.lanes(group, None) {
             let last = self.log_of(lane.log).map(|(_, last)| last).unwrap_or_default();
             if last == LogNumber::default() {
@@ -116,6 +121,9 @@ impl Core {
             }
             let cursor = self.cursor_of(group, lane, stamp);
             self.purge_part(cursor, states, Sequence(last.0), stamp);
+            if !states.contains(&DeliveryState::Ready) {
+                continue;
+            }
             if self.queues.get(&cursor).is_some_and(|state| state.counters.position < last) {
                 self.move_position(cursor, last);
             }
@@ -123,11 +131,12 @@ impl Core {
                 cursor.reset_page();
             }
         }
-        before - self.waiting_for(group)
+        before - self.unfinished(group)
     }
 
-    fn waiting_for(&self, group: QueueNumber) -> u64 {
-        let counters = self.queues.get(&group).map(|group| self.counters_of(group));
-        counters.map_or(0, |counters| counters.ready + counters.delayed)
+    /// Returns the number of messages of a queue or group that a purge can remove.
+    fn unfinished(&self, reader: QueueNumber) -> u64 {
+        let counters = self.queues.get(&reader).map(|reader| self.counters_of(reader));
+        counters.map_or(0, |counters| counters.ready + counters.delayed + counters.dead)
     }
 }

@@ -2,14 +2,16 @@
 //!
 //! - A queue's message goes to that queue's own dead-letter set, whatever its policy: it is never dropped, and a
 //!   dead-letter queue's consumer could not read it either.
-//! - A group skips the message, which stays in its topic.
+//! - So does a group's, unless the group drops its dead letters: it then skips the message, which stays in its topic.
 //! - A job fails without a retry.
 
 use crate::alert::AlertKind;
 use crate::apply::jobs::Unfinished;
 use crate::command::LeaseRef;
+use crate::evidence::AttemptOutcome;
 use crate::id::MessageId;
 use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState};
+use crate::spec::AtLimit;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 
@@ -44,6 +46,7 @@ impl Core {
         let jobs = rows.iter().filter(|row| self.jobs.is_job_queue(row.queue));
         self.fail_damaged_jobs(jobs.map(DeliveryRow::lease).collect(), stamp)?;
         self.jobs.damaged.clear();
+        self.jobs.quarantined += rows.len() as u64;
         for row in rows {
             let name = self.name_of(self.reader_of(row.queue));
             let id = row.message_id();
@@ -63,11 +66,11 @@ impl Core {
         if is_deleted || self.leaves_for_good(&row, stamp.now) {
             return;
         }
-        if let Some(queue) = self.queues.get_mut(&row.queue) {
-            queue.counters.total_dead += 1;
-        }
-        if row.is_progress() {
-            return self.erase_row(row.sequence, true);
+        self.record_attempt(&row, AttemptOutcome::Damaged, stamp.now);
+        let Some(part) = self.queues.get_mut(&row.queue) else { return };
+        part.counters.total_dead += 1;
+        if row.is_progress() && part.row.spec.at_limit == AtLimit::Drop {
+            return self.drop_row(&row);
         }
         row.dead_letter = Some(Box::new(DeadLetter { at: stamp.now, reason: DeadReason::Refused, queue }));
         self.keep_dead(row, stamp.now);

@@ -4,17 +4,18 @@
 //! - Out of attempts, it is dead-lettered, moved or dropped.
 //! - If it expired or was purged while leased, it is deleted.
 //!
-//! A trigger's dead letter is copied within one commit. A 100 MiB payload, or many large ones together,
-//! delays the whole environment.
+//! A group's dead letter that goes to a queue is copied within one commit. A 100 MiB payload, or many large ones
+//! together, delays the whole environment.
 
 use std::time::Duration;
 
 use crate::alert::AlertKind;
 use crate::change::MessageCopy;
+use crate::evidence::{AttemptOutcome, LossKind};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::limits;
 use crate::planted;
-use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState};
+use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState, Role};
 use crate::spec::{AtLimit, Backoff, Counted, Gone, Order, QueueSpec};
 use crate::stamp::{Stamp, mix, nonce};
 use crate::state::{Core, Task};
@@ -36,12 +37,13 @@ impl Core {
         if self.leaves_for_good(&row, stamp.now) {
             return;
         }
+        let (outcome, at) = match ended {
+            Ended::Nacked(_) => (AttemptOutcome::Failed, stamp.now),
+            Ended::Lost => (AttemptOutcome::LeaseExpired, row.due_at),
+        };
+        self.record_attempt(&row, outcome, at);
         let Some(queue) = self.queues.get(&row.queue) else { return };
         let spec = &queue.row.spec;
-        let at = match ended {
-            Ended::Nacked(_) => stamp.now,
-            Ended::Lost => row.due_at,
-        };
         let spends = match ended {
             Ended::Nacked(_) => {
                 row.lost_lease_count = 0;
@@ -73,6 +75,9 @@ impl Core {
         let expired = row.expires_at <= now;
         if expired && !purged {
             queue.counters.total_expired += 1;
+            self.note_expired(row);
+        } else if purged {
+            self.note_loss(row.queue, LossKind::Purged, 1, &[]);
         }
         if purged || expired {
             self.erase_row(row.sequence, true);
@@ -106,6 +111,7 @@ impl Core {
                     if planted!(MoveInTwoCommits) {
                         return self.move_later(row, target);
                     }
+                    self.note_loss(row.queue, LossKind::Moved(queue.clone()), 1, &[row.message_id()]);
                     if row.is_progress() {
                         self.copy_out(row, target, stamp);
                     } else {
@@ -117,20 +123,42 @@ impl Core {
             }
         };
         match rest {
-            Gone::Drop => self.erase_row(row.sequence, true),
+            Gone::Drop => self.drop_row(&row),
             Gone::DeadLetterSet => self.keep_dead(row, stamp.now),
         }
     }
 
-    /// Puts a delivery into its queue's own dead-letter set.
+    /// Deletes a delivery whose last attempt has just been recorded.
+    pub(super) fn drop_row(&mut self, row: &DeliveryRow) {
+        self.note_loss(row.queue, LossKind::Dropped, 1, &[row.message_id()]);
+        // The stored row does not count that attempt, so erasing it could leave the history.
+        self.forget_history(row.sequence);
+        self.erase_row(row.sequence, true);
+    }
+
+    /// Puts a delivery into the own dead-letter set of its queue or group. A group's expires with its message.
     pub(super) fn keep_dead(&mut self, mut row: DeliveryRow, now: Timestamp) {
-        row.entered = self.draw_sequence();
         row.state = DeliveryState::Dead;
         row.due_at = now;
-        if let Some(queue) = self.queues.get(&row.queue) {
+        row.entered = self.enter_again(&row);
+        if let Some(queue) = self.queues.get(&row.queue).filter(|_| !row.is_progress()) {
             row.expires_at = row.expires_at.max(retained_until(&row, &queue.row.spec, now));
         }
         self.write_row(row);
+    }
+
+    /// Returns the `entered` of a delivery that enters or leaves the dead-letter set, which no earlier purge may
+    /// cover. A group's purges go by offset, so its delivery takes an unused one if its own is covered.
+    pub(super) fn enter_again(&mut self, row: &DeliveryRow) -> Sequence {
+        let Some(queue) = self.queues.get(&row.queue) else { return row.entered };
+        let Role::Cursor { log, .. } = queue.row.role else { return self.draw_sequence() };
+        if row.entered > queue.row.purged_through.max(queue.row.dead_purged_through) {
+            return row.entered;
+        }
+        self.touch_counters_of(log);
+        let Some(log) = self.queues.get_mut(&log) else { return row.entered };
+        log.counters.position = log.counters.position.next();
+        Sequence(log.counters.position.0)
     }
 
     /// Puts a delivery into another queue, to start afresh there under the same id.
@@ -142,6 +170,7 @@ impl Core {
         row.queue = target;
         start_afresh(&mut row, spec, entered, now);
         row.expires_at = retained_until(&row, spec, now);
+        self.note_restarted(&row);
         self.write_row(row);
     }
 
@@ -156,6 +185,7 @@ impl Core {
             lease_generation: LeaseGeneration::default(),
             ..row.clone()
         };
+        self.move_history(row.sequence, sequence);
         self.erase_row(row.sequence, true);
         if !planted!(GroupCopyLost) {
             self.move_row(copy, target, stamp.now);

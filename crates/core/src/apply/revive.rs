@@ -1,6 +1,6 @@
-//! Makes dead letters ready again in the same queue (replay).
+//! Makes dead letters ready again in the same queue or group (replay).
 //!
-//! A replayed message gets at least a minute to live, so that it does not expire before it can be delivered.
+//! A replayed queue message gets at least a minute to live, so that it does not expire before it can be delivered.
 //! A queue whose spec names a dead-letter queue cannot be replayed, even if that queue was force-deleted.
 //!
 //! Validation order: queue, dead-letter policy, message count.
@@ -22,7 +22,7 @@ use crate::time::Timestamp;
 
 impl Core {
     pub(super) fn revive(&mut self, revive: &Revive, stamp: &Stamp) -> Result<Outcome, Stop> {
-        let number = self.existing_queue(&revive.queue)?;
+        let number = self.existing_reader(&revive.queue)?;
         self.refuse_job_queue(&revive.queue)?;
         let Some(queue) = self.queues.get(&number) else { return Ok(nothing()) };
         if let AtLimit::MoveTo { queue: to, .. } = &queue.row.spec.at_limit {
@@ -31,9 +31,10 @@ impl Core {
         }
         check_messages(&revive.messages)?;
         self.demand_messages(&revive.messages)?;
+        self.demand_progress(number, &revive.messages)?;
         let (mut revived, mut skipped) = (Vec::new(), Vec::new());
         for message in distinct(&revive.messages) {
-            let row = self.shown(number, message, stamp.now);
+            let row = self.shown_to(number, message, stamp.now);
             if let Some(row) = row.filter(|row| row.state == DeliveryState::Dead).cloned() {
                 self.revive_row(row, stamp.now);
                 revived.push(message);
@@ -44,16 +45,19 @@ impl Core {
         Ok(Outcome::Revived { revived, skipped })
     }
 
-    fn revive_row(&mut self, mut row: DeliveryRow, now: Timestamp) {
+    pub(super) fn revive_row(&mut self, mut row: DeliveryRow, now: Timestamp) {
         let before = row.entered;
-        let entered = self.draw_sequence();
+        let entered = self.enter_again(&row);
         let Some(queue) = self.queues.get(&row.queue) else { return };
         start_afresh(&mut row, &queue.row.spec, entered, now);
         if planted!(ReviveKeepsEntered) {
             row.entered = before;
         }
         row.dead_letter = None;
-        row.expires_at = row.expires_at.max(now.plus(limits::RETENTION_MIN));
+        if !row.is_progress() {
+            row.expires_at = row.expires_at.max(now.plus(limits::RETENTION_MIN));
+        }
+        self.note_restarted(&row);
         self.write_row(row);
     }
 }

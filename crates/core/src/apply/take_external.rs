@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::apply::Stop;
+use crate::apply::jobs::error_in;
 use crate::apply::retry::{Ended, take_place};
 use crate::apply::send::{Form, check_message, first_delivery, new_row};
 use crate::apply::settle::longest_hold;
@@ -206,9 +207,10 @@ impl Core {
                     self.ack(delivery, stamp.now);
                     self.claims.note_settled(key, Beside::Completed);
                 }
-                ExternalAction::Fail { delay, .. } => {
+                ExternalAction::Fail { delay, output } => {
                     let delay = delay.map(|delay| delay.min(limits::DELAY_MAX));
-                    self.end_attempt(delivery, Ended::Nacked(delay), stamp);
+                    let errors = output.iter().map(|output| (delivery, error_in(output).into())).collect();
+                    self.reporting(errors, |core| core.end_attempt(delivery, Ended::Nacked(delay), stamp));
                     self.claims.note_settled(key, Beside::Failed);
                 }
             }

@@ -35,6 +35,15 @@ impl Core {
         Ok(number)
     }
 
+    /// Returns the queue or group of a name.
+    pub(super) fn existing_reader(&self, name: &str) -> Result<QueueNumber, Rejection> {
+        let number = self.existing(name)?;
+        if self.queues.get(&number).is_some_and(|queue| queue.row.role.is_log()) {
+            return Err(Rejection::Unsuited { name: name.into(), wanted: "a queue or a group" });
+        }
+        Ok(number)
+    }
+
     pub(super) fn view(&self, number: QueueNumber, stamp: &Stamp) -> Result<Outcome, Stop> {
         let Some(view) = self.view_of(number, stamp) else {
             return Err(Rejection::QueueNotFound { name: number.to_string().into() }.into());
@@ -56,7 +65,7 @@ impl Core {
 
 impl Core {
     /// The first reason that applies, from what an operator did to what simply is.
-    fn why(&self, queue: &QueueState, counters: &CountersRow, stamp: &Stamp) -> Why {
+    pub(super) fn why(&self, queue: &QueueState, counters: &CountersRow, stamp: &Stamp) -> Why {
         if let Some(since) = queue.row.paused_at {
             return Why::Paused { since };
         }

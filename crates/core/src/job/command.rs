@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{JobGroup, JobId, JobOptions, JobState, Policy, Span};
 use crate::alert::AlertCommand;
 use crate::app::{AppCommand, LeaseBatch};
+use crate::evidence::EvidenceCommand;
 use crate::id::{LeaseGeneration, Sequence};
 use crate::time::Timestamp;
 
@@ -27,6 +28,8 @@ pub enum JobCommand {
     CreateQueue(Box<str>, Policy, JobQueueChange),
     /// Deletes the schedule with this key, if it exists.
     DeleteSchedule(Box<str>, Box<str>),
+    /// A command about the evidence of any queue or group.
+    Evidence(EvidenceCommand),
     /// Leases jobs.
     Fetch(Box<str>, Fetch),
     /// Reads a page of jobs in creation order.

@@ -18,6 +18,7 @@
 //! | `active`, `blocked` | group; none | count | a group's active jobs; the queue's blocked jobs |
 //! | `sample` | time, newest first | sample | statistics |
 //! | `bundle`, `vars` | version | text | the app's versions, under [`QueueNumber::NONE`] |
+//! | `history` | delivery | attempts | any delivery with a failed attempt, under [`QueueNumber::NONE`] |
 
 use std::borrow::Borrow;
 use std::fmt::Display;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::statistics::Sample;
 use super::{JobId, JobRow, Relation};
+use crate::evidence::Attempt;
 use crate::id::{QueueNumber, Sequence};
 use crate::time::Timestamp;
 
@@ -98,6 +100,10 @@ impl JobKey {
         Self(format!("{}{:08x}/{}", Self::edges(own.0, own.1, relation).0, other.0.0, other.1).into())
     }
 
+    pub(crate) fn history(delivery: Sequence) -> Self {
+        Self::ordered(QueueNumber::NONE, "history", delivery)
+    }
+
     pub(crate) fn sample(queue: QueueNumber, at: Timestamp) -> Self {
         let age = Timestamp::NEVER.as_millis() - at.as_millis().clamp(0, Timestamp::NEVER.as_millis());
         Self::new(queue, "sample", format_args!("{age:016x}"))
@@ -141,6 +147,8 @@ pub enum JobValue {
     Count(u64),
     /// The other job of a dependency.
     Edge(QueueNumber, JobId),
+    /// A delivery's unsuccessful attempts, oldest first.
+    History(Arc<[Attempt]>),
     /// An index entry.
     Ref(JobRef),
     /// A job.
@@ -181,10 +189,18 @@ impl JobValue {
     pub fn held_bytes(&self) -> usize {
         match self {
             Self::Count(_) | Self::Edge(..) | Self::Ref(_) => 0,
+            Self::History(attempts) => {
+                let text = |own: &Attempt| own.queue.len() + own.error.as_deref().map_or(0, str::len);
+                attempts.iter().map(|own| size_of::<Attempt>() + text(own)).sum()
+            }
             Self::Row(row) => size_of::<JobRow>() + row.key.as_ref().map_or(0, |key| key.len()),
             Self::Sample(_) => size_of::<Sample>() + 768,
             Self::Text(text) => text.len(),
         }
+    }
+
+    pub(crate) fn attempts(&self) -> &[Attempt] {
+        if let Self::History(attempts) = self { attempts } else { &[] }
     }
 
     pub(crate) fn job(&self) -> Option<JobRef> {

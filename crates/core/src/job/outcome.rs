@@ -8,6 +8,7 @@ use super::{JobId, JobQueueRow, JobRow, JobState, Policy, ScheduleRow};
 use crate::alert::AlertOutcome;
 use crate::app::{AppOutcome, BatchMessage};
 use crate::command::LeaseRef;
+use crate::evidence::EvidenceOutcome;
 use crate::id::Sequence;
 use crate::outcome::{QueueView, Rejection};
 use crate::row::{DeliveryRow, MessageContent};
@@ -27,6 +28,8 @@ pub enum JobOutcome {
     Committed(Vec<u64>),
     /// The command has no result.
     Done,
+    /// The result of an evidence command.
+    Evidence(EvidenceOutcome),
     /// Leased jobs.
     Fetched(Vec<JobView>),
     /// A page of jobs, and the cursor of the next page.

@@ -3,40 +3,66 @@
 //!
 //! A pending read keeps later changes in memory, so `unsettled` and the current batch contain everything that
 //! a page can be missing.
+//!
+//! A group's messages are in several indexes, those of its cursors and logs, which are read in turn and merged.
 
 use std::collections::BTreeMap;
 
 use crate::change::{Page, Scan};
 use crate::command::{Browse, Cursor, WaiterId};
-use crate::id::QueueNumber;
+use crate::id::{QueueNumber, Sequence};
 use crate::outcome::{Browsed, Effect, Outcome, Rejection};
 use crate::planted;
-use crate::row::{DeliveryRow, DeliveryState, DueKey};
+use crate::row::{DeliveryRow, DeliveryState, DueKey, ReadyKey};
 use crate::stamp::Stamp;
 use crate::state::reads::{ScanTicket, WantedScan};
 use crate::state::{Core, QueueState};
 use crate::time::Timestamp;
 
+/// An index to read.
+#[derive(Clone, Copy, Debug)]
+struct Source {
+    queue: QueueNumber,
+    /// The cursor of the group for which a log's ready messages are read. What it has passed is left out.
+    cursor: Option<QueueNumber>,
+}
+
 /// A call that waits for its next page.
 #[derive(Debug)]
 pub(crate) struct Browsing {
-    queue: QueueNumber,
+    /// The queue, topic or group that the call names.
+    owner: QueueNumber,
     browse: Browse,
+    source: Source,
     /// The page begins behind this.
     after: Option<Cursor>,
+    /// The messages of `source` so far.
     found: Vec<DeliveryRow>,
+    /// The sources that have yet to be read.
+    later: Vec<Source>,
+    /// The first messages of the sources that have been read, in order.
+    merged: Vec<DeliveryRow>,
+    /// The position after which one of those sources has more.
+    more_after: Option<Cursor>,
 }
 
 impl Browsing {
-    pub(crate) fn new(queue: QueueNumber, browse: Browse) -> Self {
-        // Sequences start at 1: this lies before all that is due at that time.
-        let from = browse.from.map(|due_at| Cursor::Due(DueKey { due_at, ..DueKey::default() }));
-        let after = browse.after.max(from);
-        Self { queue, browse, after, found: Vec::new() }
+    /// Merges the messages of a source that has been read. `more`: it has further ones.
+    fn merge(&mut self, more: bool, bytes: (u64, u64)) {
+        let end = self.found.last().map(Cursor::of).filter(|_| more);
+        self.more_after = self.more_after.into_iter().chain(end).min();
+        self.merged.append(&mut self.found);
+        self.merged.sort_unstable_by_key(Cursor::of);
+        let is_known = |row: &&DeliveryRow| self.more_after.is_none_or(|end| Cursor::of(row) <= end);
+        let keep = self.merged.iter().take_while(is_known).count().min(self.fitting(&self.merged, bytes));
+        if keep < self.merged.len() {
+            self.merged.truncate(keep);
+            self.more_after = self.merged.last().map(Cursor::of);
+        }
     }
 
     fn scan(&self, limit: usize) -> Scan {
-        let (queue, state) = (self.queue, self.browse.state);
+        let (queue, state) = (self.source.queue, self.browse.state);
         let ready = self.after.and_then(|after| match after {
             Cursor::Ready(key) => Some(key),
             Cursor::Due(_) => None,
@@ -54,7 +80,7 @@ impl Browsing {
     /// Whether a row belongs to the page that ends with `edge`; `None`: with the order.
     fn is_on_page(&self, row: &DeliveryRow, edge: Option<Cursor>) -> bool {
         let place = Cursor::of(row);
-        row.queue == self.queue
+        row.queue == self.source.queue
             && row.state == self.browse.state
             && self.after.is_none_or(|after| place > after)
             && edge.is_none_or(|edge| place <= edge)
@@ -68,20 +94,15 @@ impl Browsing {
             && !self.found.iter().any(|found| found.sequence == row.sequence)
     }
 
-    /// Leaves out what would be too much to read the contents of; one message stays. `true`: something was left out.
-    fn cut(&mut self, most: u64, chunk_bytes: u64) -> bool {
-        if !self.browse.contents {
-            return false;
-        }
+    /// Returns how many of these rows one response can hold, given the most bytes and the size of a chunk. It is
+    /// at least one.
+    fn fitting(&self, rows: &[DeliveryRow], (most, chunk_bytes): (u64, u64)) -> usize {
         let mut bytes = 0u64;
-        let fits = self.found.iter().take_while(|row| {
+        let fits = rows.iter().take(self.browse.limit).take_while(|row| {
             bytes = bytes.saturating_add(row.held_bytes(chunk_bytes));
-            bytes <= most
+            bytes <= most || !self.browse.contents
         });
-        let keep = fits.count().max(1);
-        let is_cut = keep < self.found.len();
-        self.found.truncate(keep);
-        is_cut
+        fits.count().max(1)
     }
 
     /// Whether nothing behind this place is wanted.
@@ -105,8 +126,74 @@ impl Cursor {
 }
 
 impl Core {
+    /// Starts a call. Returns its outcome if there is nothing to read.
+    pub(crate) fn begin_browse(
+        &mut self,
+        owner: QueueNumber,
+        browse: &Browse,
+        stamp: &Stamp,
+    ) -> Option<Outcome> {
+        let browsing = Browsing {
+            owner,
+            browse: browse.clone(),
+            source: Source { queue: owner, cursor: None },
+            after: None,
+            found: Vec::new(),
+            later: self.sources(owner, browse.state),
+            merged: Vec::new(),
+            more_after: None,
+        };
+        self.read_next_source(browse.waiter, browsing, stamp)
+    }
+
+    fn sources(&self, owner: QueueNumber, state: DeliveryState) -> Vec<Source> {
+        let whole = |queue| Source { queue, cursor: None };
+        if self.queues.get(&owner).is_none_or(|queue| queue.group().is_none()) {
+            return vec![whole(owner)];
+        }
+        let has_any = |part: &QueueNumber| self.queues.get(part).is_some_and(|own| own.count(state) > 0);
+        let mut sources = Vec::new();
+        for lane in self.lanes(owner, None) {
+            sources.extend(lane.cursor.filter(has_any).map(whole));
+            if state == DeliveryState::Ready && self.fresh_in(&lane) > 0 {
+                sources.push(Source { queue: lane.log, cursor: lane.cursor });
+            } else if state == DeliveryState::Delayed && has_any(&lane.log) {
+                sources.push(whole(lane.log));
+            }
+        }
+        sources
+    }
+
+    /// Asks for the first page of the next source, or returns the outcome if there is none.
+    fn read_next_source(
+        &mut self,
+        waiter: WaiterId,
+        mut browsing: Browsing,
+        stamp: &Stamp,
+    ) -> Option<Outcome> {
+        let Some(source) = browsing.later.pop() else {
+            let Browsing { merged: deliveries, more_after: next, browse, .. } = browsing;
+            return Some(Outcome::Browsed(Browsed {
+                at: stamp.now,
+                deliveries,
+                next,
+                contents: browse.contents,
+            }));
+        };
+        // Sequences start at 1: this lies before all that is due at that time.
+        let from = browsing.browse.from.map(|due_at| Cursor::Due(DueKey { due_at, ..DueKey::default() }));
+        let passed = source.cursor.and_then(|cursor| self.queues.get(&cursor)).map(|cursor| {
+            let due_at = Timestamp::from_millis(cursor.counters.position.0.cast_signed());
+            Cursor::Ready(ReadyKey::from(DueKey { due_at, sequence: Sequence::LAST }))
+        });
+        (browsing.source, browsing.after) = (source, browsing.browse.after.max(from).max(passed));
+        let limit = browsing.browse.limit;
+        self.read_on(waiter, browsing, limit);
+        None
+    }
+
     /// Asks for the next page of a call.
-    pub(crate) fn read_on(&mut self, waiter: WaiterId, browsing: Browsing, limit: usize) {
+    fn read_on(&mut self, waiter: WaiterId, browsing: Browsing, limit: usize) {
         let scan = browsing.scan(limit);
         self.batch.scans.push(WantedScan { ticket: ScanTicket::Browse(waiter), scan });
         self.browses.insert(waiter, browsing);
@@ -114,36 +201,44 @@ impl Core {
 
     /// A page of a call came: answers it, or asks for the next.
     pub(super) fn absorb_browsed(&mut self, waiter: WaiterId, page: Page, stamp: &Stamp) {
-        let Some(mut browsing) = self.browses.remove(&waiter) else { return };
+        let Some(browsing) = self.browses.remove(&waiter) else { return };
+        let outcome = if self.queues.get(&browsing.owner).is_none_or(|queue| queue.row.deleted) {
+            Some(Outcome::Rejected(Rejection::QueueNotFound { name: browsing.browse.queue }))
+        } else {
+            self.continue_browse(waiter, browsing, page, stamp)
+        };
+        self.batch.effects.extend(outcome.map(|outcome| Effect::Answered { waiter, outcome }));
+    }
+
+    fn continue_browse(
+        &mut self,
+        waiter: WaiterId,
+        mut browsing: Browsing,
+        page: Page,
+        stamp: &Stamp,
+    ) -> Option<Outcome> {
         let last = page.deliveries.last().map(Cursor::of).filter(|_| !page.end);
         let rows = self.lay_over(page, &browsing, last);
-        let queue = self.queues.get(&browsing.queue).filter(|queue| !queue.row.deleted);
-        let Some(queue) = queue else {
-            let name = browsing.browse.queue;
-            let outcome = Outcome::Rejected(Rejection::QueueNotFound { name });
-            self.batch.effects.push(Effect::Answered { waiter, outcome });
-            return;
+        let queue = self.queues.get(&browsing.source.queue);
+        let cursor = browsing.source.cursor.and_then(|cursor| self.queues.get(&cursor));
+        let is_wanted = |row: &DeliveryRow| {
+            queue.is_some_and(|queue| browsing.is_wanted(row, queue, stamp.now))
+                && !cursor.is_some_and(|cursor| cursor.has_passed(row.log_number()))
         };
-        let mut wanted: Vec<_> =
-            rows.into_values().filter(|row| browsing.is_wanted(row, queue, stamp.now)).collect();
-        let room = browsing.browse.limit - browsing.found.len();
-        let behind = last.filter(|&last| !browsing.ends_before(last));
-        let is_full = wanted.len() >= room;
-        let more = wanted.len() > room || behind.is_some();
-        wanted.truncate(room);
+        let mut wanted: Vec<_> = rows.into_values().filter(is_wanted).collect();
         browsing.found.append(&mut wanted);
-        let chunk_bytes = u64::try_from(self.settings.chunk_bytes).unwrap_or(u64::MAX);
-        let is_cut = browsing.cut(self.settings.browse_bytes, chunk_bytes);
-        if !is_full && !is_cut && behind.is_some() {
+        let bytes =
+            (self.settings.browse_bytes, u64::try_from(self.settings.chunk_bytes).unwrap_or(u64::MAX));
+        let behind = last.filter(|&last| !browsing.ends_before(last));
+        let is_full = browsing.found.len() >= browsing.browse.limit
+            || browsing.found.len() > browsing.fitting(&browsing.found, bytes);
+        if !is_full && behind.is_some() {
             browsing.after = behind;
-            let limit = self.page_rows(false);
-            self.read_on(waiter, browsing, limit);
-            return;
+            self.read_on(waiter, browsing, self.page_rows(false));
+            return None;
         }
-        let next = browsing.found.last().map(Cursor::of).filter(|_| more || is_cut);
-        let contents = browsing.browse.contents;
-        let page = Browsed { at: stamp.now, deliveries: browsing.found, next, contents };
-        self.batch.effects.push(Effect::Answered { waiter, outcome: Outcome::Browsed(page) });
+        browsing.merge(behind.is_some(), bytes);
+        self.read_next_source(waiter, browsing, stamp)
     }
 
     /// The rows of a page as they are now, in order.

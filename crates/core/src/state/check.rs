@@ -194,8 +194,7 @@ impl Core {
     fn is_fresh(&self, group: &QueueState, row: &DeliveryRow) -> bool {
         let cursor = group.group().and_then(|group| group.cursors.get(&row.queue));
         let Some(state) = cursor.and_then(|cursor| self.queues.get(cursor)) else { return true };
-        let number = row.log_number();
-        number > state.counters.position && !state.cursor().is_some_and(|cursor| cursor.in_run(number))
+        !state.has_passed(row.log_number())
     }
 
     fn overlaid(&self, stored: &BTreeMap<Sequence, DeliveryRow>) -> BTreeMap<Sequence, DeliveryRow> {

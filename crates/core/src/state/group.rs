@@ -78,6 +78,13 @@ impl Core {
         }
     }
 
+    /// Iterates over the queues and then the groups, each ordered by name.
+    pub(crate) fn readers(&self) -> impl Iterator<Item = &QueueState> {
+        let topics = self.topics.values().filter_map(|topic| self.queues.get(topic)?.log());
+        let groups = topics.flat_map(|topic| topic.family.groups.values());
+        self.names.values().chain(groups).filter_map(|number| self.queues.get(number))
+    }
+
     /// A queue, or another part, is found by its name from now on.
     pub(super) fn enter_name(&mut self, row: &QueueRow) {
         match (row.role, Named::of(&row.name)) {
@@ -260,7 +267,7 @@ impl Core {
     }
 
     /// Those of one log.
-    fn fresh_in(&self, lane: &Lane) -> u64 {
+    pub(super) fn fresh_in(&self, lane: &Lane) -> u64 {
         let Some((log, last)) = self.log_of(lane.log) else { return 0 };
         let all = self.queues.get(&lane.log).map_or(0, |log| log.counters.ready);
         let Some(cursor) = lane.cursor.and_then(|cursor| self.queues.get(&cursor)) else { return all };

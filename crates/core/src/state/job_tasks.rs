@@ -17,6 +17,8 @@ pub(crate) enum Task {
     Due(QueueNumber),
     /// Jobs whose retention has ended.
     Expire,
+    /// Changes to histories that wait for a read.
+    History,
     /// A page of the SQL intake. The engine runs it; it is here only for its pin.
     Intake,
     /// Leases of messages whose stored content is damaged.

@@ -36,6 +36,8 @@ pub(crate) struct Jobs {
     pub(crate) undoing: Vec<LeaseRef>,
     /// The work of [`Task::Quarantine`].
     pub(crate) damaged: Vec<LeaseRef>,
+    /// The number of leases that [`Task::Quarantine`] has ended.
+    pub(crate) quarantined: u64,
     /// The work of [`Task::Sweep`].
     pub(crate) deleted_queues: BTreeSet<QueueNumber>,
     /// When the expiry sweep last reached the present.
@@ -129,10 +131,10 @@ impl Core {
         self.jobs.tasks.read_finished(read);
     }
 
-    /// Returns whether a job command or the return of a lease is unfinished, other than a waiting fetch.
+    /// Returns whether a job command other than a waiting fetch, the return of a lease or a history is unfinished.
     #[must_use]
     pub fn has_job_requests(&self) -> bool {
-        self.jobs.tasks.any(|task| matches!(task, Task::Call(_) | Task::Undo))
+        self.jobs.tasks.any(|task| matches!(task, Task::Call(_) | Task::History | Task::Undo))
     }
 
     pub(crate) fn cancel_fetch(&mut self, id: WaiterId) {

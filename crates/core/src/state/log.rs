@@ -115,6 +115,10 @@ impl Log {
         self.tail.range((Excluded(number), Unbounded)).map(|(number, sequence)| (*number, *sequence))
     }
 
+    pub(crate) fn segment_count(&self) -> usize {
+        self.segments.len()
+    }
+
     pub(crate) fn tail_len(&self) -> usize {
         self.tail.len()
     }

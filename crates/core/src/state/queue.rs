@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::change::{LowWater, StoredOrder};
 use crate::command::WaiterId;
-use crate::id::{QueueNumber, Sequence};
+use crate::id::{LogNumber, QueueNumber, Sequence};
 use crate::planted;
 use crate::row::{CountersRow, DeliveryRow, DeliveryState, DueKey, QueueRow, ReadyKey, Role};
 use crate::state::Totals;
@@ -118,6 +118,11 @@ impl QueueState {
         if let Part::Cursor(cursor) = &mut self.part { Some(cursor) } else { None }
     }
 
+    /// Returns whether a cursor has delivered or skipped the message at this offset.
+    pub(crate) fn has_passed(&self, number: LogNumber) -> bool {
+        number <= self.counters.position || self.cursor().is_some_and(|cursor| cursor.in_run(number))
+    }
+
     /// One more message was sent to it.
     pub(crate) fn note_sent(&mut self, now: Timestamp) {
         self.counters.total_sent += 1;
@@ -139,6 +144,18 @@ impl QueueState {
     /// Whether a row is there for those who look: not gone, and not over unless somebody holds it.
     pub(crate) fn shows(&self, row: &DeliveryRow, now: Timestamp) -> bool {
         !self.is_gone(row) && (row.state == DeliveryState::Leased || row.expires_at > now)
+    }
+
+    /// Returns the number of its deliveries in a state.
+    pub(crate) fn count(&self, state: DeliveryState) -> u64 {
+        match state {
+            DeliveryState::Cancelled => self.counters.cancelled,
+            DeliveryState::Completed => self.counters.completed,
+            DeliveryState::Dead => self.counters.dead,
+            DeliveryState::Delayed => self.counters.delayed,
+            DeliveryState::Leased => self.counters.leased,
+            DeliveryState::Ready => self.counters.ready,
+        }
     }
 
     /// The counter of a state.

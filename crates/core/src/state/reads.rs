@@ -395,18 +395,19 @@ impl Core {
         if page.end || page.deliveries.last().is_some_and(|last| last.expires_at > now) {
             self.jobs.swept_at = now;
         }
-        for row in page.deliveries {
-            if row.expires_at > now {
-                return;
-            }
+        let mut in_logs = Vec::new();
+        for row in page.deliveries.into_iter().take_while(|row| row.expires_at <= now) {
             let (sequence, queue) = (row.sequence, row.queue);
             self.rows.admit(sequence, Some(row));
+            let current = self.rows.live(sequence).filter(|row| row.expires_at <= now);
+            in_logs.extend(current.and_then(|row| self.place_in_log(row)));
             self.expire_row(sequence, now);
             self.rows.cache(sequence);
             if self.batch.stirred.last() != Some(&queue) {
                 self.batch.stirred.push(queue);
             }
         }
+        self.note_expired_in_logs(in_logs);
     }
 
     /// Removes a message whose time is over, unless it is held.
@@ -423,6 +424,9 @@ impl Core {
             return self.jobs.tasks.add(Task::Expire);
         }
         let gone = self.queues.get(&number).is_none_or(|queue| queue.is_gone(row));
+        if !gone {
+            self.note_expired(&row.clone());
+        }
         self.erase_row(sequence, !gone);
         if !gone && let Some(queue) = self.queues.get_mut(&number) {
             queue.counters.total_expired += 1;
@@ -495,6 +499,7 @@ impl Core {
                 let Some(queue) = self.queues.get_mut(&number) else { return };
                 if queue.row.deleted {
                     self.queues.remove(&number);
+                    self.forget_evidence(number);
                     self.batch.queues_removed.push(number);
                 } else {
                     queue.row.sweep_owed = false;

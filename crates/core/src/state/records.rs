@@ -19,6 +19,7 @@ impl Core {
                 Record::AlertSettings(settings) => self.alerts.settings = settings,
                 Record::App(row) => self.app.row = row,
                 Record::Batch(row) => self.app.admit_batch(*row),
+                Record::Evidence(row) => _ = self.evidence.insert(row.queue, row),
                 Record::FanOut(_) if planted!(FanOutForgotten) => {}
                 Record::FanOut(row) => self.fan_outs.put(row),
                 Record::DeletedQueue(queue) => {
@@ -52,6 +53,7 @@ impl Core {
                     self.app.batches.get(&(*queue, *number)).cloned().map(Box::new).map(Record::Batch)
                 }
                 RecordKey::Version(number) => self.app.versions.get(number).cloned().map(Record::Version),
+                RecordKey::Evidence(queue) => self.evidence.get(queue).cloned().map(Record::Evidence),
                 RecordKey::FanOut(entered) => self.fan_outs.get(*entered).cloned().map(Record::FanOut),
                 RecordKey::DeletedQueue(queue) => {
                     self.jobs.deleted_queues.get(queue).copied().map(Record::DeletedQueue)

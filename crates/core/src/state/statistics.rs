@@ -13,7 +13,8 @@ use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
 pub(crate) struct Statistics {
-    enabled: bool,
+    /// Whether samples and evidence are recorded.
+    pub(crate) enabled: bool,
     /// The stored retention of samples.
     pub(crate) retention: Option<Span>,
     /// When the queues in `changed` are sampled.
@@ -48,7 +49,8 @@ impl Statistics {
 }
 
 impl Core {
-    /// Samples the queues and groups that change, once a minute. Call it after [`Core::load_records`].
+    /// Samples the queues and groups that change, once a minute, and records [evidence](crate::evidence). Call it
+    /// after [`Core::load_records`].
     pub fn keep_statistics(&mut self) {
         self.jobs.statistics.enabled = self.keeps_records;
         let sampled = self.queues.values().filter(|queue| self.is_sampled(queue.number()));

@@ -1,8 +1,9 @@
 //! Queue statistics for monitoring: counts, ages and waiters. Unlike a command, a survey waits for no rows
 //! and writes nothing.
 //!
-//! Topics and groups are left out. Counting a group's backlog takes time proportional to its topic's bitmaps,
-//! and a metrics scrape must not stall the environment.
+//! Groups, job queues and schedules are in `details`.
+
+mod details;
 
 use std::ops::Bound;
 
@@ -10,6 +11,7 @@ use crate::id::QueueNumber;
 use crate::row::CountersRow;
 use crate::state::{Core, QueueState};
 use crate::time::Timestamp;
+pub use details::{Details, JobQueueReading, ScheduleReading};
 
 /// Heads of ready orders that one look has read from the store. What is not known yet is known at a later look.
 const HEADS_READ_MAX: usize = 16;

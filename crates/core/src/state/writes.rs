@@ -107,6 +107,9 @@ impl Core {
         self.sweeps.note_message_left(self.wide_mark_pace());
         self.note_lease_end(Some(&old), sequence);
         self.note_app_change(Some(&old), sequence);
+        if self.may_have_history(&old) {
+            self.forget_history(sequence);
+        }
         let Some(resident) = self.rows.map.get(&sequence) else { return };
         // Data that came and went within the batch, other than by an upload, is never written.
         let chunks_stored = resident.stored || self.uploads.knows(sequence);

@@ -391,11 +391,11 @@ fn a_restored_copy_voids_the_leases_of_groups() {
 }
 
 #[test]
-fn a_group_has_a_limit_of_deliveries_and_no_dead_letters() {
+fn a_group_drops_at_its_limit_of_deliveries_and_a_topic_has_no_dead_letters() {
     check(
         "create topics/t
         create topics/t/groups/g deliveries_max=2 timeout=5
-        create topics/t/groups/h at_limit=dead
+        create topics/u at_limit=dead
         -> refused: out_of_range at_limit
         send a queue=topics/t
         -> sent

@@ -7,13 +7,17 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use millpond_core::QueueReading;
 use millpond_core::id::CommitSequence;
+use millpond_core::{Details, QueueReading};
 use tokio::sync::oneshot;
 
+use crate::Engine;
 use crate::driver::slot::{Phase, Slot, State};
 use crate::driver::{Shared, lock};
-use crate::environment::Environment;
+use crate::environment::{Action, Environment};
+
+/// The most steps of [`Details`] that are read when an environment closes.
+const CLOSING_STEPS_MAX: usize = 16;
 
 /// Statistics for a page of an environment's queues, ordered by name.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,17 +40,14 @@ pub struct SurveyPage {
     pub read_heads: bool,
 }
 
-/// Somebody who wants to look.
-pub(crate) struct Asked {
-    pub(crate) page: SurveyPage,
-    pub(crate) sender: oneshot::Sender<Survey>,
-}
+/// Reads an environment, given whether its space is low, and returns the function that responds.
+pub(crate) type Asked = Box<dyn FnOnce(&mut Environment, bool, &mut Vec<Action>) -> Respond + Send>;
+type Respond = Box<dyn FnOnce() + Send>;
 
-/// What was seen; to be told when the commit is durable.
+/// A response that waits until the commit is durable.
 pub(crate) struct Seen {
     commit: CommitSequence,
-    survey: Survey,
-    sender: oneshot::Sender<Survey>,
+    respond: Respond,
 }
 
 impl Slot {
@@ -58,15 +59,13 @@ impl Slot {
             return;
         }
         let mut actions = Vec::new();
-        for Asked { page, sender } in asked {
-            let after = page.after.as_deref();
-            let (commit, queues) = open.environment.survey(after, page.most, page.read_heads, &mut actions);
-            open.seen.push(Seen { commit, survey: Survey { queues, space_low: state.space_low }, sender });
+        for read in asked {
+            let respond = read(&mut open.environment, state.space_low, &mut actions);
+            open.seen.push(Seen { commit: open.environment.last_commit(), respond });
         }
         let durable = open.environment.durable();
         for seen in open.seen.extract_if(.., |seen| seen.commit <= durable) {
-            // Who asked may have given up.
-            let _ = seen.sender.send(seen.survey);
+            (seen.respond)();
         }
         self.carry_out(shared, state, &mut actions);
     }
@@ -78,11 +77,15 @@ pub(crate) struct ClosedSurveys {
     held: Mutex<Held>,
 }
 
+type Remembered = (Arc<[QueueReading]>, Arc<Details>);
+
 #[derive(Debug, Default)]
 struct Held {
-    environments: HashMap<Box<str>, Arc<[QueueReading]>>,
+    environments: HashMap<Box<str>, Remembered>,
     /// Environments and queues in them.
     entries: usize,
+    /// Readings in all [`Details`]. They have a limit of their own, so that they never displace queues.
+    details: usize,
 }
 
 /// Entries that an environment takes.
@@ -100,20 +103,32 @@ impl ClosedSurveys {
         // A full page may not be all.
         if entries <= room {
             held.entries += entries;
-            held.environments.insert(name.into(), queues.into());
+            let (mut details, of_each_kind) = (Details::default(), most.saturating_sub(held.details) / 3);
+            for _ in 0..CLOSING_STEPS_MAX {
+                if environment.core().survey_details(&mut details, of_each_kind) {
+                    break;
+                }
+            }
+            held.details += details.count();
+            held.environments.insert(name.into(), (queues.into(), Arc::new(details)));
         }
     }
 
     /// The environment is open again.
     pub(crate) fn forget(&self, name: &str) {
         let mut held = lock(&self.held);
-        if let Some(queues) = held.environments.remove(name) {
+        if let Some((queues, details)) = held.environments.remove(name) {
+            held.details -= details.count();
             held.entries -= entries(&queues);
         }
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Arc<[QueueReading]>> {
-        lock(&self.held).environments.get(name).cloned()
+        lock(&self.held).environments.get(name).map(|(queues, _)| Arc::clone(queues))
+    }
+
+    fn details(&self, name: &str) -> Option<Arc<Details>> {
+        lock(&self.held).environments.get(name).map(|(_, details)| Arc::clone(details))
     }
 
     pub(crate) fn names(&self) -> Vec<Box<str>> {
@@ -121,14 +136,56 @@ impl ClosedSurveys {
     }
 }
 
+impl Engine {
+    /// Returns durable readings of an environment's groups, job queues and schedules, at most `most` of each. They
+    /// are read in steps of bounded cost, so they are not a snapshot. For a closed environment, returns those cached
+    /// when it closed, or `None` under the conditions of [`Engine::closed_survey`].
+    pub async fn survey_details(&self, environment: &str, most: usize) -> Option<Details> {
+        let mut details = Details::default();
+        loop {
+            let step = self.shared.inspect(environment, move |open, _, _| {
+                let is_complete = open.core().survey_details(&mut details, most);
+                (details, is_complete)
+            });
+            match step.await {
+                Some((complete, true)) => return Some(complete),
+                Some((partial, false)) => details = partial,
+                None => break,
+            }
+        }
+        let mut details = Details::clone(&*self.shared.closed.details(environment)?);
+        details.groups.truncate(most);
+        details.job_queues.truncate(most);
+        details.schedules.truncate(most);
+        Some(details)
+    }
+}
+
 impl Shared {
     pub(crate) async fn survey(&self, environment: &str, page: SurveyPage) -> Option<Survey> {
+        self.inspect(environment, move |open, space_low, actions| {
+            let (_, queues) = open.survey(page.after.as_deref(), page.most, page.read_heads, actions);
+            Survey { queues, space_low }
+        })
+        .await
+    }
+
+    /// Runs `read` in an open environment's next turn, and returns its result once that state is durable.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        environment: &str,
+        read: impl FnOnce(&mut Environment, bool, &mut Vec<Action>) -> T + Send + 'static,
+    ) -> Option<T> {
         let slot = lock(&self.slots).get(environment).cloned()?;
         if !slot.is_open() {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        slot.look(Asked { page, sender });
+        slot.look(Box::new(move |open, space_low, actions| {
+            let result = read(open, space_low, actions);
+            // The caller may have timed out.
+            Box::new(move || _ = sender.send(result))
+        }));
         receiver.await.ok()
     }
 

@@ -55,10 +55,10 @@ fn carried(reply: &Reply) -> Vec<Sequence> {
         }
     };
     match outcome {
-        Outcome::Browsed(page) if page.contents => page.deliveries.iter().map(|row| row.sequence).collect(),
+        Outcome::Browsed(page) if page.contents => page.deliveries.iter().map(|row| row.message).collect(),
         Outcome::Data(view) => vec![view.message.sequence],
         Outcome::Leased(grants) => grants.iter().map(|grant| grant.message.sequence).collect(),
-        Outcome::Message(row) => vec![row.sequence],
+        Outcome::Message(row) => vec![row.message],
         _ => Vec::new(),
     }
 }

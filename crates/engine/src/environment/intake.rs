@@ -98,7 +98,7 @@ impl Intake {
         let depends = match &mail.request {
             Request::Queue(Command::Once(once)) => matches!(*once.command, Command::PurgeQueue { .. }),
             Request::Queue(command) => matches!(command, Command::PurgeQueue { .. }),
-            Request::Event(_) => false,
+            Request::Event(_) | Request::Reporting(..) => false,
             Request::Job(command) => super::jobs::follows_intake(command),
         };
         if depends { self.look_for(mail, now) } else { Some(mail) }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millpond_core::evidence::NackErrors;
 use millpond_core::{Command, Core, EventCommand, JobCommand, RowKey};
 
 use super::command_bytes;
@@ -9,6 +10,8 @@ use super::command_bytes;
 #[derive(Debug)]
 pub(crate) enum Request {
     Queue(Command),
+    /// A queue command, and the errors of its nacks.
+    Reporting(Box<Command>, NackErrors),
     Event(EventCommand),
     Job(Arc<JobCommand>),
 }
@@ -18,6 +21,7 @@ impl Request {
     pub(crate) fn command(&self) -> Option<&Command> {
         match self {
             Self::Queue(command) => Some(command),
+            Self::Reporting(command, _) => Some(command),
             Self::Event(_) | Self::Job(_) => None,
         }
     }
@@ -26,6 +30,9 @@ impl Request {
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Queue(command) => command_bytes(command),
+            Self::Reporting(command, errors) => {
+                command_bytes(command) + errors.iter().map(|(_, error)| error.len()).sum::<usize>()
+            }
             Self::Event(EventCommand::Publish(publish)) => {
                 publish.events.iter().map(|event| event.content.held_bytes()).sum()
             }
@@ -37,6 +44,7 @@ impl Request {
     pub(super) fn needed(&self, core: &Core) -> Vec<RowKey> {
         match self {
             Self::Queue(command) => core.needed(command),
+            Self::Reporting(command, _) => core.needed(command),
             Self::Event(command) => core.needed_for_event(command),
             Self::Job(_) => Vec::new(),
         }
@@ -45,6 +53,7 @@ impl Request {
     pub(super) fn missing(&self, core: &Core) -> Vec<RowKey> {
         match self {
             Self::Queue(command) => core.missing(command),
+            Self::Reporting(command, _) => core.missing(command),
             Self::Event(command) => core.missing_for_event(command),
             Self::Job(_) => Vec::new(),
         }

@@ -138,8 +138,9 @@ impl Environment {
         actions: &mut Vec<Action>,
     ) {
         let mut mail = mail;
-        let command = match &mut mail.request {
-            Request::Queue(command) => command,
+        let (command, errors) = match &mut mail.request {
+            Request::Queue(command) => (command, Vec::new()),
+            Request::Reporting(command, errors) => (&mut **command, errors.clone()),
             Request::Job(command) => {
                 let command = Arc::clone(command);
                 return self.apply_job(mail, command, stamp);
@@ -159,7 +160,7 @@ impl Environment {
                 _ => {}
             }
         }
-        match self.core.apply(command, stamp) {
+        match self.core.apply_reporting(command, errors, stamp) {
             Ok(Outcome::Waiting) => {
                 if let Some(ticket) = mail.ticket {
                     self.waiters.insert(WaiterId(ticket), mail);

@@ -41,7 +41,7 @@ pub(crate) struct Caller {
     pub(crate) parent: Parent,
     /// The environment that short paths address, if the parent is exactly one.
     pub(crate) environment: Option<Arc<Environment>>,
-    scopes: Vec<Scope>,
+    pub(crate) scopes: Vec<Scope>,
     pub(super) expires_at_ms: Option<i64>,
     pub(super) is_revoked: bool,
     pub(super) rate_limit: Option<RateLimit>,

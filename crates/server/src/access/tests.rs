@@ -148,8 +148,8 @@ async fn a_foreign_key_cannot_tell_whether_an_environment_exists() {
         } else if operation.mount == Mount::Vercel || path.contains("/cache") {
             assert_eq!(status, 403, "{context}");
         }
-        // Each server lists its own key.
-        if !path.ends_with("/keys") {
+        // Each server names its own key.
+        if !path.ends_with("/keys") && !path.ends_with("/credential") {
             assert_eq!(without.call(operation, &path, Some(&keys[1])).await, (status, body), "{context}");
         }
     }

@@ -30,11 +30,11 @@ impl Object {
         self.raw(name, &value.into().to_string())
     }
 
-    pub(super) fn some(self, name: &str, value: Option<impl Into<Value>>) -> Self {
+    pub(crate) fn some(self, name: &str, value: Option<impl Into<Value>>) -> Self {
         if let Some(value) = value { self.put(name, value) } else { self }
     }
 
-    pub(super) fn some_raw(self, name: &str, json: Option<&str>) -> Self {
+    pub(crate) fn some_raw(self, name: &str, json: Option<&str>) -> Self {
         if let Some(json) = json { self.raw(name, json) } else { self }
     }
 
@@ -53,7 +53,7 @@ impl Object {
     }
 }
 
-pub(super) fn at(time: Timestamp) -> String {
+pub(crate) fn at(time: Timestamp) -> String {
     time::render(time.as_millis())
 }
 
@@ -96,6 +96,10 @@ fn other_settings(object: Object, settings: &JobSettings) -> Object {
 }
 
 pub(crate) fn job(queue: &str, job: &JobView, metadata: bool) -> String {
+    job_object(queue, job, metadata).end()
+}
+
+pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
     let (row, delivery, state) = (&job.row, &job.delivery, job.state());
     let object = Object::default()
         .put("id", row.id.to_string())
@@ -108,7 +112,7 @@ pub(crate) fn job(queue: &str, job: &JobView, metadata: bool) -> String {
         .some("lease_generation", (state == JobState::Active).then(|| delivery.lease_generation.to_string()));
     let object = lease_settings(object, &row.settings);
     if !metadata {
-        return object.end();
+        return object;
     }
     let source = row.source.as_ref().map(|source| {
         let object = Object::default().put("queue", &*source.queue).put("id", source.id.to_string());
@@ -139,7 +143,6 @@ pub(crate) fn job(queue: &str, job: &JobView, metadata: bool) -> String {
         .some_raw("output", job.output.as_deref())
         .some_raw("source", source.as_deref())
         .some("root_id", row.root.map(|id| id.to_string()))
-        .end()
 }
 
 pub(crate) fn sent(job: &SentJob) -> String {

@@ -11,6 +11,7 @@ use millpond_api::name::{Kind, ResourceName};
 use millpond_api::send::SendOptions;
 use millpond_api::{AttributeValue, DataKind, Event, time, vercel};
 use millpond_core::command::NewMessage;
+use millpond_core::evidence::Attempt;
 use millpond_core::id::MessageId;
 use millpond_core::outcome::Grant;
 use millpond_core::row::{self, Data, DeadLetter, DeadReason, DeliveryRow, DeliveryState, MessageContent};
@@ -93,6 +94,7 @@ pub(crate) fn render_grants(
 pub(crate) fn message_of(
     row: &DeliveryRow,
     content: &MessageContent,
+    attempts: &[Attempt],
     path: &ResourcePath<'_>,
 ) -> Result<Message, ApiError> {
     let id = row.message_id();
@@ -104,12 +106,15 @@ pub(crate) fn message_of(
         MessageDeath { time: dead.at.as_millis(), reason: reason_of(dead.reason), queue }
     });
     let state = state_from_core(row.state);
-    let home = path.name_of(&path.queue()?)?;
+    let named = path.name_of(&path.queue()?)?;
+    let (home, group) =
+        if path.kind == Kind::Group { (path.name_of(&path.topic()?)?, Some(named)) } else { (named, None) };
     let due_in = |wanted: MessageState| (state == wanted).then(|| row.due_at.as_millis());
     Ok(Message {
         message_id: id.to_string(),
         data_url: data_url(&home, id, content),
         home,
+        group,
         state,
         // As it was sent: the resource has fields of its own for what became of it.
         event: event_of(id, None, content)?,
@@ -124,19 +129,8 @@ pub(crate) fn message_of(
         dead_letter: death,
         finish_time: due_in(MessageState::Completed).or(due_in(MessageState::Cancelled)),
         size_bytes: row.size_bytes,
+        attempts: attempts.iter().map(super::evidence::attempt).collect(),
     })
-}
-
-/// A page of messages of that queue.
-pub(crate) fn messages_of(
-    rows: &[DeliveryRow],
-    contents: &[Arc<MessageContent>],
-    path: &ResourcePath<'_>,
-) -> Result<Vec<Message>, ApiError> {
-    if rows.len() != contents.len() {
-        return Err(ApiError::internal(format!("{} messages, {} contents", rows.len(), contents.len())));
-    }
-    rows.iter().zip(contents).map(|(row, content)| message_of(row, content, path)).collect()
 }
 
 /// The event as it is shown: with its data, unless that is elsewhere.
@@ -174,7 +168,7 @@ fn mark_dead_letter(event: &mut Event, dead_letter: &DeadLetter) {
     }
 }
 
-fn reason_of(reason: DeadReason) -> &'static str {
+pub(super) fn reason_of(reason: DeadReason) -> &'static str {
     match reason {
         DeadReason::AttemptsSpent => "attempts_spent",
         DeadReason::LeasesLost => "leases_lost",

@@ -64,10 +64,11 @@ pub(crate) fn merge(
 }
 
 /// The policies of what is made without any.
-fn default_of(kind: Kind) -> QueueSpec {
+pub(crate) fn default_of(kind: Kind) -> QueueSpec {
     match kind {
         Kind::Queue => QueueSpec::default(),
-        Kind::Group | Kind::Partition | Kind::Topic => QueueSpec::topic(),
+        Kind::Group => QueueSpec::group(),
+        Kind::Partition | Kind::Topic => QueueSpec::topic(),
     }
 }
 
@@ -158,7 +159,6 @@ pub(crate) fn from_view(view: &QueueView, name: ResourceName) -> Queue {
     let kind = name.kind();
     let spec = spec::from_core(&row.spec, kind, name.environment());
     let counts = &view.counters;
-    let of_queue = |count: u64| (kind == Kind::Queue).then_some(count);
     let is_read = matches!(kind, Kind::Group | Kind::Queue);
     let status = QueueStatus {
         observed_generation: row.generation,
@@ -166,8 +166,8 @@ pub(crate) fn from_view(view: &QueueView, name: ResourceName) -> Queue {
         ready_count: counts.ready,
         leased_count: is_read.then_some(counts.leased),
         delayed_count: counts.delayed,
-        dead_letter_count: of_queue(counts.dead),
-        finished_count: of_queue(counts.completed + counts.cancelled),
+        dead_letter_count: is_read.then_some(counts.dead),
+        finished_count: (kind == Kind::Queue).then_some(counts.completed + counts.cancelled),
         paused: is_read.then_some(row.paused_at.is_some()),
         why: is_read.then(|| why::why_of(view)),
     };

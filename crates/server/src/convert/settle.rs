@@ -9,6 +9,7 @@ use millpond_api::settle::{LeaseId, SendTo, SettleRequest, SettleSend};
 use millpond_core::command::{
     CreateQueue, Holder, LeaseRef, Require, Send, Settle, SettleAction, Settlement, Start,
 };
+use millpond_core::evidence::NackErrors;
 use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
 use millpond_core::outcome::Stale;
 
@@ -22,6 +23,11 @@ use crate::making::make;
 pub(crate) fn settlements(queue: &str, leases: &[LeaseId], action: SettleAction) -> Vec<Settlement> {
     let known = leases.iter().filter_map(lease_ref);
     known.map(|lease| settlement(queue, lease, action)).collect()
+}
+
+/// Returns the errors of the leases that could be held.
+pub(crate) fn nack_errors<'a>(errors: impl Iterator<Item = (&'a LeaseId, &'a String)>) -> NackErrors {
+    errors.filter_map(|(id, error)| Some((lease_ref(id)?.delivery, error.as_str().into()))).collect()
 }
 
 fn settlement(queue: &str, lease: LeaseRef, action: SettleAction) -> Settlement {

@@ -215,21 +215,14 @@ fn backoff_to_core(backoff: &wire::Backoff) -> Backoff {
 /// The spec as it is answered: everything that applies to this kind.
 pub(crate) fn from_core(spec: &QueueSpec, kind: Kind, home: &EnvironmentName) -> wire::QueueSpec {
     match kind {
-        Kind::Group => of_leases(spec),
+        Kind::Group => of_leases(spec, home),
         Kind::Partition | Kind::Topic => of_sends(spec),
-        Kind::Queue => {
-            let (at_limit, dead_letter_queue) = at_limit_from_core(&spec.at_limit);
-            let dead_letter_queue =
-                dead_letter_queue.map(|queue| QueueReference::Id(queue.into()).resolve(home));
-            wire::QueueSpec {
-                dead_letter_queue: dead_letter_queue.map(QueueReference::Name),
-                retention: spec.retention,
-                at_limit: Some(at_limit),
-                delay: Some(spec.delay),
-                finished_retention: Some(spec.finished_retention),
-                ..of_leases(spec)
-            }
-        }
+        Kind::Queue => wire::QueueSpec {
+            retention: spec.retention,
+            delay: Some(spec.delay),
+            finished_retention: Some(spec.finished_retention),
+            ..of_leases(spec, home)
+        },
     }
 }
 
@@ -239,8 +232,12 @@ fn of_sends(spec: &QueueSpec) -> wire::QueueSpec {
 }
 
 /// What concerns leases and their ends.
-fn of_leases(spec: &QueueSpec) -> wire::QueueSpec {
+fn of_leases(spec: &QueueSpec, home: &EnvironmentName) -> wire::QueueSpec {
+    let (at_limit, dead_letter_queue) = at_limit_from_core(&spec.at_limit);
+    let dead_letter_queue = dead_letter_queue.map(|queue| QueueReference::Id(queue.into()).resolve(home));
     wire::QueueSpec {
+        dead_letter_queue: dead_letter_queue.map(QueueReference::Name),
+        at_limit: Some(at_limit),
         visibility_timeout: Some(spec.visibility_timeout),
         max_deliveries: spec.attempt_limit.map(|limit| limit.max),
         backoff: spec.backoff.map(backoff_from_core),

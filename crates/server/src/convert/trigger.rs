@@ -11,7 +11,7 @@ use millpond_core::time::Timestamp;
 
 use crate::convert::queue::queue_of;
 use crate::error::ApiError;
-use crate::pushes::{PushRecord, PushStatistics};
+use crate::pushes::{PushRecord, PushStatistics, millis};
 
 /// The trigger to be made. `path` is that of the body's fields: empty, or `triggers[n].`.
 pub(crate) fn to_core(
@@ -42,7 +42,7 @@ pub(crate) fn to_core(
 /// A trigger as it is at a time.
 pub(crate) fn from_view(
     view: TriggerView,
-    statistics: Option<PushStatistics>,
+    statistics: Option<&PushStatistics>,
     home: &EnvironmentName,
     now: Timestamp,
 ) -> Trigger {
@@ -78,18 +78,25 @@ pub(crate) fn from_view(
             error: trouble.error.into(),
             next_try: trouble.next_try.as_millis(),
         }),
-        pushes: statistics.as_ref().map(counts),
+        pushes: statistics.map(|statistics| counts(statistics, statistics.is_failing(now))),
     }
 }
 
 /// A deployment of these triggers, which are in their order.
-pub(crate) fn deployment(id: &str, triggers: Vec<Trigger>, home: &EnvironmentName) -> Deployment {
+pub(crate) fn deployment(
+    id: &str,
+    triggers: Vec<Trigger>,
+    statistics: Vec<PushStatistics>,
+    home: &EnvironmentName,
+) -> Deployment {
+    let failing = triggers.iter().filter_map(|trigger| trigger.pushes.as_ref()).any(|pushes| pushes.failing);
     Deployment {
         name: format!("{home}/deployments/{id}"),
         deployment_id: id.to_owned(),
         current: triggers.iter().any(|trigger| trigger.current),
         create_time: triggers.iter().map(|trigger| trigger.create_time).max().unwrap_or(0),
         triggers,
+        pushes: PushStatistics::combine(statistics).map(|sum| counts(&sum, failing)),
     }
 }
 
@@ -106,13 +113,13 @@ pub(crate) fn of_deployment(
 }
 
 /// What became of a trigger's pushes.
-pub(crate) fn pushes(statistics: Option<PushStatistics>) -> TriggerPushes {
-    let pushes = statistics.as_ref().map(counts);
+pub(crate) fn pushes(statistics: Option<PushStatistics>, now: Timestamp) -> TriggerPushes {
+    let pushes = statistics.as_ref().map(|statistics| counts(statistics, statistics.is_failing(now)));
     let last = statistics.map(|statistics| statistics.last).unwrap_or_default();
     TriggerPushes { pushes, last: last.into_iter().map(record).collect() }
 }
 
-fn counts(statistics: &PushStatistics) -> PushCounts {
+fn counts(statistics: &PushStatistics, failing: bool) -> PushCounts {
     PushCounts {
         total: statistics.total,
         succeeded: statistics.succeeded,
@@ -124,6 +131,11 @@ fn counts(statistics: &PushStatistics) -> PushCounts {
         in_flight: statistics.in_flight,
         duration_p50_ms: statistics.duration_p50_ms,
         duration_p99_ms: statistics.duration_p99_ms,
+        duration_total_ms: millis(statistics.duration_total),
+        retry_depth_max: statistics.retry_depth_max(),
+        failing,
+        last_error: statistics.last_error(),
+        last_time: statistics.last.first().map(|push| push.at.as_millis()),
     }
 }
 

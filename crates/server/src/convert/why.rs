@@ -1,16 +1,15 @@
 //! Explains a queue's delivery state with a machine-readable reason and a sentence.
 //!
-//! It describes only what blocks the next delivery. Dead letters are not mentioned while other messages are
-//! ready, or once they have moved to another queue. For a group it covers neither partitions nor messages
-//! that reached the attempt limit. Clock skew from PostgreSQL is reported in the log, not here.
+//! It describes only what blocks the next delivery. `evidence` adds what was lost or has failed.
 
 use millpond_api::duration::render as show;
 use millpond_api::queue::Why;
-use millpond_api::time;
 use millpond_core::job::{JobQueueView, JobWhy};
 use millpond_core::outcome::{QueueView, Why as CoreWhy};
 use millpond_core::row::Role;
 use millpond_core::time::Timestamp;
+
+use super::job::at;
 
 const DAY: u64 = 86_400;
 
@@ -71,7 +70,7 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
         }
         CoreWhy::AllDead => {
             let dead = numbered(counts.dead, "dead-lettered");
-            because("all_dead", format!("{dead} (attempt limit {}) and none is ready", attempts(view)))
+            because("all_dead", format!("{dead}{} and none is ready", attempt_limit(view)))
         }
         // How long messages are kept is its topic's to say.
         CoreWhy::Empty if matches!(view.queue.role, Role::Group { .. }) => {
@@ -139,12 +138,8 @@ fn numbered(count: u64, how: &str) -> String {
     if count == 1 { format!("1 message is {how}") } else { format!("{count} messages are {how}") }
 }
 
-fn at(time: Timestamp) -> String {
-    time::render(time.as_millis())
-}
-
-fn attempts(view: &QueueView) -> String {
-    view.queue.spec.attempt_limit.map_or_else(|| "none".to_owned(), |limit| limit.max.to_string())
+fn attempt_limit(view: &QueueView) -> String {
+    view.queue.spec.attempt_limit.map(|limit| format!(" (attempt limit {})", limit.max)).unwrap_or_default()
 }
 
 fn kept(view: &QueueView) -> String {

@@ -10,16 +10,14 @@ use millpond_api::dead_letters::{
     DEAD_LETTERS_PARAMETERS, ListDeadLettersRequest, RedriveRequest, ReplayRequest, Selection, TimeSpan,
     render_dead_letters, render_redriven, render_replayed,
 };
-use millpond_api::name::QueueName;
 use millpond_api::page;
-use millpond_core::command::{Browse, Cursor, WaiterId};
-use millpond_core::id::Sequence;
-use millpond_core::row::{DeliveryState, DueKey};
+use millpond_core::command::{Browse, WaiterId};
+use millpond_core::row::DeliveryState;
 use millpond_core::time::Timestamp;
 use millpond_engine::Which;
 
 use super::json;
-use super::messages::browse_messages;
+use super::messages::{browse_messages, cursor_at, position_of};
 use crate::app::App;
 use crate::convert::queue::queue_of;
 use crate::error::ApiError;
@@ -35,9 +33,9 @@ pub(crate) async fn list(
 ) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, DEAD_LETTERS_PARAMETERS)?;
     let queue = path.queue()?;
-    let list = ListDeadLettersRequest::parse(&queue_name(path, &queue)?, |name| query.text(name))?;
+    let list = ListDeadLettersRequest::parse(&path.name_of(&queue)?, |name| query.text(name))?;
     let after =
-        list.after.as_deref().map(|position| read_position(position).ok_or_else(|| page::refuse(position)));
+        list.after.as_deref().map(|position| cursor_at(position).ok_or_else(|| page::refuse(position)));
     let browse = Browse {
         queue,
         state: DeliveryState::Dead,
@@ -50,13 +48,9 @@ pub(crate) async fn list(
         waiter: WaiterId(0),
     };
     let (messages, next) = browse_messages(app, path, browse).await?;
-    let position = next.and_then(position_of);
+    let position = next.map(position_of);
     let token = position.map(|position| list.token_after(&position)).unwrap_or_default();
     Ok(json(render_dead_letters(&messages, &token)))
-}
-
-fn queue_name(path: &ResourcePath<'_>, queue: &str) -> Result<QueueName, ApiError> {
-    Ok(QueueName::new(path.environment.name.clone(), queue)?)
 }
 
 /// Makes dead letters ready again where they are.
@@ -115,18 +109,4 @@ fn select(selection: Selection) -> Selected {
             Selected { which: Which::Messages(known), unknown: u64::try_from(unknown).unwrap_or(0) }
         }
     }
-}
-
-/// A place among dead letters as a page token holds it.
-fn position_of(cursor: Cursor) -> Option<String> {
-    match cursor {
-        Cursor::Due(key) => Some(format!("{} {}", key.due_at.as_millis(), key.sequence)),
-        Cursor::Ready(_) => None,
-    }
-}
-
-fn read_position(text: &str) -> Option<Cursor> {
-    let (due_at, sequence) = text.split_once(' ')?;
-    let due_at = Timestamp::from_millis(due_at.parse().ok()?);
-    Some(Cursor::Due(DueKey { due_at, sequence: Sequence(sequence.parse().ok()?) }))
 }

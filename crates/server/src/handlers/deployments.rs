@@ -89,6 +89,9 @@ pub(crate) async fn delete(
 /// A deployment with its triggers in the order in which they were given, which is that of their numbers.
 fn show(app: &App, environment: &Environment, id: &str, mut views: Vec<TriggerView>) -> Deployment {
     views.sort_by_key(|view| view.trigger.number);
-    let triggers = views.into_iter().map(|view| triggers::show(app, environment, view));
-    trigger::deployment(id, triggers.collect(), &environment.name)
+    let statistics: Vec<_> = views.iter().map(|view| triggers::statistics(app, environment, view)).collect();
+    let (home, now) = (&environment.name, app.engine.now());
+    let triggers = views.into_iter().zip(&statistics);
+    let triggers = triggers.map(|(view, own)| trigger::from_view(view, own.as_ref(), home, now)).collect();
+    trigger::deployment(id, triggers, statistics.into_iter().flatten().collect(), home)
 }

@@ -20,7 +20,7 @@ use crate::error::ApiError;
 use crate::extract::{Query, Target};
 
 /// Returns the name of the queue in the path. Some clients percent-encode `~`.
-fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
+pub(super) fn queue_of(target: &Target<'_>) -> Result<Box<str>, ApiError> {
     let name: Cow<'_, str> =
         percent_encoding::percent_decode_str(target.raw("job_queue")).decode_utf8_lossy();
     check_job_queue_id(&name).map_err(|fault| fault.at("queue", &name))?;

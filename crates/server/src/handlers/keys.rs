@@ -16,6 +16,7 @@ use super::triggers::body_of;
 use super::{json, paginate};
 use crate::access::{AUDIT_TARGET, Keyring, caller, state_of};
 use crate::app::App;
+use crate::convert::job::Object;
 use crate::error::ApiError;
 use crate::extract::{Query, Target, check_no_fields};
 
@@ -87,4 +88,20 @@ fn show(app: &App, key: AccessKey) -> Key {
         revoke_time: key.revoked_at_ms.map(time::render),
         secret: None,
     }
+}
+
+pub(crate) async fn credential(
+    app: &App,
+    target: &Target<'_>,
+    parts: &Parts,
+    _: Body,
+) -> Result<Response, ApiError> {
+    Query::of(&parts.uri, &[])?;
+    let caller = caller();
+    let object = Object::default()
+        .put("enforced", app.access.is_enforced())
+        .some("id", Some(&*caller.id).filter(|id| !id.is_empty()))
+        .put("parent", caller.parent.to_string())
+        .put("scopes", caller.scopes.iter().map(|scope| scope.name()).collect::<Vec<_>>());
+    Ok(json(object.put("environment", &*target.environment.text).end()))
 }

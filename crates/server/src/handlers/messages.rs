@@ -2,21 +2,27 @@
 //!
 //! Each request may read up to 8 MiB. Only the connection limit bounds how many do so at once.
 
+use std::sync::Arc;
+
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_api::ErrorCode;
 use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::message::{Message, PeekRequest, render_messages};
 use millpond_api::name::Kind;
+use millpond_api::{ErrorCode, page};
 use millpond_core::command::{Browse, Cursor, MessageRef, WaiterId};
+use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Trail};
+use millpond_core::id::Sequence;
+use millpond_core::row::{DeliveryRow, DueKey, MessageContent, ReadyKey};
+use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome};
 
 use super::{json, unexpected};
 use crate::app::App;
-use crate::convert::message::{message_of, messages_of, state_to_core};
+use crate::convert::message::{message_of, state_to_core};
 use crate::error::ApiError;
-use crate::extract::{self, Query, ResourcePath};
+use crate::extract::{self, Environment, Query, ResourcePath};
 use crate::idempotency::{mark, no_arguments};
 
 pub(crate) async fn get(
@@ -28,10 +34,9 @@ pub(crate) async fn get(
     Query::of(&parts.uri, &[])?;
     let wanted = named(app, path).await?;
     let answer = app.submit(&path.environment, Command::GetMessage(wanted)).await?;
-    match (answer.outcome, answer.contents.first()) {
-        (Outcome::Message(row), Some(content)) => Ok(json(message_of(&row, content, path)?.render())),
-        (other, _) => Err(unexpected(&other)),
-    }
+    let Outcome::Message(row) = answer.outcome else { return Err(unexpected(&answer.outcome)) };
+    let messages = with_attempts(app, path, vec![*row], &answer.contents).await?;
+    Ok(json(messages.iter().map(Message::render).collect::<String>()))
 }
 
 pub(crate) async fn delete(
@@ -69,10 +74,13 @@ pub(crate) async fn peek(
     let body = extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?;
     let request = PeekRequest::parse(path.kind, &body)?;
     let partition = request.partition.as_deref().map(|id| path.part(Kind::Partition, id));
+    let queue = partition.unwrap_or_else(|| path.queue())?;
+    let scope = [&*path.environment.text, &queue, request.state.as_str()];
+    let position = |token| cursor_at(&page::read_token(&scope, token)?).ok_or_else(|| page::refuse(token));
     let browse = Browse {
-        queue: partition.unwrap_or_else(|| path.queue())?,
+        queue: queue.clone(),
         state: state_to_core(request.state),
-        after: None,
+        after: request.page_token.as_deref().map(position).transpose()?,
         from: None,
         until: None,
         limit: usize::try_from(request.max_messages).unwrap_or(usize::MAX),
@@ -80,8 +88,9 @@ pub(crate) async fn peek(
         // The engine names the call.
         waiter: WaiterId(0),
     };
-    let (messages, _) = browse_messages(app, path, browse).await?;
-    Ok(json(render_messages(&messages)))
+    let (messages, next) = browse_messages(app, path, browse).await?;
+    let token = next.map(|next| page::token(&scope, &position_of(next)));
+    Ok(json(render_messages(&messages, token.as_deref())))
 }
 
 /// A page of messages, and where the next one begins.
@@ -92,7 +101,64 @@ pub(super) async fn browse_messages(
 ) -> Result<(Vec<Message>, Option<Cursor>), ApiError> {
     let answer = app.submit(&path.environment, Command::Browse(browse)).await?;
     match answer.outcome {
-        Outcome::Browsed(page) => Ok((messages_of(&page.deliveries, &answer.contents, path)?, page.next)),
+        Outcome::Browsed(page) => {
+            Ok((with_attempts(app, path, page.deliveries, &answer.contents).await?, page.next))
+        }
         other => Err(unexpected(&other)),
     }
+}
+
+async fn with_attempts(
+    app: &App,
+    path: &ResourcePath<'_>,
+    rows: Vec<DeliveryRow>,
+    contents: &[Arc<MessageContent>],
+) -> Result<Vec<Message>, ApiError> {
+    if rows.len() != contents.len() {
+        return Err(ApiError::internal(format!("{} messages, {} contents", rows.len(), contents.len())));
+    }
+    let trails = trails_of(app, &path.environment, rows.clone()).await?;
+    let parts = rows.iter().zip(contents).zip(&trails);
+    parts.map(|((row, content), trail)| message_of(row, content, &trail.attempts, path)).collect()
+}
+
+/// Returns the trail of each delivery.
+pub(super) async fn trails_of(
+    app: &App,
+    environment: &Environment,
+    rows: Vec<DeliveryRow>,
+) -> Result<Vec<Trail>, ApiError> {
+    if rows.is_empty() {
+        return Ok(Vec::new());
+    }
+    match app.submit_evidence(environment, EvidenceCommand::Trails(rows)).await? {
+        EvidenceOutcome::Trails(trails) => Ok(trails),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Encodes a cursor for a page token.
+pub(super) fn position_of(cursor: Cursor) -> String {
+    match cursor {
+        Cursor::Due(key) => format!("{} {}", key.due_at.as_millis(), key.sequence),
+        Cursor::Ready(key) => {
+            format!(
+                "{} {} {} {}",
+                key.order_at.as_millis(),
+                key.sequence,
+                key.priority_descending,
+                key.retried
+            )
+        }
+    }
+}
+
+/// Decodes [`position_of`].
+pub(super) fn cursor_at(position: &str) -> Option<Cursor> {
+    let mut parts = position.split(' ');
+    let at = Timestamp::from_millis(parts.next()?.parse().ok()?);
+    let sequence = Sequence(parts.next()?.parse().ok()?);
+    let Some(priority) = parts.next() else { return Some(Cursor::Due(DueKey { due_at: at, sequence })) };
+    let (priority_descending, retried) = (priority.parse().ok()?, parts.next()?.parse().ok()?);
+    Some(Cursor::Ready(ReadyKey { priority_descending, retried, order_at: at, sequence }))
 }

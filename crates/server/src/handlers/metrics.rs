@@ -14,12 +14,7 @@ use crate::metrics::MEDIA_TYPE;
 
 pub(crate) async fn get(app: &App, _: &Target<'_>, parts: &Parts, _: Body) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let caller = caller();
-    let page = if caller.parent.is_server() {
-        app.metrics.page(&app.engine, app.runtime_cache.as_ref()).await?
-    } else {
-        app.metrics.page_within(&app.engine, &caller.parent).await
-    };
+    let page = app.metrics.page(app, &caller().parent).await?;
     let mut response = Response::new(Body::from(page));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     Ok(response)

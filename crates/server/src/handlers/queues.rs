@@ -1,4 +1,4 @@
-//! Creates, gets, explains, pauses, purges and deletes queues. Topics, groups and partitions share these
+//! Creates, gets, pauses, purges and deletes queues. Topics, groups and partitions share these
 //! handlers.
 
 use std::hash::{BuildHasher, RandomState};
@@ -8,20 +8,17 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::Kind;
 use millpond_api::purge::{PurgeRequest, render_purged};
-use millpond_api::queue::Why;
 use millpond_api::queue::{QueueBody, QueueUpdate};
 use millpond_core::command::DeleteQueue;
 use millpond_core::outcome::QueueView;
 use millpond_core::{Command, Outcome};
-use millpond_core::{JobCommand, JobOutcome};
-use serde_json::json;
 
 use super::unexpected;
 use super::update_queue::{IfMatch, one_etag};
 use crate::app::App;
-use crate::convert::{queue, why};
+use crate::convert::queue;
 use crate::error::ApiError;
-use crate::extract::{Query, ResourcePath};
+use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark, no_arguments};
 
 /// Characters of an id that the server makes: 32 of them, so that five bits choose one.
@@ -84,36 +81,9 @@ pub(crate) async fn get(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    show(fetch(app, path, parts).await?, path)
-}
-
-async fn fetch(app: &App, path: &ResourcePath<'_>, parts: &Parts) -> Result<Outcome, ApiError> {
     Query::of(&parts.uri, &[])?;
     let command = Command::GetQueue { queue: path.queue()? };
-    Ok(app.submit(&path.environment, command).await?.outcome)
-}
-
-/// Returns the `why` of a job queue, which needs more than the plain view has.
-async fn why_of_jobs(app: &App, path: &ResourcePath<'_>, view: &QueueView) -> Option<Why> {
-    // Jobs have their own limits, so a queue that has these is a plain one.
-    if view.queue.spec.attempt_limit.is_some() || view.queue.spec.retention.is_some() {
-        return None;
-    }
-    let answer =
-        app.submit_job(&path.environment, JobCommand::GetQueue(view.queue.name.clone())).await.ok()?;
-    if let JobOutcome::Queue(view) = answer.outcome { Some(why::job_why(&view)) } else { None }
-}
-
-pub(crate) async fn why(
-    app: &App,
-    path: &ResourcePath<'_>,
-    parts: &Parts,
-    _: Body,
-) -> Result<Response, ApiError> {
-    let outcome = fetch(app, path, parts).await?;
-    let Outcome::Queue(view) = &outcome else { return Err(unexpected(&outcome)) };
-    let why = why_of_jobs(app, path, view).await.unwrap_or_else(|| why::why_of(view));
-    Ok(super::json(json!({ "why": why, "sentence": why.detail }).to_string()))
+    show(app.submit(&path.environment, command).await?.outcome, path)
 }
 
 pub(crate) async fn delete(
@@ -182,6 +152,9 @@ pub(crate) async fn purge(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let (body, key) = keyed_body(app, parts, body).await?;
+    if path.kind == Kind::Topic {
+        extract::check_no_fields(&body)?;
+    }
     let target = queue::purge_target(PurgeRequest::parse(&body)?.target);
     let command = Command::PurgeQueue { queue: path.queue()?, target };
     match app.submit_once(&path.environment, key, command).await? {

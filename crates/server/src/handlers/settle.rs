@@ -19,11 +19,12 @@ use super::{json, unexpected};
 use crate::access::caller;
 use crate::app::App;
 use crate::convert::settle::{
-    could_be_held, partitions_of, path_in_settle, settlements, stale_of, to_settle,
+    could_be_held, nack_errors, partitions_of, path_in_settle, settlements, stale_of, to_settle,
 };
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark};
+use crate::making::Reporting;
 
 pub(crate) async fn ack(
     app: &App,
@@ -32,7 +33,7 @@ pub(crate) async fn ack(
     body: Body,
 ) -> Result<Response, ApiError> {
     let request = AckRequest::parse(path.kind, &read(app, parts, body).await?)?;
-    settle(app, path, &reader(path, request.group.as_deref())?, request.leases, SettleAction::Ack).await
+    settle(app, path, &reader(path, request.group.as_deref())?, request.leases, SettleAction::Ack, None).await
 }
 
 pub(crate) async fn nack(
@@ -48,6 +49,7 @@ pub(crate) async fn nack(
         &reader(path, request.group.as_deref())?,
         request.leases,
         SettleAction::Nack(request.delay),
+        request.error,
     )
     .await
 }
@@ -65,6 +67,7 @@ pub(crate) async fn extend(
         &reader(path, request.group.as_deref())?,
         request.leases,
         SettleAction::Extend(request.visibility_timeout),
+        None,
     )
     .await
 }
@@ -90,6 +93,7 @@ async fn settle(
     queue: &str,
     leases: Vec<LeaseId>,
     action: SettleAction,
+    error: Option<String>,
 ) -> Result<Response, ApiError> {
     let settlements = settlements(queue, &leases, action);
     if settlements.is_empty() {
@@ -98,7 +102,12 @@ async fn settle(
         return Ok(json(render_stale(&leases)));
     }
     let command = Settle { settlements, sends: Vec::new(), require: Require::Fresh };
-    match app.submit(&path.environment, Command::Settle(command)).await?.outcome {
+    let errors = nack_errors(leases.iter().zip(error.iter().cycle()));
+    match app
+        .submit_making(&path.environment, &[], Reporting(Command::Settle(command), errors))
+        .await?
+        .outcome
+    {
         Outcome::Settled { stale, .. } => Ok(json(render_stale(&stale_of(leases, &stale)))),
         other => Err(unexpected(&other)),
     }
@@ -131,9 +140,10 @@ pub(crate) async fn together(
         check_queue(app, path, &queue).await?;
         return Ok(json(render_settled(&leases, &[])));
     }
+    let errors = nack_errors(request.errors.iter().map(|(lease, error)| (lease, error)));
     let command = to_settle(&queue, &path.queue()?, request, &path.environment.name)?;
     let makes = partitions_of(&command);
-    let command = Command::Settle(command);
+    let command = Reporting(Command::Settle(command), errors);
     let answer = app.submit_once_making(&path.environment, &makes, key, command).await;
     match answer.map_err(|error| error.under(path_in_settle))? {
         (Outcome::Settled { stale, sent }, repeated) => {

@@ -83,7 +83,7 @@ impl Request {
     }
 }
 
-fn parameter<T>(
+pub(super) fn parameter<T>(
     query: &Query<'_>,
     name: &str,
     read: impl Fn(&str) -> Result<T, Fault>,

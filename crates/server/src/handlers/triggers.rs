@@ -79,7 +79,7 @@ pub(crate) async fn pushes(
     Query::of(&parts.uri, &[])?;
     let view = one(app, target).await?;
     let statistics = statistics(app, &target.environment, &view);
-    Ok(json(trigger::pushes(statistics).render()))
+    Ok(json(trigger::pushes(statistics, app.engine.now()).render()))
 }
 
 pub(crate) async fn delete(
@@ -157,10 +157,10 @@ async fn one(app: &App, target: &Target<'_>) -> Result<TriggerView, ApiError> {
 /// The trigger as it is now.
 pub(super) fn show(app: &App, environment: &Environment, view: TriggerView) -> Trigger {
     let statistics = statistics(app, environment, &view);
-    trigger::from_view(view, statistics, &environment.name, app.engine.now())
+    trigger::from_view(view, statistics.as_ref(), &environment.name, app.engine.now())
 }
 
-fn statistics(app: &App, environment: &Environment, view: &TriggerView) -> Option<PushStatistics> {
+pub(super) fn statistics(app: &App, environment: &Environment, view: &TriggerView) -> Option<PushStatistics> {
     app.pushes.as_ref()?.statistics(&environment.text, view.trigger.uid)
 }
 

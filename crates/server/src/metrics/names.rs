@@ -1,5 +1,7 @@
 //! The name, type and help of every metric. A test checks `docs/reference/metrics.md` against them.
 
+pub(super) mod details;
+
 use super::text::Family;
 use super::text::Kind::{self, Counter, Gauge, Histogram};
 

@@ -3,9 +3,6 @@
 //! Open environments are read a bounded number of queues at a time, and the engine remembers the counts of
 //! closed ones. A scrape opens nothing, so environments unused since startup are missing. Queues get their
 //! own series up to a limit, in name order; environment totals cover all queues.
-//!
-//! Topics and groups are omitted. A group's backlog is counted over its topic's bitmaps, which takes time
-//! proportional to the topic's size, and a scrape must not stall an environment.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
@@ -25,7 +22,7 @@ const PAGE_QUEUES: usize = 250;
 /// Environments on a page.
 const ENVIRONMENTS_MAX: usize = 1_000;
 /// How long one environment may take to answer, and all of them.
-const ENVIRONMENT_WAIT_MAX: Duration = Duration::from_secs(1);
+pub(super) const ENVIRONMENT_WAIT_MAX: Duration = Duration::from_secs(1);
 const SURVEY_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Reads one of a queue's counts.
@@ -122,6 +119,11 @@ impl Queues {
         seen
     }
 
+    /// Returns the environments that responded.
+    pub(super) fn environments(&self) -> Vec<Box<str>> {
+        self.environments.iter().map(|environment| environment.name.clone()).collect()
+    }
+
     pub(super) fn write(&self, text: &mut Text) {
         self.write_environments(text);
         self.write_queues(text);
@@ -182,10 +184,7 @@ impl Queues {
             // Some are ready and the first of them is not known yet: nothing is better than something wrong.
             None => (queue.counters.ready == 0).then_some(0.0),
         });
-        family(&names::QUEUE_CONSUMER_AGE, &|queue| {
-            let seen = queue.consumer_seen_at.unwrap_or(queue.created_at);
-            Some(if queue.waiting > 0 { 0.0 } else { self.age(seen) })
-        });
+        family(&names::QUEUE_CONSUMER_AGE, &|queue| Some(consumer_age(queue, self.now)));
         for ((of_queue, _), count) in names::TOTALS.iter().zip(TOTALS) {
             family(of_queue, &|queue| Some(count(&queue.counters) as f64));
         }
@@ -203,8 +202,14 @@ impl Queues {
 
     /// Seconds since then. Stamps may be ahead of the wall clock for a while.
     fn age(&self, since: Timestamp) -> f64 {
-        (self.now.as_millis() - since.as_millis()).max(0) as f64 / 1_000.0
+        self.now.since(since).as_millis() as f64 / 1_000.0
     }
+}
+
+/// Returns the seconds since a queue's or group's last lease request, or 0 during a long poll.
+pub(super) fn consumer_age(queue: &QueueReading, now: Timestamp) -> f64 {
+    let seen = if queue.waiting > 0 { now } else { queue.consumer_seen_at.unwrap_or(queue.created_at) };
+    now.since(seen).as_millis() as f64 / 1_000.0
 }
 
 impl Environment {

@@ -5,7 +5,7 @@ use millpond_api::schema::{boolean, id};
 
 use super::Mount::{Project, Server};
 use super::{DELETE, GET, Operation, POST};
-use crate::access::Permission::Administers;
+use crate::access::Permission::{Administers, Authenticated};
 use crate::handlers::{environments, keys};
 use crate::openapi::errors;
 
@@ -62,6 +62,16 @@ fn environments() -> Vec<Operation> {
 
 fn keys() -> Vec<Operation> {
     vec![
+        Operation::new(
+            GET,
+            Server,
+            "credential",
+            "get_credential",
+            Authenticated,
+            handler!(keys::credential),
+        )
+        .named(KEYS, "credential.get", "Describe the credential of this request")
+        .returns("Credential"),
         Operation::new(GET, Server, "keys", "list_keys", Administers, handler!(keys::list))
             .named(KEYS, "keys.list", "List access keys")
             .description("Sorted by id. Includes expired and revoked keys, within the credential's parent.")

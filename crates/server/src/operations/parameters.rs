@@ -19,6 +19,15 @@ pub(super) const DATA: &str = "Returns the payload as it was sent, with its cont
     progress continues even if the message is deleted.";
 
 impl Operation {
+    pub(super) fn lists_dead_letters(self) -> Self {
+        // An empty query parameter counts as omitted.
+        let optional_time = || json!({ "anyOf": [millpond_api::schema::time(), { "const": "" }] });
+        self.description("Sorted by dead-letter time. A short page is not necessarily the last.")
+            .paged("100")
+            .query("start_time", optional_time(), "Only messages dead-lettered at or after this time.")
+            .query("end_time", optional_time(), "Only messages dead-lettered before this time.")
+    }
+
     pub(super) fn validate_only(self) -> Self {
         self.query("validate_only", boolean(), "Validate the request without changing anything.")
     }

@@ -2,7 +2,7 @@
 
 use millpond_api::ErrorCode::*;
 use millpond_api::event::batch;
-use millpond_api::schema::{boolean, component, id, integer, time};
+use millpond_api::schema::{boolean, component, id, integer};
 use serde_json::json;
 
 use super::Mount::Environment;
@@ -108,10 +108,17 @@ fn control() -> Vec<Operation> {
         .keyed()
         .optional_body("Empty")
         .returns("Queue"),
-        Operation::new(GET, Environment, "queues/{queue}:why", "why", Reads, handler!(Queue, queues::why))
-            .named(QUEUES, "queues.why", "Explain why a queue is not delivering")
-            .description(WHY)
-            .returns("QueueWhy"),
+        Operation::new(
+            GET,
+            Environment,
+            "queues/{queue}:why",
+            "why",
+            Reads,
+            handler!(Queue, crate::handlers::why::of_queue),
+        )
+        .named(QUEUES, "queues.why", "Explain why a queue is not delivering")
+        .description(WHY)
+        .returns("QueueWhy"),
         Operation::new(
             POST,
             Environment,
@@ -272,8 +279,6 @@ fn inspection() -> Vec<Operation> {
 }
 
 fn dead() -> Vec<Operation> {
-    // An empty query parameter counts as omitted.
-    let optional_time = || json!({ "anyOf": [time(), { "const": "" }] });
     vec![
         Operation::new(
             GET,
@@ -284,10 +289,7 @@ fn dead() -> Vec<Operation> {
             handler!(Queue, dead_letters::list),
         )
         .named(DEAD_LETTERS, "deadLetters.list", "List dead letters")
-        .description("Sorted by dead-letter time. A short page is not necessarily the last.")
-        .paged("100")
-        .query("start_time", optional_time(), "Only messages dead-lettered at or after this time.")
-        .query("end_time", optional_time(), "Only messages dead-lettered before this time.")
+        .lists_dead_letters()
         .returns("DeadLetterList"),
         Operation::new(
             POST,

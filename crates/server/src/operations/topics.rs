@@ -54,6 +54,19 @@ fn topics() -> Vec<Operation> {
         .deletes()
         .codes(&[InvalidState, TopicNotFound]),
         Operation::new(
+            POST,
+            Environment,
+            "topics/{topic}:purge",
+            "purge_topic",
+            Manages,
+            handler!(Topic, queues::purge),
+        )
+        .named(TOPICS, "topics.purge", "Delete a topic's messages, for every group")
+        .keyed()
+        .optional_body("Empty")
+        .returns("Purged")
+        .codes(&[TopicNotFound]),
+        Operation::new(
             PATCH,
             Environment,
             "topics/{topic}",
@@ -174,7 +187,7 @@ fn group_control() -> Vec<Operation> {
             "topics/{topic}/groups/{group}:why",
             "why_group",
             Reads,
-            handler!(Group, queues::why),
+            handler!(Group, crate::handlers::why::of_queue),
         )
         .named(GROUPS, "groups.why", "Explain why a group receives no messages")
         .description(WHY)

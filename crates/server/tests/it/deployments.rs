@@ -22,7 +22,7 @@ async fn a_deployment_is_made_replaced_listed_and_removed() {
     let made = server.post("/v1/deployments?deployment_id=dpl_1", triggers.clone()).await.ok();
     let expected = json!({
         "name": format!("{HOME}/deployments/dpl_1"), "deployment_id": "dpl_1", "current": true,
-        "create_time": made["triggers"][0]["create_time"], "triggers": made["triggers"],
+        "create_time": made["triggers"][0]["create_time"], "triggers": made["triggers"], "pushes": null,
     });
     assert_eq!(made, expected);
     assert_eq!(ids(&made), ["dpl_1-1", "dpl_1-2"]);

@@ -11,6 +11,7 @@ mod documented;
 mod encodings;
 mod errors;
 mod events;
+mod evidence;
 mod fake_pushes;
 mod gate;
 mod guards;

@@ -1,5 +1,7 @@
 //! What `/metrics` says, read by a parser that is not ours.
 
+mod details;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -194,18 +196,19 @@ async fn alerts_name_metrics_that_exist() {
         let histogram = name.strip_suffix("_bucket").unwrap_or(name);
         assert!(page.types.contains_key(*name) || page.types.get(histogram) == Some(&"histogram"), "{name}");
     }
-    assert_eq!(alerts.matches("- alert: ").count(), 5);
+    assert_eq!(alerts.matches("- alert: ").count(), 10);
     assert!(named.len() >= 5, "{named:?}");
 }
 
 /// What changes when three are sent, two are leased, one of these is acked and one nacked with a delay, a send is refused,
 /// and a page was read before; of bytes apart. A send writes two rows a message, what follows one, and each the counters.
+/// The nack also writes the message's attempt history and the queue's last failure.
 const CHANGES: &str = "
 millpond_commands_total 4
 millpond_commit_commands_count 4
 millpond_commit_commands_sum 4
 millpond_commit_duration_seconds_count 4
-millpond_commit_rows_total 14
+millpond_commit_rows_total 16
 millpond_commit_wait_seconds_count 4
 millpond_commits_total 4
 millpond_environment_messages environment=HOME state=delayed 1

@@ -66,7 +66,7 @@ async fn what_a_topic_cannot_have_is_refused_by_field() {
         ("/v1/topics", json!({ "name": format!("{HOME}/topics/T/groups/g") }), "invalid_field", "name"),
         ("/v1/topics/T/groups?group_id=a.b", json!({}), "invalid_field", "group_id"),
         ("/v1/topics/T/groups?group_id=g", json!({ "start": "now" }), "invalid_field", "start"),
-        ("/v1/topics/T/groups", json!({ "spec": { "at_limit": "drop" } }), "unknown_field", "spec.at_limit"),
+        ("/v1/topics/T/groups", json!({ "spec": { "delay": "1s" } }), "unknown_field", "spec.delay"),
         (
             "/v1/topics/T/groups",
             json!({ "name": format!("{HOME}/topics/U/groups/g") }),
@@ -103,7 +103,7 @@ async fn routes_say_which_methods_and_verbs_they_take() {
         assert_eq!(reply.header("allow"), allow, "{method} {path}");
     }
     for path in [
-        "/v1/topics/T:purge",
+        "/v1/topics/T:replay",
         "/v1/topics/T:pause",
         "/v1/topics/T/groups/g:lease",
         "/v1/topics/T/partitions/p:send",

@@ -228,6 +228,7 @@ async fn a_trigger_shows_what_became_of_its_pushes() {
         in_flight: 7,
         duration_p50_ms: Some(10),
         duration_p99_ms: Some(30),
+        duration_total: Duration::from_millis(420),
         last: vec![
             record(PushOutcome::Unreachable, None, Some("refused")),
             record(PushOutcome::Failed, Some(503), None),
@@ -239,6 +240,8 @@ async fn a_trigger_shows_what_became_of_its_pushes() {
     let counts = json!({
         "total": "21", "succeeded": "1", "failed": "2", "broken": "3", "gave_up": "4", "unreachable": "5",
         "unwritable": "6", "in_flight": "7", "duration_p50_ms": 10, "duration_p99_ms": 30,
+        "duration_total_ms": 420, "retry_depth_max": 2, "failing": false, "last_error": "refused",
+        "last_time": "1970-01-01T00:00:01Z",
     });
     assert_eq!(server.get("/v1/triggers/t").await.ok()["pushes"], counts);
     assert_eq!(server.get("/v1/triggers").await.ok()["triggers"][0]["pushes"], counts);

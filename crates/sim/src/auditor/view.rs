@@ -27,12 +27,16 @@ impl Auditor {
         let Some(message) = self.message(&id) else {
             return Err(Breach(format!("{id} is shown and was never sent")));
         };
-        demand!(self.is_within(row.queue, number), "{id} of queue {} is shown in queue {number}", row.queue);
         demand!(row.priority == message.priority, "{id} is shown with priority {}", row.priority);
         demand!(
             content.is_none_or(|content| *content == message.content),
             "{id} is shown with other content than was sent"
         );
+        // The simulation of evidence checks the states that a group shows.
+        if self.is_group(number) {
+            return Ok(());
+        }
+        demand!(self.is_within(row.queue, number), "{id} of queue {} is shown in queue {number}", row.queue);
         let held = row.state == DeliveryState::Leased;
         demand!(
             held || row.expires_at > answered.submitted.stamp,
@@ -125,11 +129,17 @@ impl Auditor {
         let Some(&number) = self.names.get(name) else {
             return Err(Breach(format!("messages of {name} are shown, which is not there")));
         };
-        self.check_complete(number, browse, page, answered)?;
+        if !self.is_group(number) {
+            self.check_complete(number, browse, page, answered)?;
+        }
         for (index, row) in rows.iter().enumerate() {
             self.seen(number, row, answered.contents.get(index), answered)?;
         }
         Ok(())
+    }
+
+    fn is_group(&self, number: QueueNumber) -> bool {
+        self.queues.get(&number).is_some_and(|queue| matches!(queue.role, Role::Group { .. }))
     }
 
     /// Nothing is left out that certainly belongs on the page.

@@ -123,7 +123,8 @@ impl Expected {
 pub(super) fn check(stored: &Stored) -> Verdict {
     let mut expected = Expected::default();
     stored.jobs.values().try_for_each(|job| expected.add(job, stored))?;
-    for (key, value) in &stored.entries {
+    crate::invariants::check_histories(&stored.dump)?;
+    for (key, value) in stored.entries.iter().filter(|(_, value)| !matches!(value, JobValue::History(_))) {
         let queue = QueueNumber(u32::from_str_radix(&key[..8], 16).unwrap_or(u32::MAX));
         if stored.name_of(queue).is_none() {
             let is_owed = stored.dump.records.contains(&Record::DeletedQueue(queue));

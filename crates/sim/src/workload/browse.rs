@@ -8,7 +8,6 @@ use millpond_core::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};
-use crate::names::{Kind, kind_of};
 
 fn draw_times(scene: &mut Scene<'_>) -> (Option<Timestamp>, Option<Timestamp>) {
     let known: Vec<_> = scene.auditor.messages.values().map(|message| message.id.sent_at).collect();
@@ -81,10 +80,6 @@ pub(super) fn predict(auditor: &mut Auditor, browse: &Browse, answered: &Answere
         Outcome::Rejected(Rejection::QueueNotFound { .. }) => {
             let stable = auditor.name_is_stable(&browse.queue, answered.submitted.index);
             demand!(auditor.queue(&browse.queue).is_none() || !stable, "{} was not found", browse.queue);
-            Ok(())
-        }
-        Outcome::Rejected(Rejection::Unsuited { .. }) => {
-            demand!(kind_of(&browse.queue) == Kind::Group, "{} cannot be looked at", browse.queue);
             Ok(())
         }
         Outcome::Rejected(Rejection::OutOfRange { field, .. }) => {

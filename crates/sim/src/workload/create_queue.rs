@@ -21,6 +21,10 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let names = if scene.random.chance(300) { &scene.workload.names } else { &known };
     let as_queue = kind_of(&name) == Kind::Queue || scene.random.chance(20);
     let mut spec = if as_queue { draw_spec(scene.random, names) } else { draw_topic_spec(scene.random) };
+    // Groups with dead letters of their own are in the simulation of evidence.
+    if kind_of(&name) == Kind::Group {
+        spec.at_limit = AtLimit::Drop;
+    }
     if scene.random.chance(60) {
         spec.visibility_timeout = Duration::from_millis(999);
     }

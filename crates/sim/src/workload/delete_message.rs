@@ -5,6 +5,7 @@ use millpond_core::{Command, Outcome, Rejection};
 
 use super::{Scene, get_message};
 use crate::auditor::{Answered, Auditor, Verdict, demand};
+use crate::names::{Kind, kind_of};
 
 pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let held = scene.random.pick(&scene.workload.hands).filter(|_| scene.random.chance(250));
@@ -27,8 +28,7 @@ pub(super) fn predict(auditor: &mut Auditor, wanted: &MessageRef, answered: &Ans
             Ok(())
         }
         Outcome::Rejected(Rejection::Unsuited { name, .. }) => {
-            let log = auditor.queue(name).is_some_and(|queue| queue.role.is_log());
-            demand!(log, "{name} is called no queue");
+            demand!(kind_of(name) != Kind::Queue, "{name} is called no queue");
             Ok(())
         }
         Outcome::Rejected(rejection) => get_message::refused(auditor, wanted, rejection, answered),

@@ -39,7 +39,10 @@ pub(super) fn predict(auditor: &mut Auditor, revive: &Revive, answered: &Answere
             Ok(())
         }
         Outcome::Rejected(Rejection::Unsuited { name, .. }) => {
-            demand!(kind_of(name) != Kind::Queue, "{name} is called no queue");
+            demand!(
+                matches!(kind_of(name), Kind::Partition | Kind::Topic),
+                "{name} is called no queue or group"
+            );
             Ok(())
         }
         Outcome::Rejected(Rejection::OutOfRange { .. }) => {

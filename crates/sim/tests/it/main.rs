@@ -4,6 +4,7 @@ mod apps;
 mod beside;
 mod damage;
 mod driven;
+mod evidence;
 mod fan_out;
 mod jobs;
 #[cfg(feature = "planted-faults")]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millpond_core::alert::{AlertRow, AlertSettings};
 use millpond_core::app::{AppRow, BatchRow, VersionRow};
 use millpond_core::event::{SubscriptionSpec, SubscriptionView};
+use millpond_core::evidence::{Attempt, EvidenceRow};
 use millpond_core::id::{QueueNumber, Sequence, Uid};
 use millpond_core::job::statistics::Sample;
 use millpond_core::job::{
@@ -27,6 +28,7 @@ pub fn record_key_to_text(key: &RecordKey) -> String {
         RecordKey::App => "app".to_owned(),
         RecordKey::Batch(queue, number) => format!("batch/{:08x}/{number:016x}", queue.0),
         RecordKey::DeletedQueue(queue) => format!("deleted_queue/{:08x}", queue.0),
+        RecordKey::Evidence(queue) => format!("evidence/{:08x}", queue.0),
         RecordKey::FanOut(entered) => format!("fan_out/{:020}", entered.0),
         RecordKey::Job(key) => ["job/", &key.0].concat(),
         RecordKey::JobQueue(queue) => format!("job_queue/{:08x}", queue.0),
@@ -53,6 +55,7 @@ pub fn record_to_text(record: &Record) -> String {
         Record::App(row) => StoredRecord::App(Cow::Borrowed(row)),
         Record::Batch(row) => StoredRecord::Batch(Cow::Borrowed(row)),
         Record::DeletedQueue(queue) => StoredRecord::DeletedQueue(*queue),
+        Record::Evidence(row) => StoredRecord::Evidence(Cow::Borrowed(row)),
         Record::FanOut(row) => StoredRecord::FanOut(row.clone()),
         Record::Job(JobEntry { key, value }) => {
             StoredRecord::Job(Cow::Borrowed(&key.0), StoredValue::of(value))
@@ -75,6 +78,7 @@ pub fn record_from_text(text: &str) -> Option<Record> {
         StoredRecord::App(row) => Record::App(row.into_owned()),
         StoredRecord::Batch(row) => Record::Batch(Box::new(row.into_owned())),
         StoredRecord::DeletedQueue(queue) => Record::DeletedQueue(queue),
+        StoredRecord::Evidence(row) => Record::Evidence(Arc::new(row.into_owned())),
         StoredRecord::FanOut(row) => Record::FanOut(row),
         StoredRecord::Job(key, value) => {
             Record::Job(JobEntry { key: JobKey(key.into()), value: value.into() })
@@ -107,6 +111,7 @@ enum StoredRecord<'a> {
     App(Cow<'a, AppRow>),
     Batch(Cow<'a, BatchRow>),
     DeletedQueue(QueueNumber),
+    Evidence(Cow<'a, EvidenceRow>),
     FanOut(#[serde(with = "StoredFanOut")] FanOutRow),
     Job(Cow<'a, str>, StoredValue<'a>),
     JobQueue(Cow<'a, JobQueueRow>),
@@ -121,6 +126,7 @@ enum StoredRecord<'a> {
 enum StoredValue<'a> {
     Count(u64),
     Edge(QueueNumber, JobId),
+    History(Cow<'a, [Attempt]>),
     Ref(JobRef),
     Row(Cow<'a, JobRow>),
     Sample(Cow<'a, Sample>),
@@ -132,6 +138,7 @@ impl<'a> StoredValue<'a> {
         match value {
             JobValue::Count(count) => Self::Count(*count),
             JobValue::Edge(queue, id) => Self::Edge(*queue, *id),
+            JobValue::History(attempts) => Self::History(Cow::Borrowed(attempts)),
             JobValue::Ref(job) => Self::Ref(*job),
             JobValue::Row(row) => Self::Row(Cow::Borrowed(row)),
             JobValue::Sample(sample) => Self::Sample(Cow::Borrowed(sample)),
@@ -145,6 +152,7 @@ impl From<StoredValue<'_>> for JobValue {
         match value {
             StoredValue::Count(count) => Self::Count(count),
             StoredValue::Edge(queue, id) => Self::Edge(queue, id),
+            StoredValue::History(attempts) => Self::History(attempts.into()),
             StoredValue::Ref(job) => Self::Ref(job),
             StoredValue::Row(row) => Self::Row(Arc::new(row.into_owned())),
             StoredValue::Sample(sample) => Self::Sample(Arc::new(sample.into_owned())),

@@ -3,6 +3,7 @@
 //! Validation order: queue, batch and generation, the listed messages, stale leases.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::app::limits::{DELAY_MAX, ERROR_DELAY};
 use crate::app::{BatchOutcome, BatchRow, BatchView, SettleBatch};
@@ -50,7 +51,11 @@ impl Core {
             }
         }
         if !settlements.is_empty() {
-            self.settle(&Settle { settlements, sends: Vec::new(), require: Require::Fresh }, stamp)?;
+            let reason: Option<Arc<str>> = settle.reason.as_deref().map(Into::into);
+            let errors =
+                settlements.iter().filter_map(|own| Some((own.lease.delivery, reason.clone()?))).collect();
+            let all = Settle { settlements, sends: Vec::new(), require: Require::Fresh };
+            self.reporting(errors, |core| core.settle(&all, stamp))?;
         }
         undecided.into_iter().for_each(|sequence| self.put_back(sequence, settle.outcome, stamp));
         if let Some(row) = self.batch_mut(key) {

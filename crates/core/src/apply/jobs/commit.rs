@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::transaction::{Payload, Tally, Writes};
 use crate::change::MessageCopy;
+use crate::evidence::LossKind;
 use crate::id::{QueueNumber, Sequence};
 use crate::row::DeliveryState;
 use crate::stamp::Stamp;
@@ -66,7 +67,11 @@ impl Core {
         let counters = &mut queue.counters;
         match tally {
             Tally::Delivered => counters.total_delivered += 1,
-            Tally::Expired => counters.total_expired += 1,
+            Tally::Expired(message) => {
+                counters.total_expired += 1;
+                self.note_loss(number, LossKind::Expired, 1, &[message]);
+            }
+            Tally::Failed(message, attempt) => self.note_failure(number, message, &attempt),
             Tally::Finished(row, start_at) => {
                 counters.total_acked += u64::from(row.state == DeliveryState::Completed);
                 counters.total_dead += u64::from(row.state == DeliveryState::Dead);

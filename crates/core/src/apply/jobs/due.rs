@@ -18,9 +18,9 @@ use crate::state::Core;
 /// The most jobs in one step of background work, each of which may have to wait for a read.
 const STEP_JOBS: usize = 250;
 
-const TIMED_OUT: &str = r#"{"value":{"message":"job timed out"}}"#;
-const HEARTBEAT_MISSED: &str = r#"{"value":{"message":"job heartbeat timeout"}}"#;
-const DAMAGED: &str = r#"{"message":"the job's stored data is damaged"}"#;
+pub(super) const TIMED_OUT: &str = r#"{"value":{"message":"job timed out"}}"#;
+pub(super) const HEARTBEAT_MISSED: &str = r#"{"value":{"message":"job heartbeat timeout"}}"#;
+pub(super) const DAMAGED: &str = r#"{"message":"the job's stored data is damaged"}"#;
 
 impl Core {
     pub(super) fn step_jobs(&self) -> usize {
@@ -130,6 +130,7 @@ impl Transaction<'_> {
         if job.row.settings.rerun_lost && !timed_out && delivery.lost_lease_count + 1 < RERUNS_MAX {
             let mut lost = job.clone();
             lost.delivery.lost_lease_count += 1;
+            self.record_attempt(job, Some(HEARTBEAT_MISSED))?;
             return self.release(&lost);
         }
         self.fail(job, Some(if timed_out { TIMED_OUT } else { HEARTBEAT_MISSED }), true).map(drop)
@@ -142,7 +143,7 @@ impl Transaction<'_> {
         let Some(delivery) = self.delivery(sequence)?.filter(has_expired) else { return Ok(()) };
         let Some(job) = self.job_of(delivery)? else { return Ok(()) };
         if job.state().is_queued() {
-            self.tally(job.queue.queue, Tally::Expired);
+            self.tally(job.queue.queue, Tally::Expired(job.delivery.message_id()));
         }
         self.delete(&job)
     }

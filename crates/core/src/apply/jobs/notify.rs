@@ -41,6 +41,9 @@ impl Transaction<'_> {
         if let Some(output) = output {
             self.put(copy.entry("source"), Some(JobValue::Text(output.into())));
         }
+        if state.is_none() {
+            self.copy_history(job, &mut copy)?;
+        }
         if let Some(refusal) = self.admit(&copy, &payload)? {
             self.mark_refused(&mut copy, refusal);
             self.admit(&copy, &payload)?;

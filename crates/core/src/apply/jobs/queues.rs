@@ -135,13 +135,18 @@ impl Core {
         let names = self.names.range::<str, _>((after.map_or(Unbounded, Excluded), Unbounded));
         let rows: Vec<_> =
             names.filter_map(|(_, number)| self.jobs.queues.get(number).cloned()).take(limit).collect();
+        self.job_queue_views(rows, stamp).map(JobOutcome::Queues)
+    }
+
+    pub(super) fn job_queue_views(
+        &mut self,
+        rows: Vec<Arc<JobQueueRow>>,
+        stamp: &Stamp,
+    ) -> Step<Vec<JobQueueView>> {
         self.await_ready_heads(&rows.iter().map(|row| row.queue).collect::<Vec<_>>())?;
         let statuses = self.transact(stamp, |own| own.each(&rows, |own, row| own.status(row)))?;
-        let views = rows
-            .into_iter()
-            .zip(statuses)
-            .filter_map(|(row, status)| self.job_queue_view(row, status, stamp));
-        Ok(JobOutcome::Queues(views.collect()))
+        let views = rows.into_iter().zip(statuses);
+        Ok(views.filter_map(|(row, status)| self.job_queue_view(row, status, stamp)).collect())
     }
 
     fn job_queue_outcome(&self, row: Arc<JobQueueRow>, status: Status, stamp: &Stamp) -> Step<JobOutcome> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::check::check_count;
 use super::transaction::{Job, Step, Transaction, Writes};
-use crate::job::{JobOutcome, JobQueueRow, Redrive, Redriven};
+use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven};
 use crate::outcome::Rejection;
 
 impl Transaction<'_> {
@@ -43,11 +43,13 @@ impl Transaction<'_> {
     }
 
     fn redrive_one(&mut self, job: &Job, destination: &Arc<JobQueueRow>) -> Step<Redriven> {
-        let (copy, payload) = self.draft_copy(destination, job);
+        let (mut copy, payload) = self.draft_copy(destination, job);
+        self.copy_history(job, &mut copy)?;
         let name = self.core.name_of(destination.queue);
         let Some(refusal) = self.admit(&copy, &payload)? else {
             return self.delete(job).map(|()| Redriven::Moved(name));
         };
+        self.put(JobKey::history(copy.delivery.sequence), None);
         let output = serde_json::json!({
             "message": format!("not redriven because it conflicts with job {} in queue {name}", refusal.existing),
             "reason": "redrive_conflict",

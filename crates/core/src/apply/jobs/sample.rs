@@ -80,7 +80,7 @@ impl Core {
     }
 
     /// Returns the queues and groups whose counts include those of a part.
-    pub(in crate::apply) fn sampled_with(&self, part: QueueNumber) -> Vec<QueueNumber> {
+    pub(crate) fn sampled_with(&self, part: QueueNumber) -> Vec<QueueNumber> {
         let topic = match self.queues.get(&part).map(|queue| queue.row.role) {
             Some(Role::Topic) => part,
             Some(Role::Partition { topic }) => topic,

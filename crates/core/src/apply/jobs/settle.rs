@@ -162,11 +162,14 @@ impl Transaction<'_> {
             return self.cancel(job).map(|()| true);
         }
         next.delivery.lost_lease_count = 0;
-        if !(may_retry && self.save(Some(job), Some(&self.retried(&next)))?.is_none()) {
+        if may_retry && self.save(Some(job), Some(&self.retried(&next)))?.is_none() {
+            self.record_attempt(job, output)?;
+        } else {
             self.finish_as(&mut next, DeliveryState::Dead, Some(DeadReason::AttemptsSpent));
             if self.save(Some(job), Some(&next))?.is_some() {
                 return Ok(false);
             }
+            self.record_attempt(job, output)?;
             self.tally_finished(&next);
             self.notify_end(&next, output)?;
         }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use super::Unfinished;
 use crate::apply::Stop;
 use crate::change::{Claim, LeaseKey, RowKey};
-use crate::id::{QueueNumber, Sequence};
+use crate::evidence::Attempt;
+use crate::id::{MessageId, QueueNumber, Sequence};
 use crate::job::{JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRejection, JobRow, JobState, JobValue};
 use crate::outcome::Rejection;
 use crate::row::{DeliveryRow, MessageContent};
@@ -88,7 +89,9 @@ pub(super) enum Payload {
 #[derive(Debug)]
 pub(super) enum Tally {
     Delivered,
-    Expired,
+    Expired(MessageId),
+    /// An attempt was unsuccessful.
+    Failed(MessageId, Box<Attempt>),
     /// A job completed or failed. It holds the new delivery and the job's start time.
     Finished(Box<DeliveryRow>, Timestamp),
     /// A transaction holds this lease beyond its end.

@@ -81,6 +81,7 @@ impl Transaction<'_> {
                 (sequence, sequence, sequence);
             let payload = self.new_message(&mut next, data.as_deref());
             self.writes.messages.insert(sequence, payload);
+            self.copy_history(job, &mut next)?;
         }
         self.replace(job, &next)
     }

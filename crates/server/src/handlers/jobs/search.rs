@@ -21,26 +21,41 @@ use serde_json::json;
 use super::{queue_of, read, submit};
 use crate::app::App;
 use crate::convert::job::{self, Object};
-use crate::convert::job_input;
+use crate::convert::{evidence, job_input};
 use crate::error::ApiError;
-use crate::extract::{Query, Target};
+use crate::extract::{Environment, Query, Target};
+use crate::handlers::messages::trails_of;
 use crate::handlers::{json, unexpected};
 use pages::{Filter, Pages};
 
 /// The most pages that one search examines before it returns what it has.
 const SEARCHED_PAGES_MAX: usize = 20;
 
-fn id_of(target: &Target<'_>) -> Result<JobId, ApiError> {
+pub(in crate::handlers) fn id_of(target: &Target<'_>) -> Result<JobId, ApiError> {
     Ok(JobId(parse_uuid(target.raw("job")).map_err(|fault| fault.at("job", target.raw("job")))?))
 }
 
-async fn one(app: &App, target: &Target<'_>, queue: &str, id: JobId) -> Result<JobView, ApiError> {
+pub(in crate::handlers) async fn lookup(
+    app: &App,
+    environment: &Environment,
+    queue: &str,
+    id: JobId,
+) -> Result<Option<JobView>, ApiError> {
     let mut find = Find::default();
     find.selection = Selection::Ids(vec![id]);
-    let found = submit(app, target, JobCommand::Find(queue.into(), find)).await?;
+    Ok(app
+        .submit_job(environment, JobCommand::Find(queue.into(), find))
+        .await?
+        .outcome
+        .jobs()
+        .first()
+        .cloned())
+}
+
+async fn one(app: &App, target: &Target<'_>, queue: &str, id: JobId) -> Result<JobView, ApiError> {
     let missing =
         || ApiError::new(ErrorCode::JobNotFound, format!("job {id} does not exist in queue {queue}"));
-    found.jobs().first().cloned().ok_or_else(missing)
+    lookup(app, &target.environment, queue, id).await?.ok_or_else(missing)
 }
 
 pub(crate) async fn get(
@@ -51,7 +66,11 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let queue = queue_of(target)?;
-    Ok(json(job::job(&queue, &one(app, target, &queue, id_of(target)?).await?, true)))
+    let found = one(app, target, &queue, id_of(target)?).await?;
+    let trails = trails_of(app, &target.environment, vec![found.delivery.clone()]).await?;
+    let attempts: Vec<_> = trails.iter().flat_map(|trail| &trail.attempts).map(evidence::attempt).collect();
+    let object = job::job_object(&queue, &found, true);
+    Ok(json(if attempts.is_empty() { object } else { object.list("attempts", attempts) }.end()))
 }
 
 /// Lists a job's parents, or its children.

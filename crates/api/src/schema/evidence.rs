@@ -1,0 +1,113 @@
+//! Attempts, explanations, groups of failures and the overview.
+
+use serde_json::Value;
+
+use super::jobs::{array, each, number, string};
+use super::{about, answer, answer_with, boolean, component, time, uuid, words};
+use crate::failures::BODIES;
+
+const COUNTS: [&str; 4] = ["ready_count", "delayed_count", "leased_count", "dead_letter_count"];
+const MESSAGE_REASONS: [&str; 14] = [
+    "blocked",
+    "cancelled",
+    "completed",
+    "damaged",
+    "dead",
+    "delayed",
+    "dropped",
+    "expired",
+    "gone",
+    "leased",
+    "moved",
+    "ready",
+    "retrying",
+    "settled",
+];
+
+pub(super) fn all() -> Vec<(&'static str, Value)> {
+    let responses = [
+        ("Attempt", attempt()),
+        ("FailureList", failures()),
+        ("FailuresResolved", answer(each(&["affected_count", "skipped_count"], number))),
+        ("MessageWhy", message_why()),
+        ("Overview", overview()),
+        ("QueueWhy", queue_why()),
+    ];
+    BODIES.iter().map(|(name, shape)| (*name, shape.schema())).chain(responses).collect()
+}
+
+pub(super) fn attempts() -> Value {
+    about(array(component("Attempt")), "The last 10 unsuccessful attempts, oldest first.")
+}
+
+fn notes() -> (&'static str, Value) {
+    ("notes", about(array(string()), "Sentences about recent losses and the latest failure."))
+}
+
+fn attempt() -> Value {
+    let always = vec![
+        ("number", about(number(), "The delivery count, which starts again after a move or replay.")),
+        ("queue", about(string(), "A queue's id, or `topics/{topic}/groups/{group}`.")),
+        ("outcome", words(["damaged", "failed", "lease_expired"])),
+    ];
+    answer_with([always, each(&["start_time", "end_time"], time)].concat(), each(&["error"], string))
+}
+
+fn queue_why() -> Value {
+    let loss = vec![("kind", words(["dropped", "expired", "moved", "purged"])), ("count", number())];
+    let loss =
+        answer_with([loss, each(&["first_time", "last_time"], time)].concat(), each(&["queue"], string));
+    let in_a_row = about(number(), "The number of failed attempts since the last success.");
+    let failure = vec![("time", time()), ("message_id", string()), ("in_a_row", in_a_row)];
+    let failure =
+        about(answer_with(failure, each(&["error"], string)), "The latest failure of the last 24 hours.");
+    let always = vec![
+        ("why", component("Why")),
+        ("sentence", about(string(), "The detail, followed by the notes.")),
+        notes(),
+        ("losses", about(array(loss), "The messages that left unfinished in the last 7 days.")),
+    ];
+    answer_with(always, vec![("last_failure", failure)])
+}
+
+fn message_why() -> Value {
+    answer_with(
+        vec![("reason", words(MESSAGE_REASONS)), ("sentence", string()), ("attempts", attempts())],
+        vec![("message_id", string()), ("job_id", uuid()), ("queue", about(string(), "Where it is stored."))],
+    )
+}
+
+fn failures() -> Value {
+    let message = answer_with(vec![("message_id", string()), ("time", time())], vec![("job_id", uuid())]);
+    let group = vec![("error_id", string()), ("count", number()), ("messages", array(message))];
+    let errors = vec![
+        ("error", about(string(), "The first line of the error, with numbers and IDs masked.")),
+        ("last_error", about(string(), "The latest error in full.")),
+    ];
+    let group = answer_with([group, each(&["first_time", "last_time"], time)].concat(), errors);
+    let rest = vec![
+        ("groups", about(array(group), "The 100 largest groups, the largest first.")),
+        ("complete", about(boolean(), "Whether every failure was examined.")),
+        ("time", about(time(), "The `end_time` that excludes later failures from a retry or delete.")),
+    ];
+    answer([rest, each(&["group_count", "examined_count", "dead_letter_count"], number)].concat())
+}
+
+fn overview() -> Value {
+    let item = vec![
+        ("kind", words(["group", "job_queue", "queue"])),
+        ("paused", boolean()),
+        ("attention", array(words(["stalled", "failing", "dead_letters", "lost", "paused"]))),
+        ("why", component("Why")),
+        notes(),
+        ("trend", about(array(number()), "The backlog in up to 30 samples, followed by the current one.")),
+    ];
+    let item = [item, each(&["id", "path"], string), each(&COUNTS, number)].concat();
+    let totals = answer([each(&["queue_count", "attention_count"], number), each(&COUNTS, number)].concat());
+    let page = vec![
+        ("items", array(answer_with(item, each(&["topic"], string)))),
+        ("complete", about(boolean(), "Whether every queue and group was examined.")),
+        ("totals", about(totals, "Sums over all that match `search` and `kind`.")),
+    ];
+    answer([page, each(&["matched_count", "examined_count"], number)].concat())
+}

@@ -1,0 +1,164 @@
+//! Judges whether queues and groups need attention, and ranks them for an overview.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::Included;
+
+use super::check::check_count;
+use super::transaction::{Step, Transaction};
+use crate::evidence::{
+    Attention, Health, LOSS_REPORTED_FOR, LastFailure, LossKind, Overview, OverviewKind, OverviewQuery,
+    RECENT,
+};
+use crate::id::QueueNumber;
+use crate::job::{JobKey, JobValue};
+use crate::outcome::{Rejection, Why};
+use crate::row::CountersRow;
+use crate::spec::AtLimit;
+use crate::stamp::Stamp;
+use crate::state::{Core, QueueState};
+
+/// The most queues and groups that an overview examines.
+const EXAMINED_MAX: usize = 50_000;
+/// The number of samples in a trend.
+const TREND_SAMPLES: usize = 30;
+/// The number of consecutive failures from which a queue is failing.
+const FAILING_FROM: u64 = 3;
+
+impl Core {
+    pub(super) fn health(&mut self, reader: QueueNumber, stamp: &Stamp) -> Step<Box<Health>> {
+        let health = self.healths(&[reader], stamp)?.pop();
+        Ok(Box::new(health.ok_or_else(|| Rejection::QueueNotFound { name: self.name_of(reader) })?))
+    }
+
+    pub(super) fn overview(&mut self, query: &OverviewQuery, stamp: &Stamp) -> Step<Overview> {
+        check_count("page_size", query.limit)?;
+        let (ranked, mut overview) = self.rank(query, stamp);
+        let page: Vec<_> = ranked.into_iter().skip(query.offset).take(query.limit).collect();
+        let trends = self.transact(stamp, |own| own.each(&page, |own, queue| own.trend(*queue)))?;
+        overview.items = self.healths(&page, stamp)?;
+        overview.items.iter_mut().zip(trends).for_each(|(item, trend)| item.trend = trend);
+        Ok(overview)
+    }
+
+    /// Returns the matching queues and groups in the order of an overview, and the overview without its items.
+    fn rank(&self, query: &OverviewQuery, stamp: &Stamp) -> (Vec<QueueNumber>, Overview) {
+        let (search, targets) = (query.search.to_ascii_lowercase(), self.dead_letter_queues());
+        let (mut overview, mut ranked, mut readers) = (Overview::default(), Vec::new(), self.readers());
+        for queue in readers.by_ref().take(EXAMINED_MAX) {
+            overview.examined += 1;
+            let is_named = search.is_empty() || queue.row.name.to_ascii_lowercase().contains(&search);
+            if !is_named || query.kind.is_some_and(|kind| kind != self.kind_of(queue)) {
+                continue;
+            }
+            let (counters, totals) = (self.counters_of(queue), &mut overview.totals);
+            let urgent = self.attention(queue, &counters, targets.contains(&*queue.row.name), stamp).next();
+            totals.queues += 1;
+            totals.attention += u64::from(urgent.is_some());
+            totals.ready += counters.ready;
+            totals.delayed += counters.delayed;
+            totals.leased += counters.leased;
+            totals.dead += counters.dead;
+            if urgent.is_some() || !query.attention_only {
+                let is_idle = counters.ready + counters.delayed + counters.leased == 0;
+                ranked.push(((urgent.is_none(), urgent, is_idle), queue.number()));
+            }
+        }
+        ranked.sort_by_key(|(rank, _)| *rank);
+        (overview.matched, overview.complete) = (ranked.len(), readers.next().is_none());
+        (ranked.into_iter().map(|(_, queue)| queue).collect(), overview)
+    }
+
+    fn kind_of(&self, queue: &QueueState) -> OverviewKind {
+        match queue.group() {
+            Some(_) => OverviewKind::Group,
+            None if self.jobs.is_job_queue(queue.number()) => OverviewKind::JobQueue,
+            None => OverviewKind::Queue,
+        }
+    }
+
+    /// Returns the names of the plain queues to which dead letters are moved.
+    fn dead_letter_queues(&self) -> BTreeSet<&str> {
+        let of_specs = self.readers().take(EXAMINED_MAX).filter_map(|queue| match &queue.row.spec.at_limit {
+            AtLimit::MoveTo { queue, .. } => Some(&**queue),
+            _ => None,
+        });
+        let of_triggers =
+            self.triggers.iter().filter_map(|trigger| trigger.spec.dead_letter_queue.as_deref());
+        let is_plain =
+            |name: &&str| self.names.get(*name).is_some_and(|queue| !self.jobs.is_job_queue(*queue));
+        of_specs.chain(of_triggers).filter(is_plain).collect()
+    }
+
+    fn healths(&mut self, readers: &[QueueNumber], stamp: &Stamp) -> Step<Vec<Health>> {
+        let rows = readers.iter().filter_map(|queue| self.jobs.queues.get(queue).cloned()).collect();
+        let mut jobs = self.job_queue_views(rows, stamp)?.into_iter().peekable();
+        let targets = self.dead_letter_queues();
+        let health = |number: &QueueNumber| {
+            let (queue, view) = (self.queues.get(number)?, self.view_of(*number, stamp)?);
+            let receives_dead_letters = targets.contains(&*queue.row.name);
+            let losses = self.evidence.get(number).into_iter().flat_map(|row| &row.losses);
+            Some(Health {
+                jobs: jobs.next_if(|own| own.row.queue == *number),
+                attention: self.attention(queue, &view.counters, receives_dead_letters, stamp).collect(),
+                receives_dead_letters,
+                losses: losses
+                    .filter(|loss| stamp.now.since(loss.last_at) < LOSS_REPORTED_FOR)
+                    .cloned()
+                    .collect(),
+                last_failure: self
+                    .recent_failure(queue, stamp)
+                    .map(|(last, in_a_row)| LastFailure { in_a_row, ..last.clone() }),
+                trend: Vec::new(),
+                view,
+            })
+        };
+        Ok(readers.iter().filter_map(health).collect())
+    }
+
+    /// Returns a queue's latest failure if it is recent, and the number of failures since the last ack.
+    fn recent_failure(&self, queue: &QueueState, stamp: &Stamp) -> Option<(&LastFailure, u64)> {
+        let last = self.evidence.get(&queue.number())?.last_failure.as_ref()?;
+        let in_a_row = if last.acked == self.acked_by(queue) { last.in_a_row } else { 0 };
+        (stamp.now.since(last.at) < RECENT).then_some((last, in_a_row))
+    }
+
+    /// Iterates over the reasons why a queue needs attention, the most urgent first.
+    fn attention(
+        &self,
+        queue: &QueueState,
+        counters: &CountersRow,
+        receives_dead_letters: bool,
+        stamp: &Stamp,
+    ) -> impl Iterator<Item = Attention> {
+        let waiting = counters.ready + counters.delayed;
+        let is_stalled = match self.why(queue, counters, stamp) {
+            // Busy workers do not poll, and a dead-letter queue needs no consumer.
+            Why::NoConsumer { .. } => counters.leased == 0 && !receives_dead_letters,
+            Why::HeldByTransactions { .. } | Why::NoDeployment { .. } | Why::TargetDown { .. } => true,
+            _ => false,
+        };
+        let is_failing =
+            self.recent_failure(queue, stamp).is_some_and(|(_, in_a_row)| in_a_row >= FAILING_FROM);
+        let mut losses = self.evidence.get(&queue.number()).into_iter().flat_map(|row| &row.losses);
+        let has_lost =
+            losses.any(|loss| loss.kind != LossKind::Purged && stamp.now.since(loss.last_at) < RECENT);
+        let reasons = [
+            (Attention::Stalled, is_stalled),
+            (Attention::Failing, is_failing && waiting + counters.leased > 0),
+            (Attention::DeadLetters, counters.dead > 0 || receives_dead_letters && waiting > 0),
+            (Attention::Lost, has_lost),
+            (Attention::Paused, queue.row.paused_at.is_some()),
+        ];
+        reasons.into_iter().filter_map(|(reason, applies)| applies.then_some(reason))
+    }
+}
+
+impl Transaction<'_> {
+    fn trend(&mut self, queue: QueueNumber) -> Step<Vec<u64>> {
+        let prefix = JobKey::new(queue, "sample", "");
+        let samples = self.scan(Included(&prefix), &prefix.end(), TREND_SAMPLES)?;
+        let depth =
+            |value| if let JobValue::Sample(sample) = value { Some(sample.gauges.queued) } else { None };
+        Ok(samples.into_iter().rev().filter_map(|(_, value)| depth(value)).collect())
+    }
+}

@@ -1,0 +1,172 @@
+//! The commands that read evidence or act on failures, and their results.
+
+use super::{Attempt, LastFailure, Loss, LostMessage};
+use crate::command::MessageRef;
+use crate::job::{JobId, JobQueueView};
+use crate::outcome::QueueView;
+use crate::row::DeliveryRow;
+
+/// A request about evidence. Names are those of queues, job queues or groups.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum EvidenceCommand {
+    /// Reads the health of a queue.
+    Health(Box<str>),
+    /// Finds what became of a message.
+    Locate(MessageRef),
+    /// Reads the health of a page of queues, those that need attention first.
+    Overview(OverviewQuery),
+    /// Retries or deletes up to 1,000 dead letters. Those that have changed since they were read are skipped.
+    Resolve(Vec<DeliveryRow>, Resolution),
+    /// Reads the trails of up to 1,000 deliveries.
+    Trails(Vec<DeliveryRow>),
+}
+
+/// An action on a dead letter.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Resolution {
+    /// Deletes it.
+    Delete,
+    /// Replays it, retries it if it is a job, or returns it to its source if it was moved.
+    Retry,
+}
+
+/// The result of an [`EvidenceCommand`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum EvidenceOutcome {
+    /// The health of a queue.
+    Health(Box<Health>),
+    /// What became of a message, and the health of the queue that holds it or else of the one that was named.
+    Located(Box<Whereabouts>, Box<Health>),
+    /// A page of queues.
+    Overview(Overview),
+    /// The number of dead letters that were retried or deleted.
+    Resolved(u64),
+    /// A trail for each delivery, in order.
+    Trails(Vec<Trail>),
+}
+
+/// What is recorded about a delivery.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Trail {
+    /// Its unsuccessful attempts, oldest first.
+    pub attempts: Vec<Attempt>,
+    /// Its ID, if it is a job.
+    pub job: Option<JobId>,
+}
+
+/// What became of a message.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Whereabouts {
+    /// Nothing is known of it.
+    Gone,
+    /// It is among the queue's last lost messages.
+    Lost(LostMessage),
+    /// It is in its topic, and the group has passed it.
+    Settled,
+    /// It is stored, possibly in another queue.
+    Stored(DeliveryRow, Trail),
+}
+
+/// A reason why a queue needs attention, the most urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Attention {
+    /// Messages are ready and nothing receives them.
+    Stalled,
+    /// Its last attempts have all failed, and it has more to do.
+    Failing,
+    /// It holds dead letters or failed jobs.
+    DeadLetters,
+    /// Messages recently expired, or were dropped or moved.
+    Lost,
+    /// It is paused.
+    Paused,
+}
+
+/// A queue's state together with its evidence.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Health {
+    /// The queue.
+    pub view: QueueView,
+    /// Its jobs, if it is a job queue.
+    pub jobs: Option<JobQueueView>,
+    /// The reasons why it needs attention.
+    pub attention: Vec<Attention>,
+    /// Whether a plain queue, group or trigger moves dead letters to it.
+    pub receives_dead_letters: bool,
+    /// Its recent losses, the latest last.
+    pub losses: Vec<Loss>,
+    /// Its latest failure, if that is recent.
+    pub last_failure: Option<LastFailure>,
+    /// Its backlog in recent samples, oldest first. Only an overview has it.
+    pub trend: Vec<u64>,
+}
+
+/// A kind of row in an overview.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum OverviewKind {
+    /// A consumer group.
+    Group,
+    /// A job queue.
+    JobQueue,
+    /// A plain queue.
+    Queue,
+}
+
+/// Arguments of [`EvidenceCommand::Overview`].
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct OverviewQuery {
+    /// Only names that contain this, ignoring ASCII case.
+    pub search: Box<str>,
+    /// Only this kind.
+    pub kind: Option<OverviewKind>,
+    /// Only those that need attention.
+    pub attention_only: bool,
+    /// The number of matches to skip.
+    pub offset: usize,
+    /// The most to return. Range: 1 to 1,000.
+    pub limit: usize,
+}
+
+/// Sums over the queues that an overview matches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct OverviewTotals {
+    /// Queues and groups.
+    pub queues: u64,
+    /// Those that need attention.
+    pub attention: u64,
+    /// Ready messages.
+    pub ready: u64,
+    /// Delayed messages.
+    pub delayed: u64,
+    /// Leased messages.
+    pub leased: u64,
+    /// Dead letters and failed jobs.
+    pub dead: u64,
+}
+
+/// A page of queues and groups.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Overview {
+    /// The page.
+    pub items: Vec<Health>,
+    /// The number of queues and groups that match.
+    pub matched: usize,
+    /// The number that were examined.
+    pub examined: usize,
+    /// Whether these are all that there are.
+    pub complete: bool,
+    /// Sums over those that match the search and kind, whether or not they need attention.
+    pub totals: OverviewTotals,
+}

@@ -1,0 +1,130 @@
+//! Renders attempts, and a queue's health: its `why` with notes on what was lost or has failed, and its row in the
+//! overview.
+
+use millpond_api::queue::Why;
+use millpond_core::evidence::{Attempt, Health, LastFailure, Loss, LossKind, Overview};
+use serde_json::json;
+
+use super::job::{Object, at};
+use super::why::{job_why, why_of};
+
+pub(crate) fn attempt(attempt: &Attempt) -> String {
+    Object::default()
+        .put("number", attempt.number)
+        .put("queue", &*attempt.queue)
+        .put("outcome", json!(attempt.outcome))
+        .put("start_time", at(attempt.started_at))
+        .put("end_time", at(attempt.ended_at))
+        .some("error", attempt.error.as_deref())
+        .end()
+}
+
+pub(super) fn why(health: &Health) -> Why {
+    health.jobs.as_ref().map_or_else(|| why_of(&health.view), job_why)
+}
+
+/// Returns the name of a kind of loss, and what happened to a message as the end of a sentence.
+pub(super) fn describe_loss(kind: &LossKind, is_plural: bool) -> (&'static str, String) {
+    let was = if is_plural { "were" } else { "was" };
+    match kind {
+        LossKind::Dropped => ("dropped", format!("ran out of attempts and {was} dropped")),
+        LossKind::Moved(queue) => ("moved", format!("ran out of attempts and {was} moved to queue {queue}")),
+        LossKind::Purged => ("purged", format!("{was} purged")),
+        _ => ("expired", "expired unfinished".to_owned()),
+    }
+}
+
+fn loss_note(loss: &Loss, noun: &str) -> String {
+    let (_, fate) = describe_loss(&loss.kind, loss.count > 1);
+    let when = if loss.first_at == loss.last_at {
+        format!("at {}", at(loss.last_at))
+    } else {
+        format!("between {} and {}", at(loss.first_at), at(loss.last_at))
+    };
+    format!("{} {noun}{} {fate} {when}.", loss.count, if loss.count > 1 { "s" } else { "" })
+}
+
+fn failure_note(failure: &LastFailure) -> String {
+    let subject = match failure.in_a_row {
+        0 => "An earlier attempt failed".to_owned(),
+        1 => "The last attempt failed".to_owned(),
+        count => format!("The last {count} attempts failed, most recently"),
+    };
+    let error = failure.error.as_ref().map_or_else(|| ".".to_owned(), |error| format!(": {error}"));
+    format!("{subject} at {}{error}", at(failure.at))
+}
+
+/// Returns sentences about a queue's evidence. Only the last can end with a user's text.
+fn notes(health: &Health) -> Vec<String> {
+    let noun = if health.jobs.is_some() { "job" } else { "message" };
+    let counts = &health.view.counters;
+    let role = (health.receives_dead_letters && counts.ready + counts.delayed > 0)
+        .then(|| "It is a dead-letter queue, so its messages may have failed elsewhere.".to_owned());
+    let losses = health.losses.iter().rev().map(|loss| loss_note(loss, noun));
+    role.into_iter().chain(losses).chain(health.last_failure.iter().map(failure_note)).collect()
+}
+
+/// Renders the response of `:why`.
+pub(crate) fn explanation(health: &Health) -> String {
+    let (why, notes) = (why(health), notes(health));
+    let sentence =
+        if notes.is_empty() { why.detail.clone() } else { format!("{}. {}", why.detail, notes.join(" ")) };
+    let loss = |loss: &Loss| {
+        let queue = if let LossKind::Moved(queue) = &loss.kind { Some(&**queue) } else { None };
+        let object =
+            Object::default().put("kind", describe_loss(&loss.kind, false).0).put("count", loss.count);
+        object
+            .put("first_time", at(loss.first_at))
+            .put("last_time", at(loss.last_at))
+            .some("queue", queue)
+            .end()
+    };
+    let failure = health.last_failure.as_ref().map(|last| {
+        let object = Object::default().put("time", at(last.at)).put("message_id", last.message.to_string());
+        object.some("error", last.error.as_deref()).put("in_a_row", last.in_a_row).end()
+    });
+    Object::default()
+        .put("sentence", sentence)
+        .put("why", json!(why))
+        .put("notes", notes)
+        .list("losses", health.losses.iter().rev().map(loss))
+        .some_raw("last_failure", failure.as_deref())
+        .end()
+}
+
+fn counts(object: Object, [ready, delayed, leased, dead]: [u64; 4]) -> Object {
+    let waiting = object.put("ready_count", ready).put("delayed_count", delayed);
+    waiting.put("leased_count", leased).put("dead_letter_count", dead)
+}
+
+fn overview_item(health: &Health) -> String {
+    let (name, own) = (&*health.view.queue.name, &health.view.counters);
+    let group = name.strip_prefix("topics/").and_then(|rest| rest.split_once("/groups/"));
+    let (kind, id, path) = match group {
+        Some((_, id)) => ("group", id, name.to_owned()),
+        None => (if health.jobs.is_some() { "job_queue" } else { "queue" }, name, format!("queues/{name}")),
+    };
+    let object = Object::default().put("kind", kind).put("id", id).put("path", path);
+    counts(
+        object.some("topic", group.map(|(topic, _)| topic)),
+        [own.ready, own.delayed, own.leased, own.dead],
+    )
+    .put("paused", health.view.queue.paused_at.is_some())
+    .put("attention", json!(health.attention))
+    .put("why", json!(why(health)))
+    .put("notes", notes(health))
+    .put("trend", [&health.trend[..], &[own.ready + own.delayed]].concat())
+    .end()
+}
+
+pub(crate) fn overview(overview: &Overview) -> String {
+    let sums = overview.totals;
+    let totals = Object::default().put("queue_count", sums.queues).put("attention_count", sums.attention);
+    Object::default()
+        .list("items", overview.items.iter().map(overview_item))
+        .put("matched_count", overview.matched)
+        .put("examined_count", overview.examined)
+        .put("complete", overview.complete)
+        .raw("totals", &counts(totals, [sums.ready, sums.delayed, sums.leased, sums.dead]).end())
+        .end()
+}

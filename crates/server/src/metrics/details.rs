@@ -1,0 +1,136 @@
+//! Metrics of groups, job queues and schedules, collected on each scrape in steps of bounded cost.
+//!
+//! Each kind has at most as many members with series as queues do. The rest are only counted.
+
+use std::time::Duration;
+
+use millpond_core::time::Timestamp;
+use millpond_core::{JobQueueReading, QueueReading, ScheduleReading};
+use millpond_engine::Engine;
+use tokio::time::{Instant, timeout_at};
+
+use super::names::details as names;
+use super::queues::{ENVIRONMENT_WAIT_MAX, consumer_age};
+use super::text::{Family, Label, Text};
+
+/// The time for all environments. With that for queues, it stays below Prometheus's default timeout of 10 s.
+const SURVEY_WAIT_MAX: Duration = Duration::from_secs(3);
+
+#[derive(Debug)]
+pub(super) struct Details {
+    now: Timestamp,
+    environments: Vec<(Box<str>, millpond_core::Details)>,
+    /// Environments that did not respond in time.
+    missed: usize,
+}
+
+impl Details {
+    pub(super) async fn survey(engine: &Engine, environments: Vec<Box<str>>, mut room: usize) -> Self {
+        let until = Instant::now() + SURVEY_WAIT_MAX;
+        let mut seen = Self { now: engine.now(), environments: Vec::new(), missed: 0 };
+        for name in environments {
+            let until = until.min(Instant::now() + ENVIRONMENT_WAIT_MAX);
+            let Ok(Some(own)) = timeout_at(until, engine.survey_details(&name, room)).await else {
+                seen.missed += 1;
+                continue;
+            };
+            room -= own.groups.len().max(own.job_queues.len()).max(own.schedules.len());
+            seen.environments.push((name, own));
+        }
+        seen
+    }
+
+    pub(super) fn write(&self, text: &mut Text) {
+        self.write_groups(text);
+        self.write_jobs(text);
+        self.write_schedules(text, &names::SCHEDULE_NEXT, |schedule| schedule.next_at);
+        self.write_schedules(text, &names::SCHEDULE_LAST, |schedule| schedule.last_at);
+        text.begin(&names::DAMAGED);
+        for (environment, own) in &self.environments {
+            text.sample(&names::DAMAGED, &[("environment", environment)], own.damaged);
+        }
+        let left_out = self.environments.iter().map(|(_, own)| own.total.saturating_sub(own.count()));
+        text.only(&names::DETAILS_LEFT_OUT, left_out.sum::<usize>() + self.missed);
+    }
+
+    fn groups(&self) -> impl Iterator<Item = ([Label<'_>; 3], &QueueReading)> {
+        self.environments.iter().flat_map(|(environment, own)| {
+            own.groups.iter().filter_map(move |group| {
+                let (topic, id) = group.name.strip_prefix("topics/")?.split_once("/groups/")?;
+                Some(([("environment", &**environment), ("topic", topic), ("group", id)], group))
+            })
+        })
+    }
+
+    fn write_groups(&self, text: &mut Text) {
+        text.begin(&names::GROUP_MESSAGES);
+        for ([environment, topic, id], QueueReading { counters, .. }) in self.groups() {
+            for (state, count) in [
+                ("dead", counters.dead),
+                ("delayed", counters.delayed),
+                ("leased", counters.leased),
+                ("ready", counters.ready),
+            ] {
+                text.sample(&names::GROUP_MESSAGES, &[environment, topic, id, ("state", state)], count);
+            }
+        }
+        let mut family = |family: &Family, value: &dyn Fn(&QueueReading) -> f64| {
+            text.begin(family);
+            self.groups().for_each(|(labels, group)| text.sample(family, &labels, value(group)));
+        };
+        family(&names::GROUP_PAUSED, &|group| f64::from(u8::from(group.paused)));
+        family(&names::GROUP_CONSUMER_AGE, &|group| consumer_age(group, self.now));
+        family(&names::GROUP_DELIVERED, &|group| group.counters.total_delivered as f64);
+        family(&names::GROUP_ACKED, &|group| group.counters.total_acked as f64);
+        family(&names::GROUP_DEAD, &|group| group.counters.total_dead as f64);
+    }
+
+    fn write_jobs(&self, text: &mut Text) {
+        let queues = self.environments.iter().flat_map(|(environment, own)| {
+            own.job_queues
+                .iter()
+                .map(move |queue| ([("environment", &**environment), ("queue", &*queue.name)], queue))
+        });
+        text.begin(&names::JOBS);
+        for ([environment, name], queue) in queues.clone() {
+            for (state, count) in job_states(queue) {
+                text.sample(&names::JOBS, &[environment, name, ("state", state)], count);
+            }
+        }
+        text.begin(&names::JOB_WARNING_SIZE);
+        queues.for_each(|(labels, queue)| text.sample(&names::JOB_WARNING_SIZE, &labels, queue.warning_size));
+    }
+
+    fn write_schedules(
+        &self,
+        text: &mut Text,
+        family: &Family,
+        time: fn(&ScheduleReading) -> Option<Timestamp>,
+    ) {
+        text.begin(family);
+        for (environment, own) in &self.environments {
+            for schedule in &own.schedules {
+                let labels =
+                    [("environment", &**environment), ("queue", &schedule.queue), ("key", &schedule.key)];
+                if let Some(time) = time(schedule) {
+                    text.sample(family, &labels, time.as_millis() as f64 / 1_000.0);
+                }
+            }
+        }
+    }
+}
+
+/// Omits `blocked` and `deferred` while only their sum is known.
+fn job_states(queue: &JobQueueReading) -> impl Iterator<Item = (&'static str, u64)> {
+    let counters = &queue.counters;
+    let delayed =
+        queue.blocked.map(|count| [("blocked", count), ("deferred", counters.delayed.saturating_sub(count))]);
+    let others = [
+        ("ready", counters.ready),
+        ("active", counters.leased),
+        ("completed", counters.completed),
+        ("cancelled", counters.cancelled),
+        ("failed", counters.dead),
+    ];
+    delayed.into_iter().flatten().chain(others)
+}

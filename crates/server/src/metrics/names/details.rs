@@ -1,0 +1,77 @@
+//! The metrics of groups, jobs, schedules and pushes.
+
+use super::{Counter, Family, Gauge, family};
+
+// Consumer groups.
+pub(crate) const GROUP_MESSAGES: Family =
+    family("millpond_group_messages", Gauge, "Messages that the group has not acked, by state.");
+pub(crate) const GROUP_PAUSED: Family =
+    family("millpond_group_paused", Gauge, "1 if an operator has paused the group, else 0.");
+pub(crate) const GROUP_CONSUMER_AGE: Family = family(
+    "millpond_group_consumer_age_seconds",
+    Gauge,
+    "Seconds since the group's last lease request, or since creation if there was none; 0 during a long poll.",
+);
+pub(crate) const GROUP_DELIVERED: Family =
+    family("millpond_group_messages_delivered_total", Counter, "Leases granted to the group.");
+pub(crate) const GROUP_ACKED: Family =
+    family("millpond_group_messages_acked_total", Counter, "Messages acked by the group.");
+pub(crate) const GROUP_DEAD: Family = family(
+    "millpond_group_messages_dead_total",
+    Counter,
+    "Messages that reached the group's attempt limit: dead-lettered, moved or dropped.",
+);
+
+// Jobs and schedules.
+pub(crate) const JOBS: Family = family("millpond_jobs", Gauge, "Jobs in the job queue, by state.");
+pub(crate) const JOB_WARNING_SIZE: Family = family(
+    "millpond_job_queue_warning_size",
+    Gauge,
+    "Queued jobs above which the job queue warns of a backlog.",
+);
+pub(crate) const SCHEDULE_NEXT: Family = family(
+    "millpond_schedule_next_time_seconds",
+    Gauge,
+    "The schedule's next occurrence in seconds since the Unix epoch; in the past if it is late.",
+);
+pub(crate) const SCHEDULE_LAST: Family = family(
+    "millpond_schedule_last_time_seconds",
+    Gauge,
+    "The schedule's last occurrence in seconds since the Unix epoch.",
+);
+
+// Environments.
+pub(crate) const DAMAGED: Family = family(
+    "millpond_environment_messages_damaged_total",
+    Counter,
+    "Deliveries withheld because the stored payload is damaged, since the environment was opened.",
+);
+pub(crate) const DETAILS_LEFT_OUT: Family = family(
+    "millpond_metrics_details_left_out",
+    Gauge,
+    "Groups, job queues and schedules omitted from this scrape because of the series limit.",
+);
+
+// Pushes.
+pub(crate) const PUSHES: Family = family("millpond_pushes_total", Counter, "Completed pushes, by outcome.");
+pub(crate) const PUSHES_IN_FLIGHT: Family =
+    family("millpond_pushes_in_flight", Gauge, "Pushes awaiting a response.");
+pub(crate) const PUSH_DURATION: Family =
+    family("millpond_push_duration_seconds_total", Counter, "Total duration of completed pushes.");
+pub(crate) const PUSH_DURATION_MAX: Family = family(
+    "millpond_push_duration_max_seconds",
+    Gauge,
+    "Longest duration among the trigger's last 100 pushes.",
+);
+pub(crate) const PUSH_RETRY_DEPTH: Family =
+    family("millpond_push_retry_depth", Gauge, "Highest delivery count among the trigger's last 100 pushes.");
+pub(crate) const TRIGGER_FAILING: Family = family(
+    "millpond_trigger_failing",
+    Gauge,
+    "1 if most of the trigger's recent pushes failed or were repeated deliveries, else 0.",
+);
+pub(crate) const TRIGGERS_LEFT_OUT: Family = family(
+    "millpond_metrics_triggers_left_out",
+    Gauge,
+    "Triggers omitted from this scrape because of the series limit.",
+);
