@@ -50,3 +50,48 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: commits are slow or the server is overloaded"
           description: Compare millpond_commit_flush_seconds (disk latency) with millpond_commit_wait_seconds (writer backlog).
+
+      - alert: MillpondGroupLagging
+        expr: |
+          min_over_time(millpond_group_messages{state="ready"}[15m]) > 1000
+            and on (instance, environment, topic, group) millpond_group_paused == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.topic }}: group {{ $labels.group }} is at least {{ $value | humanize }} messages behind"
+          description: Its consumers are down or too slow. Run "millpond why --topic TOPIC --group GROUP".
+
+      - alert: MillpondGroupDeadLetters
+        expr: delta(millpond_group_messages{state="dead"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.topic }}: group {{ $labels.group }} has new dead letters"
+          description: The handler is failing or crashing. The group's page in the dashboard lists its failures by error.
+
+      - alert: MillpondTriggerFailing
+        expr: millpond_trigger_failing == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.trigger }}: most pushes fail or are repeated deliveries"
+          description: Run "millpond trigger pushes TRIGGER". Stop an old deployment with "millpond deployment remove DEPLOYMENT".
+
+      - alert: MillpondScheduleLate
+        expr: time() - millpond_schedule_next_time_seconds > 120
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.queue }}: schedule {{ $labels.key }} is {{ $value | humanizeDuration }} late"
+          description: The server is overloaded, its store is failing, or its clock is behind that of Prometheus.
+
+      - alert: MillpondMessagesDamaged
+        expr: increase(millpond_environment_messages_damaged_total[1h]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.environment }}: stored payloads are damaged and were not delivered"
+          description: The server log names the messages. Check the disk, and run "millpond check" on a backup or the database.

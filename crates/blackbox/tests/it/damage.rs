@@ -143,6 +143,12 @@ fn none_of_a_thousand_flipped_bits_is_delivered_and_the_other_messages_are() {
             let counts = client.counts(QUEUE).unwrap();
             (counts.ready, counts.dead) == (0, 1_000)
         });
+        let metrics =
+            client.exchange(&Request { method: "GET", target: "/metrics", headers: &[], body: &[] });
+        let metrics = String::from_utf8(metrics.unwrap().body).unwrap();
+        let counter =
+            metrics.lines().find(|line| line.starts_with("millpond_environment_messages_damaged_total"));
+        assert!(counter.is_some_and(|line| line.ends_with(" 1000")), "{counter:?}");
         assert_eq!(
             delivered,
             events.iter().step_by(6).map(|event| event["data"].clone()).collect::<Vec<_>>()
