@@ -121,6 +121,38 @@ pub struct Deployment {
     pub triggers: Vec<Trigger>,
 }
 
+/// A deployment with the pushes of all its triggers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeploymentStatus {
+    /// The deployment and its triggers.
+    #[serde(flatten)]
+    pub deployment: Deployment,
+    /// Its pushes since it was deployed or the server started; `None` if the server runs none of its triggers.
+    pub pushes: Option<DeploymentPushes>,
+}
+
+/// The push statistics of a deployment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeploymentPushes {
+    /// The counts by outcome, and the percentiles of recent durations.
+    #[serde(flatten)]
+    pub counts: PushCounts,
+    /// The total duration of all pushes, in milliseconds.
+    pub duration_total_ms: u64,
+    /// The highest delivery count among each trigger's last 100 pushes.
+    pub retry_depth_max: u32,
+    /// Whether most recent pushes of one of its triggers failed or were repeated deliveries.
+    pub failing: bool,
+    /// The most recent error among each trigger's last 100 pushes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
+    /// When the last push finished.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub last_time: Option<SystemTime>,
+}
+
 /// A trigger's push statistics since the server started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PushCounts {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::call::Call;
 use crate::client::Client;
 use crate::error::Error;
-use crate::trigger::{Deployment, NewTrigger, SigningSecret, Trigger, TriggerPushes};
+use crate::trigger::{Deployment, DeploymentStatus, NewTrigger, SigningSecret, Trigger, TriggerPushes};
 use crate::wire;
 
 /// Trigger operations in the client's environment. Any method can return an [`Error`]; each lists the codes
@@ -28,7 +28,7 @@ struct TriggerList {
 
 #[derive(Deserialize)]
 struct DeploymentList {
-    deployments: Vec<Deployment>,
+    deployments: Vec<DeploymentStatus>,
 }
 
 impl Client {
@@ -146,6 +146,14 @@ impl Deployments<'_> {
     /// # Errors
     /// See [`Error`].
     pub async fn list(&self) -> Result<Vec<Deployment>, Error> {
+        Ok(self.statuses().await?.into_iter().map(|status| status.deployment).collect())
+    }
+
+    /// Returns all deployments in the environment with their push statistics, ordered by ID.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn statuses(&self) -> Result<Vec<DeploymentStatus>, Error> {
         let call = Call::get(&self.0.collection_path("deployments"));
         self.0.fetch::<DeploymentList>(call).await.map(|answer| answer.deployments)
     }
@@ -155,6 +163,14 @@ impl Deployments<'_> {
     /// # Errors
     /// `deployment_not_found`.
     pub async fn get(&self, id: &str) -> Result<Deployment, Error> {
+        self.0.fetch(Call::get(&self.path(id))).await
+    }
+
+    /// Returns a deployment with its triggers and push statistics.
+    ///
+    /// # Errors
+    /// `deployment_not_found`.
+    pub async fn status(&self, id: &str) -> Result<DeploymentStatus, Error> {
         self.0.fetch(Call::get(&self.path(id))).await
     }
 

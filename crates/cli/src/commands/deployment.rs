@@ -1,6 +1,9 @@
 //! `millpond deployment`: lists, shows and removes deployments.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
+use millpond_client::trigger::DeploymentStatus;
 use millpond_client::{Deployment, ErrorCode};
 use serde_json::json;
 
@@ -37,26 +40,67 @@ pub(crate) struct List {
 
 impl List {
     async fn run(&self) -> Outcome {
-        let deployments = self.common.client()?.deployments().list().await;
+        let deployments = self.common.client()?.deployments().statuses().await;
         let deployments = deployments.map_err(|error| Failure::call("list deployments", &error))?;
         if self.common.format.json {
             deployments.iter().try_for_each(print_json)?;
         } else if deployments.is_empty() {
             tell("no deployments");
         } else {
-            let mut table = Table::new(&["DEPLOYMENT", "CURRENT", "TRIGGERS", "DEPLOYED"]);
-            for deployment in &deployments {
-                table.row([
-                    deployment.deployment_id.clone(),
-                    if deployment.current { "yes" } else { "" }.to_owned(),
-                    deployment.triggers.len().to_string(),
-                    when(deployment.create_time),
-                ]);
-            }
-            print(&table.render())?;
+            print(&table(&deployments))?;
+            deployments.iter().for_each(warn_if_failing);
         }
         Ok(Exit::Done)
     }
+}
+
+fn table(deployments: &[DeploymentStatus]) -> String {
+    let mut table = Table::new(&[
+        "DEPLOYMENT",
+        "CURRENT",
+        "TRIGGERS",
+        "DEPLOYED",
+        "PUSHES",
+        "NOT 2XX",
+        "HANDLER TIME",
+        "RETRY DEPTH",
+        "HEALTH",
+    ]);
+    for DeploymentStatus { deployment, pushes, .. } in deployments {
+        let own = [
+            deployment.deployment_id.clone(),
+            if deployment.current { "yes" } else { "" }.to_owned(),
+            deployment.triggers.len().to_string(),
+            when(deployment.create_time),
+        ];
+        let pushes = pushes.iter().flat_map(|pushes| {
+            [
+                pushes.counts.total.to_string(),
+                pushes.counts.total.saturating_sub(pushes.counts.succeeded).to_string(),
+                handler_time(pushes.duration_total_ms),
+                pushes.retry_depth_max.to_string(),
+                if pushes.failing { "failing" } else { "" }.to_owned(),
+            ]
+        });
+        table.row(own.into_iter().chain(pushes));
+    }
+    table.render()
+}
+
+fn handler_time(millis: u64) -> String {
+    format!("{:.1} s", Duration::from_millis(millis).as_secs_f64())
+}
+
+fn warn_if_failing(DeploymentStatus { deployment, pushes, .. }: &DeploymentStatus) {
+    let Some(pushes) = pushes.as_ref().filter(|pushes| pushes.failing) else { return };
+    let (id, depth) = (&deployment.deployment_id, pushes.retry_depth_max);
+    let repeats = format!("its handler returns 2xx, but a message was delivered {depth} times");
+    tell(&format!(
+        "warning: deployment {id} keeps failing: {}",
+        pushes.last_error.as_ref().unwrap_or(&repeats)
+    ));
+    let remedy = if deployment.current { "deploy a fix, or stop it" } else { "stop it" };
+    tell(&format!("  what to do: {remedy} with `millpond deployment remove {id}`"));
 }
 
 #[derive(Debug, Args)]
@@ -70,21 +114,33 @@ pub(crate) struct Show {
 
 impl Show {
     async fn run(&self) -> Outcome {
-        let deployment = self.common.client()?.deployments().get(&self.deployment).await;
+        let deployment = self.common.client()?.deployments().status(&self.deployment).await;
         let what = format!("show deployment {}", self.deployment);
         let deployment = deployment.map_err(|error| Failure::call(&what, &error))?;
         self.common.format.show(&deployment, || describe(&deployment))?;
+        if !self.common.format.json {
+            warn_if_failing(&deployment);
+        }
         Ok(Exit::Done)
     }
 }
 
-fn describe(deployment: &Deployment) -> String {
+fn describe(DeploymentStatus { deployment, pushes, .. }: &DeploymentStatus) -> String {
     let current = if deployment.current { "yes" } else { "no, another was deployed later" };
-    let pairs = [
+    let mut pairs = vec![
         ("name", deployment.name.clone()),
         ("current", current.to_owned()),
         ("deployed", when(deployment.create_time)),
     ];
+    if let Some(pushes) = pushes {
+        pairs.extend([
+            ("pushes", trigger::counts(&pushes.counts)),
+            ("handler time", handler_time(pushes.duration_total_ms)),
+            ("retry depth", pushes.retry_depth_max.to_string()),
+            ("last push", pushes.last_time.map(when).unwrap_or_default()),
+            ("last error", pushes.last_error.clone().unwrap_or_default()),
+        ]);
+    }
     format!("{}\n\n{}", fields(&pairs), trigger::table(&deployment.triggers))
 }
 

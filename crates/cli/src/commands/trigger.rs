@@ -213,7 +213,7 @@ fn describe(trigger: &Trigger) -> String {
     fields(&pairs)
 }
 
-fn counts(pushes: &PushCounts) -> String {
+pub(super) fn counts(pushes: &PushCounts) -> String {
     let counted = [
         (pushes.succeeded, "succeeded"),
         (pushes.failed, "failed"),

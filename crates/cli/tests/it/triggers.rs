@@ -1,8 +1,10 @@
 //! Triggers, deployments and the signing secret on the command line.
 
 use millpond_client::{Client, NewTrigger};
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
+use crate::mock;
 use crate::process::Server;
 
 const TARGET: &str = "http://127.0.0.1:9/queue";
@@ -116,6 +118,44 @@ fn deployments_are_listed_shown_and_removed() {
     assert!(server.run(&["deployment", "show", "dpl_2"]).failed(1).contains("`millpond deployment list`"));
     server.run(&["deployment", "remove", "dpl_2", "--allow-missing"]).done();
     assert_eq!(server.json_one("deployment-show", &["dpl_1"])["current"], true);
+}
+
+#[test]
+fn a_deployment_that_keeps_failing_is_flagged_with_the_way_to_stop_it() {
+    let (_directory, server) = server();
+    server.run(&["topic", "create", "orders"]).done();
+    let target = mock::serve(|_| (500, "no such column\x1b[2J"));
+    let trigger = |group| json!({ "topic": "orders", "group": group, "target": target, "retry_after": "1ms", "max_deliveries": 4 });
+    for id in ["dpl_1", "dpl_2"] {
+        let body = json!({ "triggers": [trigger("billing"), trigger("audit")] });
+        assert_eq!(server.post(&format!("/v1/deployments?deployment_id={id}"), &body).0, 200);
+    }
+    let events = json!({ "events": [{ "id": "1", "source": "/shop", "type": "paid", "data": 1 }] });
+    assert_eq!(server.post("/v1/topics/orders:send?partition=dpl_1", &events).0, 200);
+    eventually("both triggers use up their deliveries", || {
+        server.get("/v1/deployments/dpl_1").1["pushes"]["failed"] == "8"
+    });
+
+    let pushes = &server.json_one("deployment-show", &["dpl_1"])["pushes"];
+    assert_eq!((&pushes["retry_depth_max"], &pushes["failing"]), (&json!(4), &json!(true)));
+    assert_eq!(server.json("deployment-list", &[])[1]["pushes"]["failing"], false);
+    for command in [&["deployment", "list"][..], &["deployment", "show", "dpl_1"]] {
+        let ran = server.run(command);
+        assert!(
+            ran.stderr.starts_with("warning: deployment dpl_1 keeps failing: HTTP 500: no such column"),
+            "{ran:?}"
+        );
+        assert!(ran.stderr.ends_with("stop it with `millpond deployment remove dpl_1`\n"), "{ran:?}");
+        assert!(!ran.stdout.contains('\x1b') && !ran.stderr.contains('\x1b'), "{ran:?}");
+    }
+    let labels =
+        r#"environment="orgs/default/projects/default/envs/default",deployment="dpl_1",trigger="dpl_1-2""#;
+    assert_eq!(server.metric(&format!(r#"millpond_pushes_total{{{labels},outcome="failed"}}"#)), 4.0);
+    assert_eq!(server.metric(&format!("millpond_push_retry_depth{{{labels}}}")), 4.0);
+    assert_eq!(server.metric(&format!("millpond_trigger_failing{{{labels}}}")), 1.0);
+
+    server.run(&["deployment", "remove", "dpl_1", "--yes"]).done();
+    assert!(!server.run(&["deployment", "list"]).done().contains("failing"));
 }
 
 #[test]
