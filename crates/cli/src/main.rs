@@ -7,6 +7,7 @@ mod bench;
 mod commands;
 mod confirm;
 mod connection;
+mod demo;
 mod descriptors;
 mod examples;
 mod exit;
@@ -39,6 +40,7 @@ fn main() -> ExitCode {
     unused_options::warn(&matches);
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
+        Command::Demo(command) => return finish(command.run()),
         Command::Serve(command) => return finish(command.run(&matches)),
         Command::Ack(command) => run(command.run()),
         Command::Alert(command) => run(command.run()),

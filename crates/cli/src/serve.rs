@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
 use clap::{ArgMatches, Args};
+use millpond_engine::clock::Clock;
 use millpond_engine::{Engine, EngineSettings};
 use millpond_push::alerter::Alerter;
 use millpond_push::{PushSettings, Pusher};
@@ -14,6 +15,7 @@ use millpond_server::{
     StopSignals, Tls, app, bind, serve,
 };
 use millpond_store::StoreError;
+use tokio::runtime::Runtime;
 
 use crate::attached::{Attachment, Status, report_failure};
 use crate::serve_arguments::ServeArguments;
@@ -41,15 +43,8 @@ impl Serve {
 
     fn start(self, matches: &ArgMatches) -> anyhow::Result<()> {
         let Self { attached, arguments } = self;
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build()
-            .context("cannot start the async runtime")?;
         // Before anything else: until then a signal to stop ends the process as if it had failed.
-        let signals = {
-            let _inside = runtime.enter();
-            StopSignals::install().context("cannot install signal handlers")?
-        };
+        let (runtime, signals) = runtime()?;
         matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check_location(own))?;
         log::start(arguments.log_filter()?, arguments.log_format);
         let mut settings = arguments.settings();
@@ -63,8 +58,19 @@ impl Serve {
     }
 }
 
+/// Starts the async runtime and catches the signals that stop a server.
+pub(crate) fn runtime() -> anyhow::Result<(Runtime, StopSignals)> {
+    let runtime = Runtime::new().context("cannot start the async runtime")?;
+    let _inside = runtime.enter();
+    let signals = StopSignals::install().context("cannot install signal handlers")?;
+    Ok((runtime, signals))
+}
+
 /// Opens the store and creates the environments that the settings name. Also returns where the data is.
-async fn start_engine(settings: &Settings) -> anyhow::Result<(Engine, String)> {
+async fn start_engine(
+    settings: &Settings,
+    clock: Option<Arc<dyn Clock>>,
+) -> anyhow::Result<(Engine, String)> {
     let location = || match &settings.database {
         Some(database) => database.to_string(),
         None => settings.data_dir.display().to_string(),
@@ -77,7 +83,7 @@ async fn start_engine(settings: &Settings) -> anyhow::Result<(Engine, String)> {
         if is_databases { error.context(DatabaseFailed(what)) } else { error.context(what) }
     })?;
     let engine_settings = settings.quotas.lay_over(EngineSettings::default());
-    let engine = Engine::start_with_clock(engine_settings, store.factory, store.clock);
+    let engine = Engine::start_with_clock(engine_settings, store.factory, clock.unwrap_or(store.clock));
     let of_regions = settings.vercel_regions.iter().map(|(_, name)| name);
     let of_tokens = settings.access.oidc.as_ref().and_then(OidcSettings::fixed_environment);
     for name in std::iter::once(&settings.default_environment).chain(of_regions).chain(&of_tokens) {
@@ -115,9 +121,36 @@ async fn serve_until_stopped(
     mut signals: StopSignals,
     attachment: Option<&Attachment>,
 ) -> anyhow::Result<()> {
+    let until = async |server: &Listening| {
+        let announced = if attachment.is_some() { Status::Listening.report() } else { announce(server) };
+        announced.context("cannot write to stdout to announce the listen address")?;
+        match attachment {
+            Some(attachment) => attachment.detached().await,
+            None => signals.received().await,
+        }
+        Ok(())
+    };
+    serve_until(settings, None, attachment, until).await
+}
+
+/// A server that accepts connections.
+pub(crate) struct Listening {
+    pub(crate) url: String,
+    pub(crate) engine: Engine,
+    /// Where the data is.
+    location: String,
+}
+
+/// Serves while `until` runs, then shuts down gracefully and returns its result. `clock` replaces the store's.
+pub(crate) async fn serve_until(
+    settings: Settings,
+    clock: Option<Arc<dyn Clock>>,
+    attachment: Option<&Attachment>,
+    until: impl AsyncFnOnce(&Listening) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     let tls = settings.access.tls.clone().map(Tls::load).transpose().map_err(SettingsError::Access)?;
     let scheme = if tls.is_some() { "https" } else { "http" };
-    let (engine, location) = start_engine(&settings).await?;
+    let (engine, location) = start_engine(&settings, clock).await?;
     let push = push_settings(&settings)?;
     let _alerter = Alerter::start(engine.clone(), push.call.clone(), settings.mailer.clone());
     let access = load_access(&engine, &settings).await?;
@@ -145,26 +178,17 @@ async fn serve_until_stopped(
         served = served.with_runtime_cache(bytes);
     }
     let connections = served.connections(descriptors::connections_that_fit(settings.max_connections));
-    let router = app(served);
-    let announced = match attachment {
-        Some(_) => Status::Listening.report(),
-        None => announce(&format!("{scheme}://{address}"), &location),
-    };
-    if let Err(error) = announced {
-        engine.shut_down().await;
-        return Err(error).context("cannot write to stdout to announce the listen address");
-    }
+    let router = millpond_dashboard::mount(app(served));
+    let server = Listening { url: format!("{scheme}://{address}"), engine, location };
+    let mut result = Ok(());
     // Handlers under way can still say what becomes of their messages while nothing new is pushed.
     let stop = async {
-        match attachment {
-            Some(attachment) => attachment.detached().await,
-            None => signals.received().await,
-        }
+        result = until(&server).await;
         pusher.stop(DRAIN_MAX).await;
     };
     serve(listener, router, &connections, &shutdown, stop).await;
-    engine.shut_down().await;
-    Ok(())
+    server.engine.shut_down().await;
+    result
 }
 
 /// A database that was to be served answered with an error.
@@ -201,7 +225,7 @@ fn push_settings(settings: &Settings) -> anyhow::Result<PushSettings> {
 
 /// Scripts wait for the first line; with port 0 nothing else tells where the server is. They may hang up once they have read it, so
 /// both lines are one write.
-fn announce(url: &str, location: &str) -> std::io::Result<()> {
+pub(crate) fn announce(Listening { url, location, .. }: &Listening) -> std::io::Result<()> {
     let location = location.replace(char::is_control, " ");
     let mut stdout = std::io::stdout().lock();
     stdout.write_all(format!("listening on {url}\nserving the data in {location}\n").as_bytes())?;

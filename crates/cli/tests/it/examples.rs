@@ -19,8 +19,8 @@ fn the_examples_of_the_document_work() {
     let mut run = 0;
     for section in page.split("\n### millpond ").skip(1) {
         let (name, text) = section.split_once('\n').expect("a heading");
-        // One does not end by itself, the other takes its time; both have tests of their own.
-        if !matches!(name, "bench" | "serve") {
+        // These run until they are stopped, or take long; they have tests of their own.
+        if !matches!(name, "bench" | "demo" | "serve") {
             run += shell_lines(text).map(|line| stage.run(line)).count();
         }
     }
