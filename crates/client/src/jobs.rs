@@ -130,7 +130,7 @@ impl Jobs {
     }
 
     /// Sends a request that must not take effect twice.
-    async fn at_most_once<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
+    pub(crate) async fn at_most_once<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
         self.attempt(call, AfterUnknown::Stop).await.finish()
     }
 

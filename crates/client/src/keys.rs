@@ -67,6 +67,23 @@ pub struct Key {
     pub revoke_time: Option<SystemTime>,
 }
 
+/// The caller's own credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Credential {
+    /// Whether the server requires credentials.
+    pub enforced: bool,
+    /// The credential's public ID, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    /// The org, project or environment that it is bound to, or `*` for the whole server.
+    pub parent: String,
+    /// Its scopes.
+    pub scopes: Vec<String>,
+    /// The full name of the environment that short paths address.
+    pub environment: String,
+}
+
 /// A new access key. The server never returns its secret again.
 #[derive(Clone, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -85,6 +102,14 @@ impl std::fmt::Debug for CreatedKey {
 }
 
 impl Client {
+    /// Describes the client's own credential. Any valid credential may ask.
+    ///
+    /// # Errors
+    /// `credential_invalid`.
+    pub async fn credential(&self) -> Result<Credential, Error> {
+        self.fetch(Call::get("/v1/credential")).await
+    }
+
     /// Creates an access key. The request is never retried, because a retry would create a second key.
     ///
     /// # Errors

@@ -26,6 +26,8 @@
 //! | [`jobs`] | Job queues, jobs, flows and schedules, with their own retry rules |
 //! | [`app`] | The versions, queues and batches of a Workers-style app |
 //! | [`alerts`] | Alerts by email and webhook, and their settings |
+//! | [`diagnosis`], [`failures`], [`overview`] | Attempts, losses, failures by error, and what needs attention |
+//! | [`inspect`] | Messages with their attempts; peek, purge and replay for queues and groups |
 //! | [`statistics`] | The history of counts, wait times and run times |
 //! | [`worker`] | A worker that leases messages, runs a handler and settles them |
 //! | [`event`], [`message`], [`queue`], [`topic`], [`trigger`], [`request`] | Request and response types |
@@ -40,19 +42,25 @@ pub mod app;
 pub mod backups;
 mod call;
 pub mod client;
+pub mod diagnosis;
 mod environments;
 pub mod error;
+mod error_text;
 pub mod event;
+pub mod failures;
+pub mod inspect;
 pub mod jobs;
 pub mod keys;
 pub mod message;
 mod messages;
+pub mod overview;
 pub mod publish;
 pub mod queue;
 mod queues;
 pub mod request;
 pub mod retry;
 mod security;
+mod settling;
 pub mod source;
 pub mod statistics;
 pub mod subscriptions;
@@ -74,8 +82,9 @@ pub fn new_idempotency_key() -> String {
 
 pub use client::{Client, ClientBuilder};
 pub use error::{Effect, Error, ErrorCode, Problem};
+pub use error_text::ERROR_BYTES_MAX;
 pub use event::{AttributeValue, Data, Event};
-pub use keys::{CreatedKey, Key, NewKey};
+pub use keys::{CreatedKey, Credential, Key, NewKey};
 pub use message::{Lease, LeasedMessage, Message, MessageData, MessagePage, MessageState};
 pub use publish::{DEFAULT_TOPIC, EventPage, StoredEvent};
 pub use queue::{Queue, QueueMeta, QueuePage, QueueSpec, QueueStatus, Why};

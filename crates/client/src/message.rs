@@ -116,8 +116,8 @@ pub struct Message {
     /// When the message was dead-lettered.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub dead_letter_time: Option<SystemTime>,
-    /// Why the message was dead-lettered, such as `attempts_spent` or `leases_lost`. The handler's last error
-    /// is not recorded.
+    /// Why the message was dead-lettered, such as `attempts_spent` or `leases_lost`. The handler's errors are
+    /// in [`MessageDetail::attempts`](crate::inspect::MessageDetail::attempts).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dead_letter_reason: Option<String>,
     /// The queue in which the message ran out of attempts.

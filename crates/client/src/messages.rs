@@ -1,4 +1,4 @@
-//! Client methods that send, lease, settle and inspect messages.
+//! Client methods that send, lease and read messages.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -7,14 +7,14 @@ use bytes::Bytes;
 use hyper::Method;
 use hyper::header::{CONTENT_TYPE, HeaderName, RANGE};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::call::{BULK_ANSWER_MAX, Call, encode};
 use crate::client::Client;
 use crate::error::Error;
 use crate::event::{AttributeValue, Event};
-use crate::message::{Lease, LeasedMessage, Message, MessageData, MessagePage, MessageState};
-use crate::request::{DeadLetterQuery, LeaseOptions, SendOptions, Settle, Settled};
+use crate::message::{LeasedMessage, Message, MessageData, MessagePage, MessageState};
+use crate::request::{DeadLetterQuery, LeaseOptions, SendOptions};
 use crate::source::{Destination, Source, Start};
 use crate::wire;
 
@@ -75,39 +75,6 @@ impl<'a> GroupBody<'a> {
             max_in_flight: reader.max_in_flight,
         })
     }
-}
-
-impl Source {
-    fn group(&self) -> Option<&str> {
-        match self {
-            Source::Group(reader) => Some(&reader.group),
-            Source::Queue(_) => None,
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct SettleBody<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<&'a str>,
-    leases: &'a [Lease],
-    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
-    delay: Option<Duration>,
-    #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
-    visibility_timeout: Option<Duration>,
-}
-
-#[derive(Serialize)]
-struct SettleAll<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group: Option<&'a str>,
-    #[serde(flatten)]
-    what: &'a Settle,
-}
-
-#[derive(Deserialize)]
-struct Stale {
-    stale_leases: Vec<Lease>,
 }
 
 /// Message operations. Any method can return an [`Error`]; each lists the codes specific to it.
@@ -196,127 +163,6 @@ impl Client {
         self.fetch::<Leased>(call).await.map(|answer| answer.messages)
     }
 
-    /// Acknowledges 1 to 100 messages and returns the leases that were stale (no longer held).
-    ///
-    /// If a response is lost and the request is retried, leases that the first attempt acknowledged are also
-    /// reported as stale.
-    ///
-    /// # Errors
-    /// `queue_not_found`.
-    pub async fn ack(&self, from: impl Into<Source>, leases: &[Lease]) -> Result<Vec<Lease>, Error> {
-        let from = from.into();
-        let body = SettleBody { group: from.group(), leases, delay: None, visibility_timeout: None };
-        self.settle_leases(&from, "ack", &body).await
-    }
-
-    /// Reports failure for 1 to 100 messages and returns the leases that were stale. The messages are retried
-    /// after `delay`, which defaults to the queue's backoff.
-    ///
-    /// # Errors
-    /// `queue_not_found`.
-    pub async fn nack(
-        &self,
-        from: impl Into<Source>,
-        leases: &[Lease],
-        delay: Option<Duration>,
-    ) -> Result<Vec<Lease>, Error> {
-        let from = from.into();
-        let body = SettleBody { group: from.group(), leases, delay, visibility_timeout: None };
-        self.settle_leases(&from, "nack", &body).await
-    }
-
-    /// Extends 1 to 100 leases to `visibility_timeout` from now, and returns those that were stale. The
-    /// timeout defaults to the queue's.
-    ///
-    /// # Errors
-    /// `queue_not_found`. The whole request is rejected if any lease would last more than 12 hours in total.
-    pub async fn extend(
-        &self,
-        from: impl Into<Source>,
-        leases: &[Lease],
-        visibility_timeout: Option<Duration>,
-    ) -> Result<Vec<Lease>, Error> {
-        let from = from.into();
-        let body = SettleBody { group: from.group(), leases, delay: None, visibility_timeout };
-        self.settle_leases(&from, "extend", &body).await
-    }
-
-    async fn settle_leases(
-        &self,
-        from: &Source,
-        verb: &str,
-        body: &SettleBody<'_>,
-    ) -> Result<Vec<Lease>, Error> {
-        let call = self.settle_call(from, verb, body);
-        self.fetch::<Stale>(call).await.map(|answer| answer.stale_leases)
-    }
-
-    fn settle_call(&self, from: &Source, verb: &str, body: &SettleBody<'_>) -> Call {
-        Call::harmless(&format!("{}:{verb}", self.path_from(from))).json(body)
-    }
-
-    /// One try of [`Client::ack`].
-    pub(crate) async fn ack_once(
-        &self,
-        from: &Source,
-        leases: &[Lease],
-        within: Duration,
-    ) -> Result<Vec<Lease>, Error> {
-        let body = SettleBody { group: from.group(), leases, delay: None, visibility_timeout: None };
-        self.settle_once(from, "ack", &body, within).await
-    }
-
-    /// One try of [`Client::nack`].
-    pub(crate) async fn nack_once(
-        &self,
-        from: &Source,
-        leases: &[Lease],
-        delay: Option<Duration>,
-        within: Duration,
-    ) -> Result<Vec<Lease>, Error> {
-        let body = SettleBody { group: from.group(), leases, delay, visibility_timeout: None };
-        self.settle_once(from, "nack", &body, within).await
-    }
-
-    /// One try of [`Client::extend`].
-    pub(crate) async fn extend_once(
-        &self,
-        from: &Source,
-        leases: &[Lease],
-        visibility_timeout: Duration,
-        within: Duration,
-    ) -> Result<Vec<Lease>, Error> {
-        let body = SettleBody {
-            group: from.group(),
-            leases,
-            delay: None,
-            visibility_timeout: Some(visibility_timeout),
-        };
-        self.settle_once(from, "extend", &body, within).await
-    }
-
-    async fn settle_once(
-        &self,
-        from: &Source,
-        verb: &str,
-        body: &SettleBody<'_>,
-        within: Duration,
-    ) -> Result<Vec<Lease>, Error> {
-        let call = self.settle_call(from, verb, body).within(within);
-        self.fetch_once::<Stale>(call).await.map(|answer| answer.stale_leases)
-    }
-
-    /// Settles leases and sends messages in one commit.
-    ///
-    /// # Errors
-    /// `queue_not_found`; `lease_stale` if a lease is stale and the request has sends or sets
-    /// [`Settle::require_all`]. Nothing is applied in that case.
-    pub async fn settle(&self, from: impl Into<Source>, what: &Settle) -> Result<Settled, Error> {
-        let from = from.into();
-        let call = Call::change(Method::POST, &format!("{}:settle", self.path_from(&from)));
-        self.fetch(call.json(&SettleAll { group: from.group(), what })).await
-    }
-
     /// Returns up to `max_messages` (1 to 100) messages in `state`, in delivery order, without leasing them.
     ///
     /// For a topic, `state` must be ready or delayed. Only the given partition is read, or only unpartitioned
@@ -348,13 +194,7 @@ impl Client {
         queue: &str,
         query: &DeadLetterQuery,
     ) -> Result<MessagePage, Error> {
-        let token = (!query.page_token.is_empty()).then_some(query.page_token.as_str());
-        let call = Call::get(&format!("{}/dead-letters", self.queue_path(queue)))
-            .query_option("page_size", query.page_size.map(|size| size.to_string()).as_deref())
-            .query_option("page_token", token)
-            .query_option("start_time", query.start_time.map(wire::time::render).as_deref())
-            .query_option("end_time", query.end_time.map(wire::time::render).as_deref());
-        self.fetch(call).await
+        self.fetch(query.to_call(&self.queue_path(queue))).await
     }
 
     /// Returns a message by ID. For a topic, the message may be in any partition.
@@ -370,8 +210,7 @@ impl Client {
     /// # Errors
     /// `queue_not_found`, `message_not_found`, `invalid_state` if it is leased.
     pub async fn delete_message(&self, queue: &str, message_id: &str) -> Result<(), Error> {
-        let call = Call::change(Method::DELETE, &self.message_path(&queue.into(), message_id));
-        self.fetch::<Value>(call).await.map(drop)
+        self.delete_message_of(queue, message_id).await
     }
 
     /// Downloads a message's payload, or a byte range of it. A leased message requires its
@@ -410,7 +249,7 @@ impl Client {
         }
     }
 
-    fn path_from(&self, from: &Source) -> String {
+    pub(crate) fn path_from(&self, from: &Source) -> String {
         match from {
             Source::Group(reader) => self.topic_path(&reader.topic),
             Source::Queue(queue) => self.queue_path(queue),

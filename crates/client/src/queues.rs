@@ -1,32 +1,14 @@
 //! Client methods that manage environments, queues and dead letters.
 
 use hyper::Method;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use crate::call::{BULK_ANSWER_MAX, Call, encode};
 use crate::client::Client;
 use crate::error::Error;
 use crate::queue::{Queue, QueuePage, Why};
 use crate::request::{DeleteQueue, NewQueue, PurgeTarget, QueueQuery, QueueUpdate, Redriven, Selection};
-use crate::wire;
-
-#[derive(Deserialize)]
-struct WhyAnswer {
-    why: Why,
-}
-
-#[derive(Deserialize)]
-struct Purged {
-    #[serde(with = "wire::number")]
-    purged_count: u64,
-}
-
-#[derive(Deserialize)]
-struct Replayed {
-    #[serde(with = "wire::number")]
-    replayed_count: u64,
-}
 
 #[derive(Serialize)]
 struct Redrive<'a> {
@@ -109,12 +91,7 @@ impl Client {
     /// # Errors
     /// `queue_not_found`.
     pub async fn purge_queue(&self, queue: &str, target: PurgeTarget) -> Result<u64, Error> {
-        let call = self.verb(queue, "purge").within(BULK_ANSWER_MAX);
-        let call = match target {
-            PurgeTarget::Waiting => call,
-            other => call.json(&json!({ "target": other })),
-        };
-        self.fetch::<Purged>(call).await.map(|answer| answer.purged_count)
+        self.purge(queue, target).await
     }
 
     /// Makes dead letters ready again in the same queue and returns their number. An interrupted replay keeps
@@ -123,8 +100,7 @@ impl Client {
     /// # Errors
     /// `queue_not_found`; `invalid_state` if the queue has a `dead_letter_queue`.
     pub async fn replay(&self, queue: &str, which: &Selection) -> Result<u64, Error> {
-        let call = self.verb(queue, "replay").json(which).within(BULK_ANSWER_MAX);
-        self.fetch::<Replayed>(call).await.map(|answer| answer.replayed_count)
+        self.replay_dead_letters(queue, which).await
     }
 
     /// Moves dead letters to `destination`, or by default back to their source queues. An interrupted redrive
@@ -147,11 +123,7 @@ impl Client {
     /// # Errors
     /// `queue_not_found`.
     pub async fn why(&self, queue: &str) -> Result<Why, Error> {
-        self.why_at(&self.queue_path(queue)).await
-    }
-
-    pub(crate) async fn why_at(&self, path: &str) -> Result<Why, Error> {
-        self.fetch::<WhyAnswer>(Call::get(&format!("{path}:why"))).await.map(|answer| answer.why)
+        self.diagnose(queue).await.map(|diagnosis| diagnosis.why)
     }
 
     /// A verb of a queue that changes something.

@@ -316,6 +316,18 @@ pub struct DeadLetterQuery {
     pub end_time: Option<SystemTime>,
 }
 
+impl DeadLetterQuery {
+    /// Returns the request for the queue or group at `path`.
+    pub(crate) fn to_call(&self, path: &str) -> Call {
+        let token = (!self.page_token.is_empty()).then_some(self.page_token.as_str());
+        Call::get(&format!("{path}/dead-letters"))
+            .query_option("page_size", self.page_size.map(|size| size.to_string()).as_deref())
+            .query_option("page_token", token)
+            .query_option("start_time", self.start_time.map(wire::time::render).as_deref())
+            .query_option("end_time", self.end_time.map(wire::time::render).as_deref())
+    }
+}
+
 /// The dead letters to replay or redrive. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Selection {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::queue::{Backoff, Condition, LostLease, QueueMeta, Why};
@@ -75,10 +75,18 @@ pub struct Group {
     pub uid: String,
     /// The resource's metadata.
     pub meta: QueueMeta,
-    /// The policies, with defaults filled in.
+    /// The policies, with defaults filled in. `at_limit` is in [`GroupSpec::others`] only if it is not the default.
+    #[serde(deserialize_with = "without_default_at_limit")]
     pub spec: GroupSpec,
     /// Message counts and health.
     pub status: GroupStatus,
+}
+
+/// Keeps `others` empty for a group with default policies, as programs written for the released client expect.
+fn without_default_at_limit<'de, D: Deserializer<'de>>(deserializer: D) -> Result<GroupSpec, D::Error> {
+    let mut spec = GroupSpec::deserialize(deserializer)?;
+    spec.others.retain(|name, value| name != "at_limit" || value != "dead_letter_set");
+    Ok(spec)
 }
 
 impl Group {
@@ -96,7 +104,7 @@ pub struct GroupSpec {
     /// The lease duration, unless a lease request overrides it. Range: 1 s to 12 h. Default: 60 s.
     #[serde(with = "wire::duration", skip_serializing_if = "Option::is_none")]
     pub visibility_timeout: Option<Duration>,
-    /// The number of attempts after which the group drops a message. Range: 1 to 100. Default: no limit.
+    /// The maximum number of attempts per message. Range: 1 to 100. Default: no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u32>,
     /// What `max_deliveries` counts: `deliveries` (default) or `failures`.
@@ -121,7 +129,8 @@ pub struct GroupSpec {
     /// A cap on concurrent leases that bounds server memory. Range: 1 to 1,000,000. Default: 100,000.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leased_max: Option<u32>,
-    /// Fields that are newer than this client.
+    /// Further fields. `at_limit` and `dead_letter_queue` go here, and mean what they do in a
+    /// [`QueueSpec`](crate::QueueSpec).
     #[serde(flatten)]
     pub others: BTreeMap<String, Value>,
 }
@@ -156,6 +165,52 @@ impl GroupStatus {
     pub fn unfinished_count(&self) -> u64 {
         self.ready_count + self.delayed_count + self.leased_count
     }
+}
+
+/// A consumer group whose status includes its dead letters.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupDetail {
+    /// `orgs/{org}/projects/{project}/envs/{env}/topics/{topic}/groups/{group}`.
+    pub name: String,
+    /// A unique ID that is never reused, even if the resource is recreated with the same name.
+    pub uid: String,
+    /// The resource's metadata.
+    pub meta: QueueMeta,
+    /// The policies, with defaults filled in.
+    pub spec: GroupSpec,
+    /// Message counts and health.
+    pub status: GroupDetailStatus,
+}
+
+impl GroupDetail {
+    /// Returns the ID, the last segment of the name.
+    pub fn id(&self) -> &str {
+        self.name.rsplit('/').next().unwrap_or(&self.name)
+    }
+}
+
+/// The status of a [`GroupDetail`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupDetailStatus {
+    /// The health and the counts of unfinished messages.
+    #[serde(flatten)]
+    pub delivery: GroupStatus,
+    /// The number of messages in the dead-letter set.
+    #[serde(default, with = "wire::number")]
+    pub dead_letter_count: u64,
+}
+
+/// One page of consumer groups with their dead-letter counts.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct GroupDetailPage {
+    /// The groups on this page.
+    pub groups: Vec<GroupDetail>,
+    /// The token for the next page; empty on the last page.
+    #[serde(default)]
+    pub next_page_token: String,
 }
 
 /// One page of topics.

@@ -8,8 +8,8 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::queue::Why;
 use crate::request::{DeleteQueue, GroupUpdate, NewGroup, NewTopic, QueueQuery, TopicUpdate};
-use crate::source::Start;
-use crate::topic::{Group, GroupPage, PartitionPage, Topic, TopicPage};
+use crate::source::{GroupReader, Start};
+use crate::topic::{Group, GroupDetail, GroupDetailPage, GroupPage, PartitionPage, Topic, TopicPage};
 
 /// Topic management. Topics are given by ID or full name, groups and partitions by ID. Any method can return
 /// an [`Error`]; each lists the codes specific to it.
@@ -81,6 +81,22 @@ impl Client {
         self.fetch(Call::get(&self.group_path(topic, group))).await
     }
 
+    /// Returns a group as [`Client::get_group`] does, with the number of its dead letters.
+    ///
+    /// # Errors
+    /// `group_not_found`.
+    pub async fn inspect_group(&self, topic: &str, group: &str) -> Result<GroupDetail, Error> {
+        self.fetch(Call::get(&self.group_path(topic, group))).await
+    }
+
+    /// Returns a page of groups as [`Client::list_groups`] does, with the numbers of their dead letters.
+    ///
+    /// # Errors
+    /// `topic_not_found`, `page_token_invalid`.
+    pub async fn inspect_groups(&self, topic: &str, query: &QueueQuery) -> Result<GroupDetailPage, Error> {
+        self.fetch(query.to_call(&format!("{}/groups", self.topic_path(topic)))).await
+    }
+
     /// Updates a group's policies or metadata.
     ///
     /// # Errors
@@ -120,7 +136,7 @@ impl Client {
     /// # Errors
     /// `group_not_found`.
     pub async fn why_group(&self, topic: &str, group: &str) -> Result<Why, Error> {
-        self.why_at(&self.group_path(topic, group)).await
+        self.diagnose(GroupReader::new(topic, group)).await.map(|diagnosis| diagnosis.why)
     }
 
     /// Returns a page of a topic's partitions.

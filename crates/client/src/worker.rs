@@ -158,7 +158,8 @@ pub struct Delivery {
 /// A handler failure. The `?` operator converts any error into one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nack {
-    /// A human-readable reason, passed to the observer.
+    /// The error, passed to the observer and recorded in the message's attempts. Its first line is the summary
+    /// by which failures are grouped; the server keeps the first [`ERROR_BYTES_MAX`](crate::ERROR_BYTES_MAX) bytes.
     pub reason: String,
     /// The delay before the retry. Range: 0 to 12 h. Default: the queue's backoff.
     pub delay: Option<Duration>,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::{JobGroup, JobTarget, Policy};
+use crate::diagnosis::Attempt;
 use crate::wire;
 use crate::words::words;
 
@@ -126,6 +127,9 @@ pub struct Job {
     /// For a dead letter or a redriven job, the ID of the first job in the chain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub root_id: Option<String>,
+    /// Its last 10 unsuccessful attempts, oldest first. Only [`Jobs::get`](super::Jobs::get) returns them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<Attempt>,
 }
 
 impl Job {

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 
 use super::{Job, JobReference, JobState, Jobs};
 use crate::call::{BULK_ANSWER_MAX, Call, encode};
+use crate::diagnosis::MessageDiagnosis;
 use crate::error::Error;
 use crate::wire;
 
@@ -116,6 +117,14 @@ impl Jobs {
     /// `job_not_found`.
     pub async fn get(&self, queue: &str, id: &str) -> Result<Job, Error> {
         self.client.fetch(Call::get(&self.job_path(queue, id))).await
+    }
+
+    /// Explains what became of a job. It succeeds even if the job is gone.
+    ///
+    /// # Errors
+    /// `queue_not_found`.
+    pub async fn diagnose(&self, queue: &str, id: &str) -> Result<MessageDiagnosis, Error> {
+        self.client.fetch(Call::get(&format!("{}:why", self.job_path(queue, id)))).await
     }
 
     /// Returns a page of the jobs that match `query`.

@@ -281,7 +281,7 @@ impl Run<'_> {
     fn finished(&mut self, finished: Result<(Id, Result<(), Nack>), JoinError>) {
         let (id, result) = match finished {
             Ok(finished) => finished,
-            Err(error) => (error.id(), Err(Nack::new("the handler panicked"))),
+            Err(error) => (error.id(), Err(panicked(error))),
         };
         // A function whose lease is known to be lost has been told of already.
         if let Some(lease) = self.leases.remove(&id)
@@ -313,8 +313,7 @@ impl Run<'_> {
         Some(Box::pin(async move {
             let mut settled = Vec::new();
             for (verdict, group) in by_verdict(batch) {
-                let leases: Vec<Lease> = group.iter().map(|ended| ended.lease.clone()).collect();
-                let stale = settle_until(&client, &source, &leases, verdict, until, &*observer).await;
+                let stale = settle_until(&client, &source, &group, verdict, until, &*observer).await;
                 settled.extend(group.into_iter().map(|ended| {
                     let held = stale.as_ref().is_some_and(|stale| !stale.contains(&ended.lease));
                     (ended, held)
@@ -433,6 +432,21 @@ async fn take_once(
     Ok(Took::Nothing { empty: unfinished_count == 0, paused })
 }
 
+/// Returns the failure of a handler that panicked, with the panic's message if it has one.
+fn panicked(error: JoinError) -> Nack {
+    let payload = error.try_into_panic().ok();
+    let message = payload.as_deref().and_then(|payload| {
+        payload
+            .downcast_ref::<&str>()
+            .copied()
+            .or_else(|| payload.downcast_ref::<String>().map(String::as_str))
+    });
+    match message {
+        Some(message) => Nack::new(format!("the handler panicked: {message}")),
+        None => Nack::new("the handler panicked"),
+    }
+}
+
 /// Messages that ended alike, so that one call settles them.
 fn by_verdict(batch: Vec<Ended>) -> Vec<(Verdict, Vec<Ended>)> {
     let mut groups: Vec<(Verdict, Vec<Ended>)> = Vec::new();
@@ -450,17 +464,20 @@ fn by_verdict(batch: Vec<Ended>) -> Vec<(Verdict, Vec<Ended>)> {
 async fn settle_until(
     client: &Client,
     source: &Source,
-    leases: &[Lease],
+    group: &[Ended],
     verdict: Verdict,
     until: Instant,
     observer: &(dyn Fn(WorkerEvent<'_>) + Send + Sync),
 ) -> Option<Vec<Lease>> {
+    let leases: Vec<Lease> = group.iter().map(|ended| ended.lease.clone()).collect();
+    let errors: Vec<&str> =
+        group.iter().filter_map(|ended| Some(ended.result.as_ref().err()?.reason.as_str())).collect();
     let mut failures = 0;
     loop {
         let within = patience::of_settling(until.saturating_duration_since(Instant::now()));
         let settled = match verdict {
-            Verdict::Ack => client.ack_once(source, leases, within).await,
-            Verdict::Nack(delay) => client.nack_once(source, leases, delay, within).await,
+            Verdict::Ack => client.ack_once(source, &leases, within).await,
+            Verdict::Nack(delay) => client.nack_once(source, &leases, delay, &errors, within).await,
         };
         let error = match settled {
             Ok(stale) => return Some(stale),

@@ -104,7 +104,10 @@ async fn what_fails_or_panics_comes_back_and_its_reason_is_told() {
     assert_eq!(tally, Tally { acked: 3, nacked: 3, ..Tally::default() });
     let mut reasons = reasons.lock().expect("nobody panics").clone();
     reasons.sort_unstable();
-    assert_eq!(reasons, ["invalid digit found in string", "not now", "the handler panicked"]);
+    assert_eq!(
+        reasons,
+        ["invalid digit found in string", "not now", "the handler panicked: as the test wants it"]
+    );
     server.stop().await;
 }
 

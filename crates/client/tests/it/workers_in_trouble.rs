@@ -271,3 +271,21 @@ async fn a_run_that_is_abandoned_ends_at_once_and_drops_its_functions() {
     assert_eq!(run.await.expect("no panic").expect("it ends"), Tally::default());
     assert_eq!(Arc::strong_count(&held), 1, "nothing runs any more");
 }
+
+#[tokio::test]
+async fn a_server_that_rejects_errors_gets_the_nack_without() {
+    let react = |_: &str, body: &str| match body.contains(r#""error""#) {
+        true => Reaction::Refuse(400, "unknown_field", ""),
+        false => Reaction::Ok(STALE_NONE.to_owned()),
+    };
+    let server = server("60s", 1, react).await;
+    let stop = CancellationToken::new();
+    let at_end = stop.clone();
+    let tally = Worker::new(server.client.clone(), "q").run(stop, move |_| {
+        at_end.cancel();
+        async { Err(Nack::new("no route").after(Duration::from_secs(5))) }
+    });
+    assert_eq!(tally.await.expect("it works"), Tally { nacked: 1, ..Tally::default() });
+    let last = server.requests().pop().expect("a request");
+    assert!(last.contains(":nack ") && last.contains(r#""delay":"5s""#), "{last}");
+}

@@ -1,0 +1,36 @@
+//! The error that a nack carries. The server rejects a whole request for one invalid error, so the client fits
+//! each to the limit first.
+
+/// The maximum length of a nack's error in bytes.
+pub const ERROR_BYTES_MAX: usize = 2_048;
+
+/// Returns the start of `error` within the limit, or `None` if it is blank.
+///
+/// Control characters other than line feeds and tabs become spaces. JSON escapes them to six bytes each, which
+/// could take a request with 100 errors over its size limit.
+pub(crate) fn fit(error: &str) -> Option<String> {
+    let mut fitted = String::new();
+    for character in error.trim_start_matches(|own: char| own.is_whitespace() || own.is_control()).chars() {
+        let is_kept = !character.is_control() || matches!(character, '\n' | '\t');
+        let character = if is_kept { character } else { ' ' };
+        if fitted.len() + character.len_utf8() > ERROR_BYTES_MAX {
+            break;
+        }
+        fitted.push(character);
+    }
+    fitted.truncate(fitted.trim_end().len());
+    (!fitted.is_empty()).then_some(fitted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_is_cut_on_a_character_boundary_and_a_blank_one_is_omitted() {
+        assert_eq!(fit(&"€".repeat(1_000)), Some("€".repeat(682)));
+        assert_eq!(fit(&"x".repeat(ERROR_BYTES_MAX)).map(|text| text.len()), Some(ERROR_BYTES_MAX));
+        assert_eq!(fit("\n a\0b\n\tc\r\n").as_deref(), Some("a b\n\tc"));
+        assert_eq!(fit(" \0\n"), None);
+    }
+}
