@@ -37,6 +37,7 @@ use crate::commands::topic::TopicCommand;
 use crate::commands::trigger::TriggerCommand;
 use crate::commands::why::Why;
 use crate::commands::work::Work;
+use crate::demo::Demo;
 use crate::serve::Serve;
 
 /// A durable queue server and its command-line client
@@ -68,9 +69,11 @@ pub(crate) enum Command {
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// Inspect a queue's dead letters (to retry them, use `queue replay`)
+    /// List dead letters, group them by error, and retry or delete them
     #[command(subcommand)]
     Dead(DeadCommand),
+    /// Run a temporary server with a sample workload, to try the dashboard
+    Demo(Demo),
     /// Register a Vercel project's triggers for push delivery
     Deploy(Deploy),
     /// Manage deployments (sets of triggers)
@@ -115,7 +118,7 @@ pub(crate) enum Command {
     Peek(Peek),
     /// Publish an event to a topic and its subscriptions
     Publish(Publish),
-    /// Manage queues; without a command, show the app's queues, or all queues if there is no app
+    /// Manage queues; without a command, show all queues, starting with the app's
     Queue(Queue),
     /// Restore a backup into an offline data directory
     Restore(Restore),
@@ -142,7 +145,7 @@ pub(crate) enum Command {
     /// Manage triggers, which push topic messages to a URL
     #[command(subcommand)]
     Trigger(TriggerCommand),
-    /// Explain why a queue or consumer group is not delivering
+    /// Explain why a queue or consumer group is not delivering, or what became of a message
     Why(Why),
     /// Run a shell command for each message
     Work(Work),

@@ -2,7 +2,9 @@
 
 pub(crate) mod alert;
 pub(crate) mod app;
+mod attempts;
 pub(crate) mod backup;
+mod bulk;
 pub(crate) mod check;
 pub(crate) mod completions;
 pub(crate) mod config;

@@ -29,6 +29,12 @@ millpond check --data-dir ./backup
 millpond completions bash
 millpond config print --listen 127.0.0.1:9000
 millpond dead list mail --since 2h
+millpond dead list --topic orders --group billing
+millpond dead errors mail
+millpond dead retry mail --error ERROR_ID
+millpond dead delete mail --error ERROR_ID
+millpond demo
+millpond demo --listen 127.0.0.1:8401
 millpond deploy . --app http://127.0.0.1:3000 --deployment dpl_1 --dry-run
 millpond deployment list
 millpond deployment show dpl_1
@@ -45,6 +51,8 @@ millpond group list --topic orders
 millpond group show billing --topic orders
 millpond group pause billing --topic orders
 millpond group resume billing --topic orders
+millpond group replay billing --topic orders --since 2h
+millpond group purge billing --topic orders --target dead-letters
 millpond group delete billing --topic orders
 millpond import --from shop.jsonl --database-url postgres://millpond@127.0.0.1/shop
 millpond job send reports '{"month": "2026-10"}' --priority 5 --singleton-key 2026-10
@@ -80,8 +88,9 @@ millpond lease mail --max 10 --wait 20s
 millpond lease --topic orders --group billing
 millpond message show mail msg_…
 millpond message delete mail msg_…
-millpond nack mail msg_…@1048577 --delay 5m
+millpond nack mail msg_…@1048577 --delay 5m --error 'the mail server is down'
 millpond peek mail --state delayed
+millpond peek --topic orders --group billing
 millpond publish '{"order": 7}' --type order.paid --source /checkout --id order-7
 millpond queue
 millpond queue create mail --set max_deliveries=5 --set backoff.initial=1s
@@ -122,6 +131,7 @@ millpond topic create orders --set retention=2d
 millpond topic list
 millpond topic show orders
 millpond topic update orders --set retention=1h
+millpond topic purge orders
 millpond topic delete orders
 millpond trigger create mail --topic orders --group mailer --target http://127.0.0.1:3000/queue
 millpond trigger list
@@ -129,6 +139,7 @@ millpond trigger show mail
 millpond trigger pushes mail
 millpond trigger delete mail
 millpond why mail
+millpond why mail msg_…
 millpond why --topic orders --group billing
 millpond work mail --exec ./send-mail --concurrency 8
 millpond work --topic orders --group billing --exec ./invoice --drain

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use millpond_client::{Client, QueueStatus};
 
 /// How often the spinner turns.
 const TURN: Duration = Duration::from_millis(100);
@@ -46,10 +45,8 @@ pub(crate) fn spinner() -> ProgressBar {
 
 /// Waits for a call that works through a queue, and shows meanwhile how far it is: what is `left` gets less.
 pub(crate) async fn while_counting<T>(
-    client: &Client,
-    queue: &str,
     doing: &str,
-    left: impl Fn(&QueueStatus) -> u64,
+    left: impl AsyncFn() -> Option<u64>,
     call: impl Future<Output = T>,
 ) -> T {
     let bar = spinner();
@@ -64,13 +61,12 @@ pub(crate) async fn while_counting<T>(
             if bar.length().is_some() {
                 tokio::time::sleep(LOOK).await;
             }
-            client.get_queue(queue).await
+            left().await
         };
         tokio::select! {
             answer = call.as_mut() => break answer,
             // If looking fails there is nothing more to show; what is wrong will show in the call itself.
-            Ok(queue) = look => {
-                let left = left(&queue.status);
+            Some(left) = look => {
                 if bar.length().is_none() {
                     bar.set_style(style(MESSAGES));
                 }

@@ -45,7 +45,9 @@ fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
     let is_offline = command == ["backup"] && options.is_given("data_dir");
     let is_server_wide = matches!(command, ["environment", _] | ["key", "list" | "revoke"]);
     let waits_for_several = command == ["lease"] && options.values("min") != ["1"];
-    let names_queue = matches!(command, ["lease" | "stats" | "why" | "work"]) && options.is_given("queue");
+    let names_queue = matches!(command, ["lease" | "stats" | "why" | "work"])
+        && options.is_given("queue")
+        && !options.is_given("topic");
     let scenarios = options.values("scenarios");
     let skips = |scenario| command == ["bench"] && !scenarios.is_empty() && !scenarios.contains(&scenario);
     let rules = [

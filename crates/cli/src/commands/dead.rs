@@ -1,10 +1,13 @@
-//! `millpond dead`: the dead letters of a queue.
+//! `millpond dead`: the dead letters of a queue or consumer group.
+
+mod failures;
 
 use std::time::SystemTime;
 
 use clap::{Args, Subcommand};
-use millpond_client::DeadLetterQuery;
+use millpond_client::{Client, DeadLetterQuery};
 
+use super::reader::{Reader, ReaderArguments};
 use super::{Common, peek};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::tell;
@@ -15,22 +18,31 @@ const PAGE: usize = 100;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeadCommand {
-    /// List a queue's dead letters, oldest first
+    /// Delete all dead letters or failed jobs, or those with one error
+    Delete(failures::Change),
+    /// Group dead letters or failed jobs by their last error
+    Errors(failures::Errors),
+    /// List dead letters with their last errors, oldest first
     List(List),
+    /// Retry all dead letters or failed jobs, or those with one error
+    Retry(failures::Change),
 }
 
 impl DeadCommand {
     pub(crate) async fn run(&self) -> Outcome {
         match self {
+            DeadCommand::Delete(command) => command.run(failures::Action::Delete).await,
+            DeadCommand::Errors(command) => command.run().await,
             DeadCommand::List(command) => command.run().await,
+            DeadCommand::Retry(command) => command.run(failures::Action::Retry).await,
         }
     }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
-    /// ID or full name of the queue
-    queue: String,
+    #[command(flatten)]
+    source: ReaderArguments,
 
     /// Maximum number of dead letters to list
     #[arg(long, default_value_t = 100, value_name = "COUNT")]
@@ -50,14 +62,14 @@ pub(crate) struct List {
 
 impl List {
     async fn run(&self) -> Outcome {
-        let client = self.common.client()?;
+        let (client, reader) = (self.common.client()?, self.source.reader());
         let mut query =
             DeadLetterQuery { start_time: self.since, end_time: self.until, ..DeadLetterQuery::default() };
         let (mut messages, mut more) = (Vec::new(), true);
         while more && messages.len() < self.max {
             query.page_size = u32::try_from((self.max - messages.len()).min(PAGE)).ok();
-            let page = client.list_dead_letters(&self.queue, &query).await;
-            let failed = |error| Failure::call(&format!("list dead letters of {}", self.queue), &error);
+            let page = client.inspect_dead_letters(reader.source(), &query).await;
+            let failed = |error| Failure::call(&format!("list dead letters of {}", reader.called()), &error);
             let page = page.map_err(failed)?;
             messages.extend(page.messages);
             more = !page.next_page_token.is_empty();
@@ -67,15 +79,18 @@ impl List {
         if more {
             tell("more dead letters exist; raise --max COUNT to list them");
         } else if messages.is_empty() && !self.common.format.json {
-            tell(&format!("no dead letters in {}", self.queue));
-            let queue = client.get_queue(&self.queue).await.ok();
-            if let Some(name) = queue.and_then(|queue| queue.spec.dead_letter_queue) {
-                let id = name.rsplit('/').next().unwrap_or_default();
-                tell(&format!(
-                    "its failed messages move to the queue {id}: list them with `millpond peek {id}`"
-                ));
-            }
+            tell_none(&client, &reader).await;
         }
         Ok(Exit::Done)
+    }
+}
+
+/// Says that there are no dead letters, and where they go instead.
+async fn tell_none(client: &Client, reader: &Reader) {
+    tell(&format!("no dead letters in {}", reader.called()));
+    if let Some(id) = reader.dead_letter_queue(client).await {
+        tell(&format!(
+            "its failed messages move to the queue {id}: list them with `millpond peek {id}` or `millpond dead errors {id}`"
+        ));
     }
 }

@@ -1,10 +1,13 @@
 //! `millpond group`: manages a topic's consumer groups.
 
-use clap::{Args, Subcommand, ValueEnum};
-use millpond_client::{DeleteQueue, ErrorCode, Group, QueueQuery, Start};
+mod create;
+
+use clap::{Args, Subcommand};
+use millpond_client::topic::GroupDetail;
+use millpond_client::{DeleteQueue, ErrorCode, Group, QueueQuery};
 use serde_json::json;
 
-use super::policies::Made;
+use super::bulk::{PurgeOptions, ReplayOptions};
 use super::queue::PAGE;
 use super::reader::Reader;
 use super::{Common, why};
@@ -15,13 +18,17 @@ use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// Create a group; the first lease also creates it
-    Create(Create),
+    Create(create::Create),
     /// Delete a group, with its leases and its position in the topic
     Delete(Delete),
     /// List the groups of a topic, with their counts
     List(List),
     /// Pause delivery to a group
     Pause(Named),
+    /// Remove a group's waiting messages, dead letters or both; other groups are unaffected
+    Purge(Purge),
+    /// Retry a group's dead letters
+    Replay(Replay),
     /// Resume delivery to a group
     Resume(Named),
     /// Show a group's policies, counts and delivery status
@@ -35,54 +42,34 @@ impl GroupCommand {
             GroupCommand::Delete(command) => command.run().await,
             GroupCommand::List(command) => command.run().await,
             GroupCommand::Pause(command) => command.pause().await,
+            GroupCommand::Purge(Purge { named, options }) => {
+                options.run(&named.reader(), &named.common).await
+            }
+            GroupCommand::Replay(Replay { named, options }) => {
+                options.run(&named.reader(), &named.common).await
+            }
             GroupCommand::Resume(command) => command.resume().await,
             GroupCommand::Show(command) => command.show().await,
         }
     }
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Begin {
-    /// The oldest retained message
-    Earliest,
-    /// The next message to become visible
-    Latest,
+#[derive(Debug, Args)]
+pub(crate) struct Purge {
+    #[command(flatten)]
+    options: PurgeOptions,
+
+    #[command(flatten)]
+    named: Named,
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Create {
-    /// Group ID: 1 to 255 characters from A-Z, a-z, 0-9, _ and -
-    group: String,
-
-    /// ID or full name of the topic
-    #[arg(long, value_name = "TOPIC")]
-    topic: String,
-
-    /// Where the group starts reading
-    #[arg(long, value_enum, default_value_t = Begin::Earliest)]
-    start: Begin,
+pub(crate) struct Replay {
+    #[command(flatten)]
+    options: ReplayOptions,
 
     #[command(flatten)]
-    made: Made,
-
-    #[command(flatten)]
-    common: Common,
-}
-
-impl Create {
-    async fn run(&self) -> Outcome {
-        let start = match self.start {
-            Begin::Earliest => Start::Earliest,
-            Begin::Latest => Start::Latest,
-        };
-        let new = self.made.of(&self.group)?;
-        let made = self.common.client()?.create_group(&self.topic, &new, start).await;
-        let what = format!("create group {} of topic {}", self.group, self.topic);
-        let made = made.map_err(|error| Failure::call(&what, &error))?;
-        let done = self.made.done();
-        self.common.format.show(&made, || format!("{done} group {} of topic {}", made.id(), self.topic))?;
-        Ok(Exit::Done)
-    }
+    named: Named,
 }
 
 #[derive(Debug, Args)]
@@ -112,10 +99,10 @@ impl List {
             order_by: self.order_by.clone(),
             ..QueueQuery::default()
         };
-        let mut table = Table::new(&["GROUP", "READY", "DELAYED", "LEASED", "WHY"]);
+        let mut table = Table::new(&["GROUP", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
         let mut count = 0;
         loop {
-            let page = client.list_groups(&self.topic, &query).await;
+            let page = client.inspect_groups(&self.topic, &query).await;
             let page =
                 page.map_err(|error| Failure::call(&format!("list groups of topic {}", self.topic), &error))?;
             count += page.groups.len();
@@ -143,14 +130,15 @@ impl List {
     }
 }
 
-fn row(group: &Group) -> [String; 5] {
-    let status = &group.status;
+fn row(group: &GroupDetail) -> [String; 6] {
+    let status = &group.status.delivery;
     let why = status.why.as_ref().map(|why| why.reason.replace('_', " "));
     [
         group.id().to_owned(),
         status.ready_count.to_string(),
         status.delayed_count.to_string(),
         status.leased_count.to_string(),
+        group.status.dead_letter_count.to_string(),
         why.unwrap_or_default(),
     ]
 }
@@ -170,9 +158,13 @@ pub(crate) struct Named {
 
 impl Named {
     async fn show(&self) -> Outcome {
-        let group = self.common.client()?.get_group(&self.topic, &self.group).await;
-        let group = group.map_err(|error| self.failed("show", &error))?;
-        self.common.format.show(&group, || describe(&group, &self.topic))?;
+        let client = self.common.client()?;
+        let group = client.inspect_group(&self.topic, &self.group).await;
+        let mut group = group.map_err(|error| self.failed("show", &error))?;
+        if let (false, Some(known)) = (self.common.format.json, &mut group.status.delivery.why) {
+            why::mention_losses(&client, &self.reader(), known).await;
+        }
+        self.common.format.show(&group, || describe(&group, &self.reader()))?;
         Ok(Exit::Done)
     }
 
@@ -196,8 +188,12 @@ impl Named {
         Ok(Exit::Done)
     }
 
+    fn reader(&self) -> Reader {
+        Reader::Group { topic: self.topic.clone(), group: self.group.clone(), partition: None }
+    }
+
     fn called(&self) -> String {
-        format!("group {} of topic {}", self.group, self.topic)
+        self.reader().called()
     }
 
     fn failed(&self, verb: &str, error: &millpond_client::Error) -> Failure {
@@ -205,14 +201,13 @@ impl Named {
     }
 }
 
-fn describe(group: &Group, topic: &str) -> String {
-    let (meta, status) = (&group.meta, &group.status);
+fn describe(group: &GroupDetail, reader: &Reader) -> String {
+    let (meta, status) = (&group.meta, &group.status.delivery);
     let labels: Vec<String> = meta.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let reader = Reader::Group { topic: topic.to_owned(), group: group.id().to_owned(), partition: None };
-    let why = status.why.as_ref().map(|known| why::sentence(&reader, known));
+    let why = status.why.as_ref().map(|known| why::sentence(reader, known));
     let counts = format!(
-        "{} ready, {} delayed, {} leased",
-        status.ready_count, status.delayed_count, status.leased_count
+        "{} ready, {} delayed, {} leased, {} dead",
+        status.ready_count, status.delayed_count, status.leased_count, group.status.dead_letter_count
     );
     let mut pairs = vec![
         ("name", group.name.clone()),

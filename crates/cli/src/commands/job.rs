@@ -44,7 +44,7 @@ pub(crate) enum JobCommand {
     Retry(change::Targets),
     /// Send jobs to a job queue
     Send(send::Send),
-    /// Show a job's state, options, payload and output
+    /// Show a job's state, options, payload, output and failed attempts
     Show(show::Show),
     /// Change queued jobs, or send one if none matches
     Update(update::Update),

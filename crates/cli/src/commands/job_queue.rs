@@ -8,6 +8,7 @@ use serde_json::json;
 use super::job::failed;
 use super::job::options::{Options, word};
 use super::queue::DeleteFlags;
+use super::reader::Reader;
 use super::{Common, why};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
@@ -212,8 +213,12 @@ pub(crate) struct Named {
 
 impl Named {
     async fn show(&self) -> Outcome {
-        let queue = self.common.client()?.jobs().get_queue(&self.queue).await;
-        let queue = queue.map_err(|error| failed(&format!("show job queue {}", self.queue), &error))?;
+        let client = self.common.client()?;
+        let queue = client.jobs().get_queue(&self.queue).await;
+        let mut queue = queue.map_err(|error| failed(&format!("show job queue {}", self.queue), &error))?;
+        if !self.common.format.json {
+            why::mention_losses(&client, &Reader::Queue(self.queue.clone()), &mut queue.status.why).await;
+        }
         self.common.format.show(&queue, || describe(&queue))?;
         Ok(Exit::Done)
     }

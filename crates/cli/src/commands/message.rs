@@ -1,19 +1,21 @@
 //! `millpond message`: shows or deletes a message by ID.
 
 use clap::{Args, Subcommand};
-use millpond_client::{Data, Message};
+use millpond_client::Data;
+use millpond_client::inspect::MessageDetail;
 use serde_json::json;
 
-use super::Common;
+use super::reader::{GroupArguments, Reader};
+use super::{Common, attempts};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{DAMAGED_TYPE, fields, print_bytes, safe, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessageCommand {
-    /// Delete a message that is not leased
+    /// Delete a message that is not leased, or a group's dead letter
     Delete(Delete),
-    /// Show a message's state, attributes and payload
+    /// Show a message's state, attributes, payload and failed attempts
     Show(Show),
 }
 
@@ -27,12 +29,31 @@ impl MessageCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Show {
-    /// ID or full name of the queue
-    queue: String,
+struct Address {
+    /// ID or full name of the queue; omit with --topic
+    #[arg(required_unless_present = "topic")]
+    queue: Option<String>,
 
     /// Message ID
-    message: String,
+    #[arg(required_unless_present = "topic")]
+    message: Option<String>,
+
+    #[command(flatten)]
+    group: GroupArguments,
+}
+
+impl Address {
+    fn read(&self) -> Outcome<(Reader, &str)> {
+        let (reader, id) = self.group.with_message(self.queue.as_deref(), self.message.as_deref())?;
+        let missing = || Failure::usage("cannot find the message", "no message ID was specified");
+        Ok((reader, id.ok_or_else(missing)?))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Show {
+    #[command(flatten)]
+    address: Address,
 
     /// Write only the raw payload to stdout
     #[arg(long, conflicts_with = "json")]
@@ -48,9 +69,11 @@ pub(crate) struct Show {
 
 impl Show {
     async fn run(&self) -> Outcome {
+        let (reader, id) = self.address.read()?;
         let client = self.common.client()?;
-        let failed = |error| Failure::call(&format!("show message {}", self.message), &error);
-        let message = client.get_message(&self.queue, &self.message).await.map_err(failed)?;
+        let failed = |error| Failure::call(&format!("show message {id}"), &error);
+        let detail = client.inspect_message(reader.source(), id).await.map_err(failed)?;
+        let message = &detail.message;
         if self.data {
             let data = message.event.data.as_ref();
             if data.is_none() && message.event.kind != DAMAGED_TYPE {
@@ -61,18 +84,18 @@ impl Show {
                 Some(bytes) => print_bytes(&bytes)?,
                 None => {
                     let generation = self.lease_generation;
-                    let data = client.message_data(&self.queue, &self.message, generation, None).await;
+                    let data = client.message_data(reader.home(), id, generation, None).await;
                     print_bytes(&data.map_err(failed)?.bytes)?;
                 }
             }
             return Ok(Exit::Done);
         }
-        self.common.format.show(&message, || describe(&message))?;
+        self.common.format.show(&detail, || attempts::append(describe(&detail), &detail.attempts))?;
         Ok(Exit::Done)
     }
 }
 
-fn describe(message: &Message) -> String {
+fn describe(MessageDetail { message, group, .. }: &MessageDetail) -> String {
     let event = &message.event;
     let time = |time: Option<std::time::SystemTime>| time.map(when).unwrap_or_default();
     let text = |text: &Option<String>| safe(text.as_deref().unwrap_or_default());
@@ -88,6 +111,7 @@ fn describe(message: &Message) -> String {
     fields(&[
         ("message", message.message_id.clone()),
         ("queue", message.queue.clone()),
+        ("group", text(group)),
         ("state", message.state.as_str().to_owned()),
         ("deliveries", message.delivery_count.to_string()),
         ("failures", message.failure_count.to_string()),
@@ -115,11 +139,8 @@ fn describe(message: &Message) -> String {
 
 #[derive(Debug, Args)]
 pub(crate) struct Delete {
-    /// ID or full name of the queue
-    queue: String,
-
-    /// Message ID
-    message: String,
+    #[command(flatten)]
+    address: Address,
 
     #[command(flatten)]
     confirm: Confirm,
@@ -130,19 +151,18 @@ pub(crate) struct Delete {
 
 impl Delete {
     async fn run(&self) -> Outcome {
-        let what = format!("delete message {}", self.message);
+        let (reader, id) = self.address.read()?;
+        let what = format!("delete message {id}");
         self.confirm.check(&what)?;
         let client = self.common.client()?;
         let failed = |error| Failure::call(&what, &error);
         if !self.confirm.is_given() {
-            let state = client.get_message(&self.queue, &self.message).await.map_err(failed)?.state;
-            self.confirm
-                .ask(&what, &format!("Delete message {}, which is {}?", self.message, state.as_str()))
-                .await?;
+            let state = client.inspect_message(reader.source(), id).await.map_err(failed)?.message.state;
+            self.confirm.ask(&what, &format!("Delete message {id}, which is {}?", state.as_str())).await?;
         }
-        client.delete_message(&self.queue, &self.message).await.map_err(failed)?;
-        let answer = json!({ "message_id": self.message, "deleted": true });
-        self.common.format.show(&answer, || format!("deleted message {}", self.message))?;
+        client.delete_message_of(reader.source(), id).await.map_err(failed)?;
+        let answer = json!({ "message_id": id, "deleted": true });
+        self.common.format.show(&answer, || format!("deleted message {id}"))?;
         Ok(Exit::Done)
     }
 }

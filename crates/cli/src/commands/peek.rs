@@ -1,11 +1,13 @@
 //! `millpond peek`: lists messages without leasing them.
 
 use clap::{Args, ValueEnum};
-use millpond_client::{Message, MessageState};
+use millpond_client::MessageState;
+use millpond_client::inspect::{MessageDetail, PeekQuery};
 
-use super::Common;
+use super::reader::ReaderArguments;
+use super::{Common, attempts};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, data_line, print, print_json, safe, tell, when};
+use crate::output::{Table, abbreviated, data_line, print, print_json, safe, tell, when};
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum State {
@@ -35,8 +37,8 @@ impl From<State> for MessageState {
 
 #[derive(Debug, Args)]
 pub(crate) struct Peek {
-    /// ID or full name of the queue
-    queue: String,
+    #[command(flatten)]
+    source: ReaderArguments,
 
     /// State of the messages to list
     #[arg(long, value_enum, default_value_t = State::Ready)]
@@ -54,26 +56,32 @@ impl Peek {
     pub(crate) async fn run(&self) -> Outcome {
         let client = self.common.client()?;
         let state = MessageState::from(self.state);
-        let messages = client.peek(&self.queue, state, self.max).await;
-        let messages = messages.map_err(|error| Failure::call(&format!("peek at {}", self.queue), &error))?;
+        let reader = self.source.reader();
+        let page = client.peek_page(reader.source(), &PeekQuery::new(state, self.max)).await;
+        let messages =
+            page.map_err(|error| Failure::call(&format!("peek at {}", reader.called()), &error))?.messages;
         show_list(&messages, self.common.format.json)?;
         if messages.is_empty() && !self.common.format.json {
-            tell(&format!("no {} messages in {}", state.as_str(), self.queue));
+            tell(&format!("no {} messages in {}", state.as_str(), reader.called()));
         }
         Ok(Exit::Done)
     }
 }
 
 /// Messages, one a line.
-pub(super) fn show_list(messages: &[Message], json: bool) -> Outcome<()> {
+pub(super) fn show_list(messages: &[MessageDetail], json: bool) -> Outcome<()> {
     if json {
         return messages.iter().try_for_each(print_json);
     }
     if messages.is_empty() {
         return Ok(());
     }
-    let mut table = Table::new(&["MESSAGE", "STATE", "DELIVERIES", "FAILURES", "SINCE", "TYPE", "DATA"]);
-    for message in messages {
+    let mut header = vec!["MESSAGE", "STATE", "DELIVERIES", "FAILURES", "SINCE", "TYPE", "DATA"];
+    if messages.iter().any(|detail| !detail.attempts.is_empty()) {
+        header.push("LAST ERROR");
+    }
+    let mut table = Table::new(&header);
+    for MessageDetail { message, attempts, .. } in messages {
         let since = message.dead_letter_time.or(message.finish_time).unwrap_or(message.send_time);
         table.row([
             message.message_id.clone(),
@@ -83,6 +91,7 @@ pub(super) fn show_list(messages: &[Message], json: bool) -> Outcome<()> {
             when(since),
             safe(&message.event.kind),
             data_line(&message.event),
+            abbreviated(&attempts::last_error(attempts).unwrap_or_default()),
         ]);
     }
     print(&table.render())

@@ -1,7 +1,9 @@
 //! The source that a command consumes from: a queue, or a consumer group of a topic.
 
 use clap::Args;
-use millpond_client::{Destination, GroupReader, Source};
+use millpond_client::{Client, Destination, Error, GroupReader, Source};
+
+use crate::exit::{Failure, Outcome};
 
 /// Stands beside a QUEUE that need not be given then.
 #[derive(Clone, Debug, Args)]
@@ -15,6 +17,31 @@ pub(crate) struct GroupArguments {
     group: Option<String>,
 }
 
+/// A queue, or `--topic` and `--group` in its place.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ReaderArguments {
+    /// ID or full name of the queue
+    #[arg(required_unless_present = "topic", conflicts_with_all = ["topic", "group"])]
+    queue: Option<String>,
+
+    #[command(flatten)]
+    group: GroupArguments,
+}
+
+impl ReaderArguments {
+    pub(crate) fn reader(&self) -> Reader {
+        self.group.reader(self.queue.as_deref(), None)
+    }
+}
+
+/// The counts of a queue or group that bulk operations work through.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Counts {
+    /// Ready and delayed messages.
+    pub(crate) waiting: u64,
+    pub(crate) dead: u64,
+}
+
 /// What that comes to.
 #[derive(Clone, Debug)]
 pub(crate) enum Reader {
@@ -26,6 +53,23 @@ impl GroupArguments {
     /// Whether a group is named.
     pub(crate) fn is_given(&self) -> bool {
         self.topic.is_some()
+    }
+
+    /// Reads the arguments `[QUEUE] [MESSAGE]`. With a group there is no queue, so the first is the message.
+    pub(crate) fn with_message<'a>(
+        &self,
+        first: Option<&'a str>,
+        second: Option<&'a str>,
+    ) -> Outcome<(Reader, Option<&'a str>)> {
+        match (self.is_given(), second) {
+            (false, _) => Ok((self.reader(first, None), second)),
+            (true, None) => Ok((self.reader(None, None), first)),
+            (true, Some(_)) => {
+                let what = format!("cannot use the queue {}", first.unwrap_or_default());
+                Err(Failure::usage(what, "--topic and --group take its place")
+                    .advise("pass only the message ID"))
+            }
+        }
     }
 
     /// The reader; without a topic there is a queue.
@@ -67,6 +111,14 @@ impl Reader {
         }
     }
 
+    /// Like [`Reader::called`], with the word "queue" before a queue's name.
+    pub(crate) fn titled(&self) -> String {
+        match self {
+            Reader::Group { .. } => self.called(),
+            Reader::Queue(queue) => format!("queue {queue}"),
+        }
+    }
+
     /// How a command line names it, partitions aside.
     pub(crate) fn words(&self) -> String {
         match self {
@@ -75,11 +127,37 @@ impl Reader {
         }
     }
 
-    /// The command that hands messages out to it again.
-    pub(crate) fn resume(&self) -> String {
+    /// Returns the `queue` or `group` command that applies `verb` to it.
+    pub(crate) fn command(&self, verb: &str) -> String {
         match self {
-            Reader::Queue(queue) => format!("millpond queue resume {queue}"),
-            Reader::Group { topic, group, .. } => format!("millpond group resume {group} --topic {topic}"),
+            Reader::Queue(queue) => format!("millpond queue {verb} {queue}"),
+            Reader::Group { topic, group, .. } => format!("millpond group {verb} {group} --topic {topic}"),
         }
+    }
+
+    pub(crate) async fn counts(&self, client: &Client) -> Result<Counts, Error> {
+        Ok(match self {
+            Reader::Queue(queue) => {
+                let status = client.get_queue(queue).await?.status;
+                Counts { waiting: status.ready_count + status.delayed_count, dead: status.dead_letter_count }
+            }
+            Reader::Group { topic, group, .. } => {
+                let status = client.inspect_group(topic, group).await?.status;
+                let waiting = status.delivery.ready_count + status.delivery.delayed_count;
+                Counts { waiting, dead: status.dead_letter_count }
+            }
+        })
+    }
+
+    /// Returns the ID of the queue that receives its dead letters, if it has one that can be read.
+    pub(crate) async fn dead_letter_queue(&self, client: &Client) -> Option<String> {
+        let name = match self {
+            Reader::Queue(queue) => client.get_queue(queue).await.ok()?.spec.dead_letter_queue?,
+            Reader::Group { topic, group, .. } => {
+                let spec = client.get_group(topic, group).await.ok()?.spec;
+                spec.others.get("dead_letter_queue")?.as_str()?.to_owned()
+            }
+        };
+        name.rsplit('/').next().map(str::to_owned)
     }
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use millpond_client::{Client, Error, Lease, Source};
+use millpond_client::{Client, ERROR_BYTES_MAX, Error, Lease, Source};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::Common;
 use super::reader::GroupArguments;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::count_of;
+use crate::output::{count_of, tell};
 use crate::value;
 
 /// Leases in one call, as the server has it.
@@ -46,6 +46,10 @@ pub(crate) struct Nack {
     #[arg(long, value_name = "DURATION", value_parser = value::duration)]
     delay: Option<Duration>,
 
+    /// Error to record in the messages' attempts; its first line is the summary, and 2048 bytes are kept
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    error: Option<String>,
+
     #[command(flatten)]
     leases: Leases,
 }
@@ -70,8 +74,20 @@ impl Ack {
 
 impl Nack {
     pub(crate) async fn run(&self) -> Outcome {
+        // The error is often a command's output, whose length must not decide whether the nack happens.
+        match self.error.as_deref().map(|error| error.trim().len()) {
+            Some(0) => tell("warning: --error is empty, so no error is recorded"),
+            Some(bytes) if bytes > ERROR_BYTES_MAX => {
+                tell(&format!(
+                    "warning: --error has {bytes} bytes; only the first {ERROR_BYTES_MAX} are recorded"
+                ));
+            }
+            _ => {}
+        }
         let nack = async |client: &Client, source: &Source, leases: &[Lease]| {
-            client.nack(source, leases, self.delay).await
+            client
+                .nack_with_error(source, leases, self.delay, self.error.as_deref().unwrap_or_default())
+                .await
         };
         self.leases.settle("nack", "nacked", nack).await
     }

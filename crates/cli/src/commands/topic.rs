@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::policies::{Changed, Made};
 use super::queue::PAGE;
-use super::{Common, retry};
+use super::{Common, bulk, retry};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when};
@@ -19,6 +19,8 @@ pub(crate) enum TopicCommand {
     Delete(Delete),
     /// List the topics of an environment, with their counts
     List(List),
+    /// Remove a topic's messages for all its groups
+    Purge(Purge),
     /// Show a topic's policies and counts
     Show(Show),
     /// Change a topic's policies or labels
@@ -31,6 +33,7 @@ impl TopicCommand {
             TopicCommand::Create(command) => command.run().await,
             TopicCommand::Delete(command) => command.run().await,
             TopicCommand::List(command) => command.run().await,
+            TopicCommand::Purge(command) => command.run().await,
             TopicCommand::Show(command) => command.run().await,
             TopicCommand::Update(command) => command.run().await,
         }
@@ -177,6 +180,35 @@ impl Update {
         };
         let update = self.changed.of(&current.spec, &current.meta)?;
         Ok(client.update_topic(&self.topic, &update).await)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Purge {
+    /// ID or full name of the topic
+    topic: String,
+
+    #[command(flatten)]
+    confirm: Confirm,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl Purge {
+    async fn run(&self) -> Outcome {
+        let what = format!("purge topic {}", self.topic);
+        self.confirm.check(&what)?;
+        let client = self.common.client()?;
+        let failed = |error| Failure::call(&what, &error);
+        if !self.confirm.is_given() {
+            let status = client.get_topic(&self.topic).await.map_err(failed)?.status;
+            let held = count_of(status.ready_count + status.delayed_count, "message");
+            self.confirm
+                .ask(&what, &format!("Remove {held} from topic {}, for all its groups?", self.topic))
+                .await?;
+        }
+        bulk::show_purged(client.purge_topic(&self.topic).await.map_err(failed)?, &self.common)
     }
 }
 

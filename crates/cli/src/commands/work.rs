@@ -7,6 +7,7 @@ pub(super) mod child;
 mod preflight;
 pub(super) mod report;
 pub(super) mod session;
+pub(super) mod stderr;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,7 @@ pub(crate) struct Work {
 
     /// Command to run with sh -c. It receives the payload on stdin and attributes in environment variables
     /// such as MILLPOND_MESSAGE_ID (see docs/reference/cli.md). Exit code 0 acks the message; any other nacks
-    /// it, and 126 or 127 (cannot be run) also stops the worker
+    /// it with the end of stderr as its error, and 126 or 127 (cannot be run) also stops the worker
     #[arg(long, value_name = "COMMAND", value_parser = value::not_blank)]
     exec: String,
 
@@ -147,17 +148,16 @@ async fn work_on(delivery: Delivery, runner: &Runner, report: &Report) -> Result
         () = runner.kill.cancelled() => return Err(Nack::new("the worker was stopped before the command started")),
         () = report.room(&id) => {}
     }
-    let ended = runner.run(delivery).await;
-    let nack = |reason: String| match ended.is_fault {
-        true => {
-            report.fault(&reason);
-            Nack::new(reason).after(FAULT_DELAY)
-        }
-        false => Nack::new(reason),
-    };
-    let result = ended.result.map_err(nack);
+    let (ended, stderr) = runner.run(delivery).await;
     if !lost.is_cancelled() {
-        report.ended(&id, ended.code);
+        report.ended(&id, &ended);
     }
-    result
+    let Some(error) = ended.error(&stderr) else { return Ok(()) };
+    match &ended.result {
+        Err(reason) if ended.is_fault => {
+            report.fault(reason);
+            Err(Nack::new(error).after(FAULT_DELAY))
+        }
+        _ => Err(Nack::new(error)),
+    }
 }

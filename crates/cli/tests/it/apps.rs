@@ -63,7 +63,8 @@ fn a_failed_batch_is_diagnosed_redriven_and_purged() {
     });
     post(&server, &format!("/v1/app/queues/jobs/batches/{}:settle", batch["batch"]), &settle);
     assert!(row(&server.run(&["queue"]).done(), "jobs").starts_with("jobs 2 0 0 2 failed, "));
-    assert_eq!(server.json("queue", &[]).len(), 2);
+    let listed: Vec<_> = server.json("queue", &[]).iter().map(|queue| queue["queue"].clone()).collect();
+    assert_eq!(listed, ["jobs", "jobs-dead", "mail"], "queues that the app does not declare come last");
     let table = server.run(&["queue", "batches", "jobs"]).done();
     let table = table.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(table.ends_with(" jobs failed 2 0 0 2 no [2J route"), "{table}");

@@ -130,6 +130,11 @@ fn the_worker_guide_works() {
 }
 
 #[test]
+fn the_diagnosis_guide_works() {
+    follow("diagnose-a-stuck-queue");
+}
+
+#[test]
 fn the_backoff_guide_works() {
     follow("retry-with-backoff");
 }

@@ -120,14 +120,17 @@ fn why_tells_of_dead_letters_beside_what_waits() {
         let lease = format!("{}@{generation}", lease["message_id"].as_str().expect("an id"));
         server.run(&["nack", "mail", &lease]).done();
         let why = server.run(&["why", "mail"]).done();
-        let (first, second) = why.split_once('\n').expect("two lines");
+        let [first, failure, last] = why.lines().collect::<Vec<_>>()[..] else { panic!("{why}") };
+        assert!(failure.starts_with("mail: The last ") && failure.contains(" failed"), "{why}");
         assert!(first.starts_with("mail: ") && !first.contains("dead"), "{why}");
-        assert_eq!(second, format!("mail: {dead}: `millpond dead list mail`\n"));
+        assert_eq!(last, format!("mail: {dead}: `millpond dead list mail`"));
     }
     let told = server.json_one("why", &["mail"]);
     assert!(!told.to_string().contains("dead"), "{told}");
     server.run(&["queue", "purge", "mail", "--yes"]).done();
-    assert_eq!(server.run(&["why", "mail"]).done().lines().count(), 1, "dead letters alone are the reason");
+    let why = server.run(&["why", "mail"]).done();
+    let [first, purge, _failure] = why.lines().collect::<Vec<_>>()[..] else { panic!("{why}") };
+    assert!(first.contains("dead-lettered") && purge.contains("2 messages were purged"), "{why}");
 }
 
 #[test]

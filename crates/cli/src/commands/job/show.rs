@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::options::word;
 use super::{failed, input};
-use crate::commands::Common;
+use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, fields, members, print, print_bytes, print_json, tell, when};
 
@@ -78,7 +78,7 @@ fn describe(job: &Job, parents: &[JobReference], children: &[JobReference]) -> S
     let settings = members(&job.settings);
     pairs.extend(settings.iter().map(|(name, value)| (name.as_str(), value.clone())));
     pairs.extend([("data", json(Some(&job.data))), ("output", json(job.output.as_deref()))]);
-    fields(&pairs)
+    attempts::append(fields(&pairs), &job.attempts)
 }
 
 fn state(job: &Job) -> String {

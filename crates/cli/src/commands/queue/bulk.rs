@@ -1,13 +1,13 @@
 //! Irreversible bulk operations: `millpond queue delete`, `purge`, `replay` and `redrive`.
 
-use std::time::SystemTime;
-
-use clap::{Args, ValueEnum};
-use millpond_client::{Client, DeleteQueue, ErrorCode, PurgeTarget, Queue, QueueStatus, Selection};
+use clap::Args;
+use millpond_client::{DeleteQueue, ErrorCode, Queue};
 use serde_json::json;
 
 use super::DeleteFlags;
 use crate::commands::Common;
+use crate::commands::bulk::{PurgeOptions, ReplayOptions, Which, ask_about};
+use crate::commands::reader::{Counts, Reader};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::count_of;
@@ -71,41 +71,13 @@ impl Delete {
     }
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Target {
-    /// Ready and delayed messages
-    Waiting,
-    /// Dead-lettered messages
-    DeadLetters,
-    /// Waiting messages and dead letters
-    All,
-}
-
-impl Target {
-    fn count(self, status: &QueueStatus) -> u64 {
-        match self {
-            Target::Waiting => waiting(status),
-            Target::DeadLetters => status.dead_letter_count,
-            Target::All => waiting(status) + status.dead_letter_count,
-        }
-    }
-}
-
-fn waiting(status: &QueueStatus) -> u64 {
-    status.ready_count + status.delayed_count
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct Purge {
     /// ID or full name of the queue
     queue: String,
 
-    /// Messages to remove
-    #[arg(long, value_enum, default_value_t = Target::Waiting)]
-    target: Target,
-
     #[command(flatten)]
-    confirm: Confirm,
+    options: PurgeOptions,
 
     #[command(flatten)]
     common: Common,
@@ -113,78 +85,7 @@ pub(crate) struct Purge {
 
 impl Purge {
     pub(super) async fn run(&self) -> Outcome {
-        let what = format!("purge queue {}", self.queue);
-        self.confirm.check(&what)?;
-        let client = self.common.client()?;
-        let failed = |error| Failure::call(&what, &error);
-        let question = |queue: &Queue| {
-            let count = count_of(self.target.count(&queue.status), "message");
-            format!("Remove {count} from queue {}?", self.queue)
-        };
-        ask_about(&client, &self.queue, self.confirm, &what, question).await?;
-        let target = match self.target {
-            Target::Waiting => PurgeTarget::Waiting,
-            Target::DeadLetters => PurgeTarget::DeadLetters,
-            Target::All => PurgeTarget::All,
-        };
-        let call = client.purge_queue(&self.queue, target);
-        let left = |status: &QueueStatus| self.target.count(status);
-        let count = progress::while_counting(&client, &self.queue, "purging", left, call).await;
-        let count = count.map_err(failed)?;
-        let answer = json!({ "purged_count": count.to_string() });
-        self.common.format.show(&answer, || format!("removed {}", count_of(count, "message")))?;
-        Ok(Exit::Done)
-    }
-}
-
-/// Asks whether to do it, unless that was said beforehand. The question tells how the queue stands.
-async fn ask_about(
-    client: &Client,
-    queue: &str,
-    confirm: Confirm,
-    what: &str,
-    question: impl FnOnce(&Queue) -> String,
-) -> Outcome<()> {
-    if confirm.is_given() {
-        return Ok(());
-    }
-    let queue = client.get_queue(queue).await.map_err(|error| Failure::call(what, &error))?;
-    confirm.ask(what, &question(&queue)).await
-}
-
-/// Which dead letters are meant; all of them unless something is given.
-#[derive(Debug, Args)]
-struct Which {
-    /// Only this message; can be repeated, up to 100 times
-    #[arg(long = "message", value_name = "MESSAGE_ID")]
-    messages: Vec<String>,
-
-    /// Only messages dead-lettered at or after this time: a timestamp (2026-10-07T12:30:00Z) or an age (2h)
-    #[arg(long, value_name = "TIME", value_parser = value::moment)]
-    since: Option<SystemTime>,
-
-    /// Only messages dead-lettered before this time: a timestamp or an age
-    #[arg(long, value_name = "TIME", value_parser = value::moment)]
-    until: Option<SystemTime>,
-}
-
-impl Which {
-    fn selection(&self) -> Selection {
-        Selection {
-            start_time: self.since,
-            end_time: self.until,
-            message_ids: (!self.messages.is_empty()).then(|| self.messages.clone()),
-        }
-    }
-
-    /// How many there are, for the question.
-    fn describe(&self, queue: &Queue) -> String {
-        if !self.messages.is_empty() {
-            return count_of(self.messages.len() as u64, "dead letter");
-        }
-        let all = count_of(queue.status.dead_letter_count, "dead letter");
-        let is_all = self.since.is_none() && self.until.is_none();
-        if is_all { all } else { format!("up to {all} (those in the time range)") }
+        self.options.run(&Reader::Queue(self.queue.clone()), &self.common).await
     }
 }
 
@@ -194,10 +95,7 @@ pub(crate) struct Replay {
     queue: String,
 
     #[command(flatten)]
-    which: Which,
-
-    #[command(flatten)]
-    confirm: Confirm,
+    options: ReplayOptions,
 
     #[command(flatten)]
     common: Common,
@@ -205,23 +103,7 @@ pub(crate) struct Replay {
 
 impl Replay {
     pub(super) async fn run(&self) -> Outcome {
-        let what = format!("replay dead letters of queue {}", self.queue);
-        self.confirm.check(&what)?;
-        let client = self.common.client()?;
-        let failed = |error| {
-            Failure::call_in_state(&what, &error, "run `millpond queue redrive` on the dead-letter queue")
-        };
-        let question =
-            |queue: &Queue| format!("Replay {} of queue {}?", self.which.describe(queue), self.queue);
-        ask_about(&client, &self.queue, self.confirm, &what, question).await?;
-        let selection = self.which.selection();
-        let call = client.replay(&self.queue, &selection);
-        let left = |status: &QueueStatus| status.dead_letter_count;
-        let count = progress::while_counting(&client, &self.queue, "replaying", left, call).await;
-        let count = count.map_err(failed)?;
-        let answer = json!({ "replayed_count": count.to_string() });
-        self.common.format.show(&answer, || format!("replayed {}", count_of(count, "dead letter")))?;
-        Ok(Exit::Done)
+        self.options.run(&Reader::Queue(self.queue.clone()), &self.common).await
     }
 }
 
@@ -250,27 +132,26 @@ impl Redrive {
         self.confirm.check(&what)?;
         let client = self.common.client()?;
         let failed = |error| Failure::call(&what, &error);
-        let question = |queue: &Queue| {
+        let reader = Reader::Queue(self.queue.clone());
+        let question = |counts: Counts| {
             let to = self.to.as_deref().unwrap_or("their source queues");
             // A queue that takes others' dead letters holds them as ordinary messages, which no count tells apart.
-            let which = match (queue.status.dead_letter_count, self.which.messages.is_empty()) {
-                (0, true) => "dead letters".to_owned(),
-                _ => self.which.describe(queue),
+            let which = match (counts.dead, self.which.has_ids()) {
+                (0, false) => "dead letters".to_owned(),
+                _ => self.which.describe(counts),
             };
             format!("Move {which} of queue {} to {to}?", self.queue)
         };
-        ask_about(&client, &self.queue, self.confirm, &what, question).await?;
+        ask_about(&client, &reader, self.confirm, &what, question).await?;
         let selection = self.which.selection();
         let call = client.redrive(&self.queue, self.to.as_deref(), &selection);
-        let left = |status: &QueueStatus| waiting(status) + status.dead_letter_count;
-        let moved = progress::while_counting(&client, &self.queue, "redriving", left, call).await;
+        let left = async || reader.counts(&client).await.ok().map(|counts| counts.waiting + counts.dead);
+        let moved = progress::while_counting("redriving", left, call).await;
         let moved = moved.map_err(failed)?;
         let mut done = format!("moved {}", count_of(moved.redriven_count, "message"));
         if moved.redriven_count == 0
-            && let Ok(Some(other)) =
-                client.get_queue(&self.queue).await.map(|queue| queue.spec.dead_letter_queue)
+            && let Some(id) = reader.dead_letter_queue(&client).await
         {
-            let id = other.rsplit('/').next().unwrap_or_default();
             done += &format!("; this queue's dead letters go to {id}: run `millpond queue redrive {id}`");
         }
         self.common.format.show(&moved, || {

@@ -1,22 +1,41 @@
 //! `millpond queue` without a subcommand, and `queue batches`: an app's queues and their recent batches.
 
 use clap::Args;
+use millpond_client::Queue;
 use millpond_client::app::{AppQueue, AppWhy, Batch};
+use serde_json::json;
 
 use super::show;
 use crate::commands::{Common, why};
 use crate::exit::{Failure, Outcome};
 use crate::output::{Table, abbreviated, ago, when};
 
-/// Lists the app's queues, or all queues if the server reports no app.
+/// Lists the app's queues and then the others. Without an app, it is `queue list`.
 pub(super) async fn run(common: &Common) -> Outcome {
-    let app = why::unless_refused(common.client()?.app().get().await);
+    let client = common.client()?;
+    let app = why::unless_refused(client.app().get().await);
     let app = app.map_err(|error| Failure::call("list queues", &error))?;
     let Some(app) = app.filter(|app| app.version.is_some()) else { return show::list(common, "", "").await };
+    let mut others = show::all(&client, "", "").await?;
+    others.retain(|other| app.queues.iter().all(|own| own.queue != other.id()));
+    let queues: Vec<_> = app.queues.into_iter().chain(others.iter().map(undeclared)).collect();
     let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "IN FLIGHT", "DEAD", "LAST BATCH", "WHY"]);
-    app.queues.iter().for_each(|queue| table.row(row(queue)));
-    let empty = "the app declares no queues; list the others with `millpond queue list`";
-    common.format.list(&app.queues, &table, empty)
+    queues.iter().for_each(|queue| table.row(row(queue)));
+    common.format.list(&queues, &table, "no queues; create one with `millpond queue create QUEUE`")
+}
+
+/// Returns a queue in the form of an app's, so that every line of the output has the same fields.
+fn undeclared(queue: &Queue) -> AppQueue {
+    let status = &queue.status;
+    let mut own: AppQueue = serde_json::from_value(json!({
+        "queue": queue.id(), "bindings": [], "why": "",
+        "ready_count": status.ready_count, "delayed_count": status.delayed_count,
+        "in_flight_count": status.leased_count, "dead_letter_count": status.dead_letter_count,
+    }))
+    .expect("these are the required fields");
+    // The app's reasons are about its declarations, which do not apply here.
+    own.why = AppWhy::Other(status.why.as_ref().map_or("", |why| &why.reason).into());
+    own
 }
 
 fn row(queue: &AppQueue) -> [String; 7] {

@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 
 use clap::Args;
-use millpond_client::{Queue, QueueQuery};
+use millpond_client::{Client, Queue, QueueQuery};
 
 use super::PAGE;
 use crate::commands::reader::Reader;
 use crate::commands::{Common, why};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, fields, members, print, print_json, safe, tell, when};
+use crate::output::{Table, count_of, fields, members, safe, when};
 
 #[derive(Debug, Args)]
 pub(crate) struct List {
@@ -32,44 +32,37 @@ impl List {
 }
 
 pub(super) async fn list(common: &Common, filter: &str, order_by: &str) -> Outcome {
-    let client = common.client()?;
+    let queues = all(&common.client()?, filter, order_by).await?;
+    let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
+    queues.iter().for_each(|queue| table.row(row(queue)));
+    common.format.list(&queues, &table, "no queues; create one with `millpond queue create QUEUE`")
+}
+
+/// Returns the queues of every page.
+pub(super) async fn all(client: &Client, filter: &str, order_by: &str) -> Outcome<Vec<Queue>> {
     let mut query = QueueQuery {
         page_size: Some(PAGE),
         filter: filter.to_owned(),
         order_by: order_by.to_owned(),
         ..QueueQuery::default()
     };
-    let mut table = Table::new(&["QUEUE", "READY", "DELAYED", "LEASED", "DEAD", "WHY"]);
-    let mut count = 0;
     let failed = |error| Failure::call("list queues", &error);
     // Only the job API reports the keys, groups and flows that hold jobs back.
     let job_queues = why::unless_refused(client.jobs().list_queues().await).map_err(failed)?;
     let mut reasons: HashMap<_, _> =
         job_queues.into_iter().flatten().map(|queue| (queue.uid, queue.status.why)).collect();
+    let mut queues = Vec::new();
     loop {
-        let mut page = client.list_queues(&query).await.map_err(failed)?;
-        count += page.queues.len();
-        for queue in &mut page.queues {
+        let page = client.list_queues(&query).await.map_err(failed)?;
+        for mut queue in page.queues {
             queue.status.why = reasons.remove(&queue.uid).or(queue.status.why.take());
-            if common.format.json {
-                print_json(queue)?;
-            } else {
-                table.row(row(queue));
-            }
+            queues.push(queue);
         }
         if page.next_page_token.is_empty() {
-            break;
+            return Ok(queues);
         }
         query.page_token = page.next_page_token;
     }
-    if !common.format.json {
-        if count > 0 {
-            print(&table.render())?;
-        } else {
-            tell("no queues; create one with `millpond queue create QUEUE`");
-        }
-    }
-    Ok(Exit::Done)
 }
 
 fn row(queue: &Queue) -> [String; 6] {
@@ -102,6 +95,9 @@ impl Show {
         let job_queue = why::unless_refused(client.jobs().get_queue(&self.queue).await).map_err(failed)?;
         if let Some(job_queue) = &job_queue {
             queue.status.why = Some(job_queue.status.why.clone());
+        }
+        if let (false, Some(known)) = (self.common.format.json, &mut queue.status.why) {
+            why::mention_losses(&client, &Reader::Queue(self.queue.clone()), known).await;
         }
         self.common.format.show(&queue, || describe(&queue, job_queue.is_some()))?;
         Ok(Exit::Done)

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
 use std::os::fd::AsFd as _;
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
+use super::stderr::{self, Tail};
 use crate::commands::reader::Reader;
 
 /// How long a command that is told to end may take over it.
@@ -48,11 +50,15 @@ pub(crate) struct Ended {
     pub(crate) result: Result<(), String>,
     /// It is not the message's fault: this machine could not run any command.
     pub(crate) is_fault: bool,
+    /// The signal that killed it, unless the worker sent that.
+    signal: Option<i32>,
+    /// Whether the worker terminated it.
+    is_terminated: bool,
 }
 
 impl Ended {
     fn not_run(reason: String) -> Self {
-        Self { code: None, result: Err(reason), is_fault: false }
+        Self { code: None, result: Err(reason), is_fault: false, signal: None, is_terminated: false }
     }
 
     fn fault(reason: String) -> Self {
@@ -80,31 +86,47 @@ impl Ended {
             None if status.success() => Ok(()),
             None => Err(format!("the command failed with {status}")),
         };
-        Self { code: status.code(), result, is_fault: fault.is_some() }
+        Self {
+            code: status.code(),
+            result,
+            is_fault: fault.is_some(),
+            signal: status.signal(),
+            is_terminated: false,
+        }
+    }
+
+    /// Returns the error to record for the attempt, or `None` if the command succeeded.
+    pub(crate) fn error(&self, stderr: &Tail) -> Option<String> {
+        let reason = self.result.as_ref().err()?;
+        Some(stderr.error(&match (self.code, self.signal) {
+            (Some(code), _) if !self.is_terminated => format!("exit code {code}"),
+            (_, Some(signal)) => format!("signal {signal}"),
+            _ => reason.clone(),
+        }))
     }
 }
 
 impl Runner {
-    pub(super) async fn run(&self, delivery: Delivery) -> Ended {
-        let data = tokio::select! {
-            biased;
-            () = delivery.lost.cancelled() => return Ended::not_begun(LEASE_LOST),
-            () = self.kill.cancelled() => return Ended::not_begun(TOLD_TO_STOP),
-            data = self.data_of(&delivery.message) => data,
-        };
-        let data = match data {
-            Ok(data) => data,
-            Err(ended) => return ended,
-        };
-        let stop = async {
+    pub(super) async fn run(&self, delivery: Delivery) -> (Ended, Tail) {
+        let stop = || async {
             tokio::select! {
+                biased;
                 () = delivery.lost.cancelled() => LEASE_LOST,
                 () = self.kill.cancelled() => TOLD_TO_STOP,
             }
         };
-        match self.command_for(&delivery.message).and_then(|mut command| command.spawn()) {
-            Ok(child) => supervise(child, &data, stop).await,
-            Err(error) => Ended::not_spawned("sh", &error),
+        let data = tokio::select! {
+            biased;
+            reason = stop() => Err(Ended::not_begun(reason)),
+            data = self.data_of(&delivery.message) => data,
+        };
+        let started = data.and_then(|data| {
+            let child = self.command_for(&delivery.message).and_then(|mut command| command.spawn());
+            Ok((child.map_err(|error| Ended::not_spawned("sh", &error))?, data))
+        });
+        match started {
+            Ok((child, data)) => stderr::supervise(child, &data, stop).await,
+            Err(ended) => (ended, Tail::default()),
         }
     }
 
@@ -153,12 +175,12 @@ pub(crate) fn command(program: &OsStr, environment: &[(&'static str, String)]) -
         command.env_remove(name);
     }
     command.env_remove(crate::access_arguments::ADMIN_KEY).envs(environment.iter().cloned());
-    command.stdin(Stdio::piped()).process_group(0).kill_on_drop(true);
+    command.stdin(Stdio::piped()).stderr(Stdio::piped()).process_group(0).kill_on_drop(true);
     command
 }
 
 /// Writes `data` to the child's stdin and waits for it to exit. Terminates it if `stop` returns a reason.
-pub(crate) async fn supervise(
+pub(super) async fn supervise(
     mut child: Child,
     data: &[u8],
     stop: impl Future<Output = &'static str>,
@@ -236,7 +258,11 @@ async fn ended(mut child: Child, group: Group, reason: &str) -> Ended {
         child.wait().await
     };
     let code = status.ok().and_then(|status| status.code());
-    Ended { code, result: Err(format!("the command was terminated because {reason}")), is_fault: false }
+    Ended {
+        code,
+        is_terminated: true,
+        ..Ended::not_run(format!("the command was terminated because {reason}"))
+    }
 }
 
 /// Whether a command could not be run because of what its message holds: attributes that are too long for an environment, or

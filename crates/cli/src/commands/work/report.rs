@@ -12,6 +12,7 @@ use serde::Serialize;
 use tokio::sync::mpsc::{self, OwnedPermit};
 use tokio::sync::oneshot;
 
+use super::child::Ended;
 use crate::commands::reader::Reader;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{print_json, tell};
@@ -72,8 +73,8 @@ pub(crate) struct Report {
 
 #[derive(Default)]
 struct State {
-    /// Exit codes of commands whose messages are being settled.
-    codes: HashMap<String, Option<i32>>,
+    /// The exit codes and failure reasons of commands whose messages are being settled.
+    endings: HashMap<String, (Option<i32>, Option<String>)>,
     /// The room kept for what will be told of messages.
     rooms: HashMap<String, OwnedPermit<Item>>,
 }
@@ -110,8 +111,8 @@ impl Report {
     }
 
     /// A command has ended.
-    pub(crate) fn ended(&self, message_id: &str, code: Option<i32>) {
-        self.state().codes.insert(message_id.to_owned(), code);
+    pub(crate) fn ended(&self, message_id: &str, ended: &Ended) {
+        self.state().endings.insert(message_id.to_owned(), (ended.code, ended.result.clone().err()));
     }
 
     /// This machine can't work on messages: nothing more is taken.
@@ -126,13 +127,17 @@ impl Report {
     pub(super) fn event(&self, event: WorkerEvent<'_>) {
         match event {
             WorkerEvent::Acked { message_id } => self.settled(message_id, "acked", None),
-            WorkerEvent::Nacked { message_id, reason } => self.settled(message_id, "nacked", Some(reason)),
+            WorkerEvent::Nacked { message_id, reason } => {
+                // The nack's error repeats the command's stderr, which was already copied to the worker's.
+                let own = self.state().endings.get(message_id).and_then(|(_, reason)| reason.clone());
+                self.settled(message_id, "nacked", Some(own.as_deref().unwrap_or(reason)));
+            }
             WorkerEvent::Lost { message_id } => {
                 let reason = "its lease was lost: it expired, or another client acked or nacked the message";
                 self.settled(message_id, "lost", Some(reason));
             }
             WorkerEvent::Paused => {
-                let (called, resume) = (self.reader.called(), self.reader.resume());
+                let (called, resume) = (self.reader.called(), self.reader.command("resume"));
                 self.say(&format!("{called} is paused; resume delivery with `{resume}`"));
             }
             WorkerEvent::Trouble { error } => self.say(&error.to_string()),
@@ -162,7 +167,7 @@ impl Report {
     /// Reports what became of a message or job.
     pub(crate) fn settled(&self, message_id: &str, outcome: &'static str, reason: Option<&str>) {
         let mut state = self.state();
-        let exit_code = state.codes.remove(message_id).flatten();
+        let exit_code = state.endings.remove(message_id).and_then(|(code, _)| code);
         let room = state.rooms.remove(message_id);
         drop(state);
         let said = reason.map(|reason| format!("{message_id}: {reason}"));

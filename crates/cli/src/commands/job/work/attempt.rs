@@ -53,7 +53,7 @@ impl Runner {
         };
         let attempt = async {
             let (ended, settled, target) = self.execute(&job, expiry, &lost).await;
-            self.report.ended(&job.id, ended.code);
+            self.report.ended(&job.id, &ended);
             match self.settle(settled, target, &lost).await {
                 Ok(true) => (settled, ended.result.err()),
                 Ok(false) => (Settled::Lost, Some(LOST.to_owned())),
@@ -120,7 +120,7 @@ impl Runner {
         let mut command = child::command(program, &self.environment);
         command.args(&self.command[1..]).envs(self.variables(job));
         let (ended, captured) = match capture::spawn(&mut command) {
-            Ok(child) => capture::run(child, job.data.get().as_bytes(), stop()).await,
+            Ok(child) => capture::run(child, job.data.get().as_bytes(), stop).await,
             Err(error) => (Ended::not_spawned(&program.to_string_lossy(), &error), Captured::default()),
         };
         let (settled, output) = match &ended.result {
@@ -129,12 +129,12 @@ impl Runner {
                 self.report.fault(reason);
                 // A command that ran may have failed for this job alone, which would then block its queue.
                 match ended.code {
-                    Some(_) => (Settled::Failed, Some(captured.error(reason, ended.code))),
+                    Some(_) => (Settled::Failed, captured.error(&ended)),
                     None => (Settled::Released, None),
                 }
             }
             Err(_) if self.kill.is_cancelled() => (Settled::Released, None),
-            Err(reason) => (Settled::Failed, Some(captured.error(reason, ended.code))),
+            Err(_) => (Settled::Failed, captured.error(&ended)),
         };
         target.output = output;
         (ended, settled, target)

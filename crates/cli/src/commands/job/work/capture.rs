@@ -1,77 +1,56 @@
 //! Captures a command's stdout and stderr and turns them into the job's output.
 
-use std::io::Write as _;
 use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
 
 use crate::commands::job::input::json_or_text;
-use crate::commands::work::child::{self, Ended};
+use crate::commands::work::child::Ended;
+use crate::commands::work::stderr::{self, Tail};
 
 /// The largest output that the server stores.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// How much of the end of stderr a failed job's output keeps.
-const STDERR_BYTES_KEPT: usize = 4 << 10;
-/// How long the pipes are read after the command has exited. A background process can hold them open.
+/// How long stdout is read after the command has exited. A background process can hold it open.
 const LINGER: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Captured {
     /// The start of stdout, one byte longer than the limit if it exceeded that.
     stdout: Vec<u8>,
-    /// The end of stderr.
-    stderr: Vec<u8>,
+    stderr: Tail,
 }
 
 pub(super) fn spawn(command: &mut Command) -> std::io::Result<Child> {
-    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()
+    command.stdout(Stdio::piped()).spawn()
 }
 
-/// Runs the child as [`child::supervise`] does. Its stderr is also copied to the worker's.
-pub(super) async fn run(
+/// Runs the child as [`stderr::supervise`] does, and reads its stdout.
+pub(super) async fn run<Stop: Future<Output = &'static str>>(
     mut child: Child,
     data: &[u8],
-    stop: impl Future<Output = &'static str>,
+    stop: impl Fn() -> Stop,
 ) -> (Ended, Captured) {
-    let (mut stdout, mut stderr, mut captured) =
-        (child.stdout.take(), child.stderr.take(), Captured::default());
-    let (start, end) = (&mut captured.stdout, &mut captured.stderr);
-    let read_stdout = async {
-        while let Some(chunk) = read(&mut stdout).await {
-            start.extend(chunk);
-            start.truncate(OUTPUT_BYTES_MAX + 1);
-        }
-    };
-    let read_stderr = async {
-        while let Some(chunk) = read(&mut stderr).await {
-            end.extend(&chunk);
-            end.drain(..end.len().saturating_sub(STDERR_BYTES_KEPT));
-            // On another thread, so that a slow reader cannot delay heartbeats. A closed stderr fails no job.
-            let _ = tokio::task::spawn_blocking(move || std::io::stderr().write_all(&chunk)).await;
-        }
-    };
-    let ended = {
-        let mut reading = std::pin::pin!(async { tokio::join!(read_stdout, read_stderr) });
-        let mut running = std::pin::pin!(child::supervise(child, data, stop));
+    let (mut pipe, mut stdout) = (child.stdout.take().expect("`spawn` pipes stdout"), Vec::new());
+    let (ended, stderr) = {
+        let mut reading = std::pin::pin!(async {
+            while let Some(chunk) = stderr::read(&mut pipe).await {
+                stdout.extend(chunk);
+                stdout.truncate(OUTPUT_BYTES_MAX + 1);
+            }
+        });
+        let mut running = std::pin::pin!(stderr::supervise(child, data, stop));
         tokio::select! {
             ended = &mut running => {
                 let _ = tokio::time::timeout(LINGER, reading).await;
                 ended
             }
-            _ = &mut reading => running.await,
+            () = &mut reading => running.await,
         }
     };
-    (ended, captured)
-}
-
-/// Returns the next bytes of a pipe, or `None` at its end.
-async fn read(pipe: &mut Option<impl AsyncRead + Unpin>) -> Option<Vec<u8>> {
-    let mut chunk = Vec::with_capacity(64 << 10);
-    (pipe.as_mut()?.read_buf(&mut chunk).await.ok()? > 0).then_some(chunk)
+    (ended, Captured { stdout, stderr })
 }
 
 impl Captured {
@@ -84,11 +63,11 @@ impl Captured {
         Some(if fits { output } else { not_stored("it is larger than 1 MiB") })
     }
 
-    /// Returns the output of a failed job.
-    pub(super) fn error(&self, message: &str, exit_code: Option<i32>) -> Box<RawValue> {
-        let stderr = String::from_utf8_lossy(&self.stderr);
-        let error = json!({ "message": message, "exit_code": exit_code, "stderr": stderr.trim_end() });
-        to_raw_value(&error).expect("a value is valid JSON")
+    /// Returns the output of a failed job. The server records its `message` as the attempt's error.
+    pub(super) fn error(&self, ended: &Ended) -> Option<Box<RawValue>> {
+        let message = ended.error(&self.stderr)?;
+        let error = json!({ "message": message, "exit_code": ended.code, "stderr": self.stderr.text() });
+        Some(to_raw_value(&error).expect("a value is valid JSON"))
     }
 }
 

@@ -1,0 +1,252 @@
+//! What to do about each reason that the server reports, and about lost and failing work.
+
+use millpond_client::Why as Reason;
+use millpond_client::diagnosis::{Diagnosis, LossKind, MessageDiagnosis, MessageReason};
+
+use crate::commands::reader::Reader;
+use crate::output::safe;
+
+/// The number of consecutive failed attempts from which a queue needs more than a note about the last.
+const FAILING_IN_A_ROW: u64 = 3;
+/// The job queue in which work pools record their failed tasks.
+const FAILURE_RECORDS: &str = "workpool~failures";
+
+/// What is the matter and what to do, in one sentence.
+pub(crate) fn sentence(reader: &Reader, why: &Reason) -> String {
+    compose(&reader.called(), why, &advice(reader, &why.reason))
+}
+
+/// Like [`sentence`], for a job queue.
+pub(crate) fn job_sentence(queue: &str, why: &Reason) -> String {
+    compose(queue, why, &advice_on_job_queue(queue, &why.reason))
+}
+
+pub(super) fn compose(called: &str, why: &Reason, advice: &str) -> String {
+    match advice {
+        "" => format!("{called}: {}", safe(&why.detail)),
+        advice => format!("{called}: {}: {advice}", safe(&why.detail)),
+    }
+}
+
+/// What to do; empty for a reason that is newer than this program.
+pub(super) fn advice(reader: &Reader, reason: &str) -> String {
+    match reader {
+        Reader::Group { topic, .. } => advice_on_group(reader, topic, reason),
+        Reader::Queue(queue) => advice_on_queue(queue, reason),
+    }
+}
+
+fn advice_on_group(reader: &Reader, topic: &str, reason: &str) -> String {
+    match reason {
+        "all_dead" => on_dead_letters(reader),
+        "all_delayed" => "wait: failed messages are retried automatically".to_owned(),
+        "all_leased" => "wait for the workers".to_owned(),
+        "concurrency_full" => "wait for the workers, or raise the group's concurrency_max".to_owned(),
+        "delivering" => "no action needed while a worker is running".to_owned(),
+        "held_by_transactions" => "commit or roll back the transactions that hold the leases".to_owned(),
+        "empty" => format!("send a message with `millpond send --topic {topic} DATA`"),
+        "leased_limit" => {
+            "ack finished messages, shorten the leases, or raise the group's leased_max".to_owned()
+        }
+        "no_consumer" => format!("start a worker, such as `millpond work {} --exec CMD`", reader.words()),
+        "no_deployment" => format!(
+            "redeploy, lease the messages with `millpond lease {} --partition ID`, or let them expire",
+            reader.words()
+        ),
+        "paused" => format!("resume delivery with `{}`", reader.command("resume")),
+        "target_down" => "start the target; pushes resume automatically".to_owned(),
+        "trigger_starts" => "wait for the initial delay to pass".to_owned(),
+        _ => String::new(),
+    }
+}
+
+fn advice_on_queue(queue: &str, reason: &str) -> String {
+    match reason {
+        "all_dead" => on_dead_letters(&Reader::Queue(queue.to_owned())),
+        "all_delayed" => format!("wait, or inspect them with `millpond peek {queue} --state delayed`"),
+        "all_leased" => {
+            format!(
+                "wait for the workers, or list their messages with `millpond peek {queue} --state leased`"
+            )
+        }
+        "concurrency_full" => format!(
+            "wait for the workers, or raise the limit with `millpond queue update {queue} --set concurrency_max=N`"
+        ),
+        "delivering" => "no action needed while a worker is running".to_owned(),
+        "held_by_transactions" => "commit or roll back the transactions that hold the leases".to_owned(),
+        "empty" => format!("send a message with `millpond send {queue} DATA`"),
+        "leased_limit" => format!(
+            "ack finished messages, shorten the leases, or raise the limit with `millpond queue update {queue} --set leased_max=N`"
+        ),
+        "no_consumer" => format!("start a worker, such as `millpond work {queue} --exec CMD`"),
+        "paused" => format!("resume delivery with `millpond queue resume {queue}`"),
+        _ => String::new(),
+    }
+}
+
+pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
+    let list = |states: &str| format!("`millpond job list {queue} --state {states}`");
+    match reason {
+        "all_dead" if queue.rsplit('/').next() == Some(FAILURE_RECORDS) => format!(
+            "these are records of failed tasks: find a task's pool and ID with `millpond job show '{queue}' JOB`, then retry the task there"
+        ),
+        "all_dead" => format!(
+            "inspect them with `millpond dead errors {queue}` or {}, fix the cause, then run `millpond job retry {queue} JOB` or `millpond dead retry {queue}`",
+            list("failed")
+        ),
+        "all_delayed" => format!("wait, or inspect them with {}", list("created,retry")),
+        "all_leased" | "keys_busy" => {
+            format!("wait for the workers, or list their jobs with {}", list("active"))
+        }
+        "cancelling" => "wait: newer jobs run when it is done".to_owned(),
+        "empty" => format!("send a job with `millpond job send {queue} DATA`"),
+        "filtered_out" => {
+            "start a worker without --min-priority, --max-priority or --ignore-group".to_owned()
+        }
+        "group_saturated" => {
+            "wait for the group's active jobs, or raise the workers' group limit (--group-limit)".to_owned()
+        }
+        "key_blocked" => format!(
+            "run `millpond job retry {queue} JOB` or `millpond job delete {queue} JOB`; `millpond job-queue blocked-keys {queue}` lists all such keys"
+        ),
+        "leased_limit" => format!(
+            "wait for the workers, or raise the limit with `millpond queue update {queue} --set leased_max=N`"
+        ),
+        "no_consumer" => format!("start a worker, such as `millpond job work {queue} -- COMMAND`"),
+        "waiting_for_parents" => format!(
+            "find the parents with `millpond job show {queue} JOB`, then start their workers, or retry or resume them"
+        ),
+        other => advice_on_queue(queue, other),
+    }
+}
+
+fn on_dead_letters(reader: &Reader) -> String {
+    let (words, replay) = (reader.words(), reader.command("replay"));
+    format!(
+        "inspect them with `millpond dead errors {words}` or `millpond dead list {words}`, fix the cause, then run `{replay}`"
+    )
+}
+
+/// Returns the advice for dead letters whose stored payloads are damaged.
+pub(super) fn on_damage(reader: &Reader) -> String {
+    format!(
+        "damaged payloads cannot be delivered: send those messages again, delete them with `millpond message delete {} MESSAGE_ID`, and look for more damage with `millpond check`",
+        reader.words()
+    )
+}
+
+/// Returns what to do about each loss and about a run of failures.
+pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis) -> Vec<String> {
+    let is_empty = diagnosis.why.reason == "empty";
+    let on_losses = diagnosis.losses.iter().filter_map(|loss| match (&loss.kind, &loss.queue) {
+        (LossKind::Moved, Some(queue)) => Some(format!(
+            "see why the moved messages failed with `millpond dead errors {queue}`, then return them with `millpond dead retry {queue}`"
+        )),
+        (LossKind::Expired, _) => Some(
+            "expired messages cannot be recovered: send them again, and add workers or raise the retention or TTL"
+                .to_owned(),
+        ),
+        (LossKind::Dropped, _) => Some(
+            "dropped messages were not kept: send them again, and set at_limit to dead_letter_set to keep later ones"
+                .to_owned(),
+        ),
+        // A purge is deliberate, so it needs advice only where it may explain an empty queue.
+        (LossKind::Purged, _) if is_empty => {
+            Some("purged messages cannot be recovered: send them again if they are still needed".to_owned())
+        }
+        _ => None,
+    });
+    // The advice on dead letters already leads to their errors.
+    let failing = diagnosis
+        .last_failure
+        .iter()
+        .filter(|last| last.in_a_row >= FAILING_IN_A_ROW && diagnosis.why.reason != "all_dead");
+    let on_failure = failing.map(|last| {
+        format!("see the last failure in full with `millpond why {} {}`", reader.words(), last.message_id)
+    });
+    on_losses.chain(on_failure).collect()
+}
+
+/// Returns what to do about one message or job; empty if its explanation says it all.
+pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis) -> String {
+    let words = reader.words();
+    let id = found.job_id.as_ref().or(found.message_id.as_ref()).map_or("ID", String::as_str);
+    match (&found.reason, found.job_id.is_some(), &found.queue) {
+        (MessageReason::Ready, ..) => format!("if it is not delivered soon, run `millpond why {words}`"),
+        (MessageReason::Dead, true, _) => {
+            format!("fix the cause, then run `millpond job retry {words} {id}`")
+        }
+        (MessageReason::Dead, false, _) => {
+            format!("fix the cause, then run `{} --message {id}`", reader.command("replay"))
+        }
+        (MessageReason::Cancelled, true, _) => {
+            format!("to run it after all, use `millpond job resume {words} {id}`")
+        }
+        (MessageReason::Blocked, true, _) => {
+            format!("see its key and parents with `millpond job show {words} {id}`")
+        }
+        (MessageReason::Moved, _, Some(queue)) => format!(
+            "find it with `millpond dead errors {queue}`, fix the cause, then return it with `millpond dead retry {queue}`"
+        ),
+        (MessageReason::Damaged, ..) => {
+            "send it again, and look for more damage with `millpond check`".to_owned()
+        }
+        (MessageReason::Dropped | MessageReason::Expired, ..) => {
+            "send it again if it is still needed".to_owned()
+        }
+        _ => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The reasons in the table of a page.
+    fn reasons(page: &str) -> Vec<&str> {
+        let table = page.split("| reason |").nth(1).expect("the table of reasons");
+        let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
+        rows.filter_map(|line| line.split('`').nth(1)).collect()
+    }
+
+    #[test]
+    fn every_reason_that_is_documented_has_advice() {
+        let group = Reader::Group { topic: "t".to_owned(), group: "g".to_owned(), partition: None };
+        let of_queues = reasons(include_str!("../../../../../docs/reference/queues.md"));
+        assert!(of_queues.len() >= 9, "{of_queues:?}");
+        for reason in of_queues {
+            assert!(!advice_on_queue("q", reason).is_empty(), "{reason}");
+            assert!(!advice(&group, reason).is_empty(), "{reason}");
+        }
+        let of_groups = reasons(include_str!("../../../../../docs/reference/topics.md"));
+        assert_eq!(of_groups, ["target_down", "trigger_starts", "no_deployment"]);
+        assert!(of_groups.iter().all(|reason| !advice(&group, reason).is_empty()));
+    }
+
+    #[test]
+    fn advice_on_a_job_queue_names_no_command_that_refuses_it() {
+        let of_jobs = ["filtered_out", "group_saturated", "key_blocked", "keys_busy", "waiting_for_parents"];
+        for reason in
+            reasons(include_str!("../../../../../docs/reference/queues.md")).into_iter().chain(of_jobs)
+        {
+            let advice = advice_on_job_queue("q", reason);
+            let refused = ["millpond work", "millpond dead list", "queue replay"];
+            assert!(
+                !advice.is_empty() && !refused.iter().any(|command| advice.contains(command)),
+                "{reason}"
+            );
+        }
+    }
+
+    #[test]
+    fn failure_records_are_not_to_be_retried() {
+        let advice = advice_on_job_queue(FAILURE_RECORDS, "all_dead");
+        assert!(advice.contains("records of failed tasks") && !advice.contains("job retry"), "{advice}");
+    }
+
+    #[test]
+    fn a_reason_that_is_not_known_is_told_in_the_servers_words() {
+        let why = Reason { reason: "new".to_owned(), detail: "told so".to_owned(), since: None, until: None };
+        assert_eq!(sentence(&Reader::Queue("q".to_owned()), &why), "q: told so");
+    }
+}

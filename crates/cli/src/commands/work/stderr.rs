@@ -1,0 +1,200 @@
+//! Copies a command's stderr to the worker's, and turns its end into the error of a failed attempt.
+//!
+//! A background process can hold the pipe open forever, so nothing waits for the pipe to close.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use millpond_client::{CancellationToken, ERROR_BYTES_MAX};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::{Child, ChildStderr};
+
+use super::child::{self, Ended};
+
+/// How much of the end of stderr is kept.
+const BYTES_KEPT: usize = 4 << 10;
+/// The longest line of stderr in an error's summary.
+const SUMMARY_CHARS_MAX: usize = 300;
+/// How long a stopped command's last output may wait for a stalled reader of the worker's stderr.
+const LAST_WRITE: Duration = Duration::from_secs(1);
+/// The beginnings of lines that runtimes and build tools print after the actual error.
+const TRAILERS: [&str; 8] = [
+    "note: ",
+    "stack backtrace:",
+    "Node.js v",
+    "exit status ",
+    "make: ***",
+    "npm error ",
+    "Stack trace:",
+    "Execution halted",
+];
+
+/// The end of a command's stderr.
+#[derive(Default)]
+pub(crate) struct Tail(Vec<u8>);
+
+/// Runs a child whose stderr is piped, as [`child::supervise`] does.
+pub(crate) async fn supervise<Stop: Future<Output = &'static str>>(
+    mut child: Child,
+    data: &[u8],
+    stop: impl Fn() -> Stop,
+) -> (Ended, Tail) {
+    let mut pipe = child.stderr.take().expect("the caller pipes stderr");
+    let (exited, mut tail) = (CancellationToken::new(), Tail::default());
+    let running = async {
+        let ended = child::supervise(child, data, stop()).await;
+        exited.cancel();
+        ended
+    };
+    let copying = async {
+        let give_up = async {
+            exited.cancelled().await;
+            stop().await;
+            tokio::time::sleep(LAST_WRITE).await;
+        };
+        tokio::select! {
+            () = copy_until(&exited, &mut pipe, &mut tail) => {}
+            () = give_up => {}
+        }
+    };
+    let (ended, ()) = tokio::join!(running, copying);
+    // Closing the pipe would kill a background process at its next write.
+    tokio::spawn(async move {
+        while let Some(chunk) = read(&mut pipe).await {
+            write(chunk).await;
+        }
+    });
+    (ended, tail)
+}
+
+/// Copies the pipe until the command has exited, and then what it holds at that moment.
+async fn copy_until(exited: &CancellationToken, pipe: &mut ChildStderr, tail: &mut Tail) {
+    loop {
+        let chunk = tokio::select! {
+            biased;
+            () = exited.cancelled() => break,
+            chunk = read(pipe) => chunk,
+        };
+        let Some(chunk) = chunk else { return };
+        tail.push(&chunk);
+        write(chunk).await;
+    }
+    let pending = rustix::io::ioctl_fionread(&*pipe).unwrap_or(0);
+    let mut rest = vec![0; usize::try_from(pending).unwrap_or(0)];
+    if !rest.is_empty() && pipe.read_exact(&mut rest).await.is_ok() {
+        tail.push(&rest);
+        write(rest).await;
+    }
+}
+
+/// Returns the next bytes of a pipe, or `None` at its end.
+pub(crate) async fn read(pipe: &mut (impl AsyncRead + Unpin)) -> Option<Vec<u8>> {
+    let mut chunk = Vec::with_capacity(64 << 10);
+    (pipe.read_buf(&mut chunk).await.ok()? > 0).then_some(chunk)
+}
+
+/// Writes on another thread, so that a slow reader cannot delay lease extensions. A closed stderr fails no command.
+async fn write(chunk: Vec<u8>) {
+    let _ = tokio::task::spawn_blocking(move || std::io::stderr().write_all(&chunk)).await;
+}
+
+impl Tail {
+    fn push(&mut self, chunk: &[u8]) {
+        self.0.extend(chunk);
+        self.0.drain(..self.0.len().saturating_sub(BYTES_KEPT));
+    }
+
+    /// Returns the kept bytes as text.
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.0).trim_end().to_owned()
+    }
+
+    /// Returns an attempt's error: `cause` and the most telling line, then as much of the end as fits.
+    pub(crate) fn error(&self, cause: &str) -> String {
+        let text = plain(&self.text());
+        let text = text.trim_start_matches('\n').trim_end();
+        let Some(line) = most_telling(text) else { return cause.to_owned() };
+        let line: String = line.trim().chars().take(SUMMARY_CHARS_MAX).collect();
+        let summary = format!("{cause}: {line}");
+        if text.trim() == line {
+            return summary;
+        }
+        let room = ERROR_BYTES_MAX.saturating_sub(summary.len() + 1);
+        let start = (text.len().saturating_sub(room)..text.len()).find(|index| text.is_char_boundary(*index));
+        format!("{summary}\n{}", &text[start.unwrap_or(text.len())..])
+    }
+}
+
+/// Removes colours and other terminal control sequences, and ends lines at carriage returns.
+fn plain(text: &str) -> String {
+    let (mut plain, mut characters) = (String::new(), text.chars().peekable());
+    while let Some(character) = characters.next() {
+        match character {
+            '\u{1b}' if characters.next_if_eq(&'[').is_some() => {
+                characters.find(|own| !(' '..='?').contains(own));
+            }
+            '\r' if characters.peek() != Some(&'\n') => plain.push('\n'),
+            '\n' | '\t' => plain.push(character),
+            _ if character.is_control() => {}
+            _ => plain.push(character),
+        }
+    }
+    plain
+}
+
+/// Returns the last line that is not part of a stack trace or a trailer, or else the last line.
+fn most_telling(text: &str) -> Option<&str> {
+    let is_telling = |line: &&str| {
+        !line.starts_with(char::is_whitespace)
+            && line.contains(char::is_alphabetic)
+            && !TRAILERS.iter().any(|trailer| line.starts_with(trailer))
+    };
+    // Go does not indent the function names in its stack traces.
+    let go_panic = text.lines().rfind(|line| line.starts_with("panic: "));
+    go_panic.or_else(|| text.lines().rfind(is_telling)).or_else(|| text.lines().next_back())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn error(stderr: &str) -> String {
+        let mut tail = Tail::default();
+        tail.push(stderr.as_bytes());
+        tail.error("exit code 1")
+    }
+
+    #[test]
+    fn the_summary_is_the_error_and_not_its_stack_trace() {
+        for (stderr, summary) in [
+            ("starting\ndisk full\n\n", "disk full"),
+            ("Traceback (most recent call last):\n  File \"a.py\"\nKeyError: 'to'\n", "KeyError: 'to'"),
+            (
+                "a.js:1\n^\n\nTypeError: no\n    at a.js:1:7 {\n  code: 1\n}\n\nNode.js v22.1.0\n",
+                "TypeError: no",
+            ),
+            (
+                "thread 'main' panicked at a.rs:1:2:\nno route\nnote: run with `RUST_BACKTRACE=1`\n",
+                "no route",
+            ),
+            (
+                "panic: nil map\n\ngoroutine 1 [running]:\nmain.main()\n\ta.go:3\nexit status 2\n",
+                "panic: nil map",
+            ),
+            ("10%\r50%\r\u{1b}[1;31mfailed\u{1b}[0m\r\n", "failed"),
+            ("  one\n  two\n", "two"),
+        ] {
+            assert_eq!(error(stderr).lines().next(), Some(&*format!("exit code 1: {summary}")), "{stderr}");
+        }
+        assert_eq!((error(" \n"), error("no\n")), ("exit code 1".to_owned(), "exit code 1: no".to_owned()));
+    }
+
+    #[test]
+    fn a_long_error_keeps_the_end_of_stderr() {
+        for stderr in [format!("{}the end", "grüße\n".repeat(2_000)), format!("{}the end", "𝄞".repeat(2_000))]
+        {
+            let error = error(&stderr);
+            assert!(error.len() <= ERROR_BYTES_MAX && error.ends_with("the end"), "{error}");
+        }
+    }
+}
