@@ -3,7 +3,7 @@
 use super::{Finding, SourceFile};
 
 /// Which of our crates each crate may name under `[dependencies]`. A new entry is a change of architecture.
-const ALLOWED: [(&str, &[&str]); 21] = [
+const ALLOWED: [(&str, &[&str]); 22] = [
     ("api", &[]),
     ("bench", &["client", "core", "engine", "load", "store", "store-sqlite"]),
     ("blackbox", &["api", "core", "store", "store-sqlite", "test-postgres", "test-wait"]),
@@ -12,6 +12,7 @@ const ALLOWED: [(&str, &[&str]); 21] = [
         &[
             "client",
             "core",
+            "dashboard",
             "engine",
             "load",
             "moving",
@@ -25,6 +26,7 @@ const ALLOWED: [(&str, &[&str]); 21] = [
     ("client", &[]),
     ("compat", &[]),
     ("core", &["recurrence"]),
+    ("dashboard", &["api"]),
     ("engine", &["core", "store"]),
     ("load", &[]),
     ("moving", &["api", "core", "store"]),

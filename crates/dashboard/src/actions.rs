@@ -1,0 +1,284 @@
+//! Shows an action's form or confirmation, and performs it as one API request.
+//!
+//! Hiding an action from a key without its scopes is a courtesy. The API enforces them.
+
+mod field;
+mod messages;
+mod resources;
+
+use axum::http::{Method, StatusCode};
+use axum::response::{IntoResponse, Redirect, Response};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::api::with_query;
+use crate::error::{Error, Result};
+use crate::format::{counted, now};
+use crate::json::{count, items, text};
+use crate::render::page;
+use crate::resource::{Resource, id};
+use crate::session::local;
+use crate::visit::{Parameters, Visit};
+use field::{Field, fill};
+
+const WRITE: &[&str] = &["events:write"];
+/// The fields in which the API reports how many messages or jobs a request changed.
+const RESULT_COUNTS: [&str; 5] =
+    ["affected_count", "deleted_count", "purged_count", "redriven_count", "replayed_count"];
+/// The most failures that a confirmation counts, which is the API's limit.
+const COUNTED_FAILURES_MAX: &str = "10000";
+
+#[derive(Serialize)]
+struct Action {
+    /// The last segment of its URL.
+    name: &'static str,
+    /// The heading of its page, and the label of the button there.
+    title: &'static str,
+    explanation: &'static str,
+    is_destructive: bool,
+    scopes: &'static [&'static str],
+    /// The method and the path. Here and in `body` and `next`, `$name` is a field's value.
+    request: &'static str,
+    body: &'static str,
+    fields: &'static [Field],
+    /// What the confirmation counts.
+    #[serde(skip)]
+    affects: Affects,
+    /// The singular of what is counted.
+    noun: &'static str,
+    /// The notice afterwards. If the API returns a count, that and `noun` follow.
+    done: &'static str,
+    /// The page to show afterwards. By default, the one that the user came from.
+    next: Option<&'static str>,
+}
+
+const ACTION: Action = Action {
+    name: "",
+    title: "",
+    explanation: "",
+    is_destructive: false,
+    scopes: WRITE,
+    request: "",
+    body: "{}",
+    fields: &[],
+    affects: Affects::Uncounted,
+    noun: "message",
+    done: "",
+    next: None,
+};
+
+enum Affects {
+    Uncounted,
+    One,
+    /// One of the [resource's counts](Resource::summary). `$name` selects it by a field.
+    Stored(&'static str),
+    Failures,
+    Triggers,
+}
+
+fn all() -> impl Iterator<Item = &'static Action> {
+    messages::ACTIONS.iter().chain(resources::ACTIONS)
+}
+
+fn find(name: &str) -> Result<&'static Action> {
+    all()
+        .find(|action| action.name == name)
+        .ok_or_else(|| Error::not_found(format!("there is no action {name:?}")))
+}
+
+/// Returns the names of the actions that the user's scopes permit.
+pub(crate) fn allowed(visit: &Visit) -> Vec<&'static str> {
+    let permitted = all().filter(|action| action.scopes.iter().all(|scope| visit.has_scope(scope)));
+    permitted.map(|action| action.name).collect()
+}
+
+/// Describes the action that redirected here. The query can select only numbers and fixed text.
+pub(crate) fn notice(query: &Parameters) -> Option<String> {
+    let Action { done, noun, .. } = find(query.get("done")).ok()?;
+    Some(match (query.get("count").parse(), query.get("skipped").parse()) {
+        (Ok(count), Ok(skipped @ 1..)) => {
+            format!("{done} {}, and skipped {}.", counted(count, noun), counted(skipped, noun))
+        }
+        (Ok(count), _) => format!("{done} {}.", counted(count, noun)),
+        (Err(_), _) => format!("{done}."),
+    })
+}
+
+pub(crate) async fn ask(visit: &Visit, name: &str) -> Result<Response> {
+    let action = find(name)?;
+    if let Some(scope) = action.scopes.iter().find(|scope| !visit.has_scope(scope)) {
+        return Err(Error::new(
+            StatusCode::FORBIDDEN,
+            format!("this action needs a key with the scope {scope}"),
+        ));
+    }
+    form(visit, action, visit.query.clone(), None).await
+}
+
+async fn form(
+    visit: &Visit,
+    action: &Action,
+    mut values: Parameters,
+    error: Option<&Error>,
+) -> Result<Response> {
+    // Otherwise a link could make the page count one queue and act on another.
+    values.retain(|name| name == "back" || action.fields.iter().any(|field| field.name == name));
+    let affected = match action.affects {
+        Affects::Uncounted => Value::Null,
+        Affects::One => json!({ "count": 1 }),
+        Affects::Stored(state) => {
+            let summary = resource_of(&values)?.summary(&visit.api).await?;
+            let state = state.strip_prefix('$').map_or(state, |field| values.get(field));
+            let unknown =
+                || Error::invalid(format!("{state:?} is not a state of this {}", text(&summary["kind"])));
+            json!({ "count": summary["counts"].get(state).ok_or_else(unknown)? })
+        }
+        Affects::Failures => count_failures(visit, &mut values).await?,
+        Affects::Triggers => {
+            let deployment = visit.api.get(&format!("deployments/{}", id("id", values.get("id"))?)).await?;
+            json!({ "count": items(&deployment["triggers"]).len() })
+        }
+    };
+    let back = local(values.get("back"));
+    let data =
+        json!({ "action": action, "form": values, "affected": affected, "back": back, "error": error });
+    page(Some(visit), "action", data)
+}
+
+fn resource_of(values: &Parameters) -> Result<Resource<'_>> {
+    match values.get("resource") {
+        "" => Ok(Resource::Queue(id("queue", values.get("queue"))?)),
+        path => Resource::parse(path),
+    }
+}
+
+/// Also sets `end_time`, so that the action spares whatever fails after the user has seen the count.
+async fn count_failures(visit: &Visit, values: &mut Parameters) -> Result<Value> {
+    let path = format!("{}/failures", resource_of(values)?.path());
+    let query = [("error_id", values.get("error_id")), ("limit", COUNTED_FAILURES_MAX)];
+    let failures = visit.api.get(&with_query(&path, &query)).await?;
+    values.set("end_time", text(&failures["time"]));
+    let (groups, is_complete) = (items(&failures["groups"]), failures["complete"] == true);
+    let listed: u64 = groups.iter().map(|group| count(&group["count"])).sum();
+    Ok(if !values.get("error_id").is_empty() {
+        let bound = (!is_complete).then_some("at least");
+        json!({ "count": listed, "bound": bound, "error": failures["groups"][0]["error"] })
+    } else if is_complete && count(&failures["group_count"]) == groups.len() as u64 {
+        json!({ "count": listed })
+    } else {
+        // In a dead-letter queue, this includes the messages that were sent to it directly.
+        json!({ "count": failures["dead_letter_count"], "bound": "up to" })
+    })
+}
+
+pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -> Result<Response> {
+    let action = find(name)?;
+    let result = match call(visit, action, &mut values).await {
+        Ok(result) => result,
+        Err(error) if action.fields.iter().any(Field::is_input) => {
+            return Ok((error.status(), form(visit, action, values, Some(&error)).await?).into_response());
+        }
+        Err(error) => return Err(error),
+    };
+    // A secret must not enter a URL, so this is the one result that does not redirect.
+    if result["secret"].is_string() {
+        return page(Some(visit), "key_created", result);
+    }
+    let next = match (action.next, local(values.get("back"))) {
+        (Some(next), _) => visit.url(&fill(next, action.fields, &values, Field::segment)?),
+        (None, back) => back.map_or_else(|| visit.url(""), str::to_owned),
+    };
+    let reported = RESULT_COUNTS.iter().find_map(|field| result.get(field)).map(count);
+    let changed = reported.or(result["ids"].as_array().map(|ids| ids.len() as u64));
+    let changed = changed.map(|count| count.to_string()).unwrap_or_default();
+    let skipped: u64 = ["skipped_count", "conflict_count", "unroutable_count"]
+        .map(|field| count(&result[field]))
+        .iter()
+        .sum();
+    let skipped = if skipped == 0 { String::new() } else { skipped.to_string() };
+    let query = [("done", action.name), ("count", &changed), ("skipped", &skipped)];
+    Ok(Redirect::to(&with_query(&next, &query)).into_response())
+}
+
+async fn call(visit: &Visit, action: &Action, values: &mut Parameters) -> Result<Value> {
+    match action.name {
+        "send" => values.set("event_id", format!("dashboard-{}", now())),
+        "run-schedule" => values.set("job", scheduled_job(visit, values).await?),
+        _ => {}
+    }
+    let (method, path) = action.request.split_once(' ').expect("a test checks every request");
+    let method = Method::try_from(method).map_err(Error::internal)?;
+    let path = fill(path, action.fields, values, Field::segment)?;
+    let body = if method == Method::DELETE {
+        String::new()
+    } else {
+        fill(action.body, action.fields, values, Field::json)?
+    };
+    let result = visit.api.call(method, &path, body).await?;
+    // The job API reports a refused job in a successful response.
+    let sent = &result["results"][0];
+    if sent["created"] == false {
+        let (reason, existing) = (text(&sent["reason"]), text(&sent["existing_id"]));
+        let detail = format!("the queue refused the job ({reason}) because of job {existing}");
+        return Err(Error::new(StatusCode::CONFLICT, detail));
+    }
+    Ok(result)
+}
+
+/// Returns the JSON of the job that a schedule sends.
+async fn scheduled_job(visit: &Visit, values: &Parameters) -> Result<String> {
+    let (queue, key) = (id("queue", values.get("queue"))?, values.get("key"));
+    let mut token = String::new();
+    // An environment has at most 10,000 schedules.
+    loop {
+        let path =
+            with_query("jobSchedules", &[("queue", queue), ("page_size", "100"), ("page_token", &token)]);
+        let page = visit.api.payloads(&path, None).await?;
+        if let Some(schedule) = items(&page["schedules"]).iter().find(|schedule| schedule["key"] == key) {
+            return Ok(text(&schedule["job"]).to_owned());
+        }
+        text(&page["next_page_token"]).clone_into(&mut token);
+        if token.is_empty() {
+            return Err(Error::not_found(format!("queue {queue} has no schedule with the key {key:?}")));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_action_is_a_valid_request_that_uses_all_its_fields() {
+        for action in all() {
+            let mut values = Parameters::default();
+            let templates = [action.request, action.body].concat();
+            for field in action.fields {
+                values.set(field.name, if field.name == "resource" { "queues/a" } else { "1" });
+                assert!(templates.contains(&format!("${}", field.name)), "{}: {}", action.name, field.name);
+            }
+            let request = fill(action.request, action.fields, &values, Field::segment).expect(action.name);
+            assert!(request.starts_with("POST ") || request.starts_with("DELETE "), "{request}");
+            let body = fill(action.body, action.fields, &values, Field::json).expect(action.name);
+            assert!(serde_json::from_str::<Value>(&body).is_ok(), "{body}");
+            assert!(
+                !action.is_destructive || !matches!(action.affects, Affects::Uncounted),
+                "{}",
+                action.name
+            );
+            assert_eq!(all().filter(|other| other.name == action.name).count(), 1);
+        }
+    }
+
+    #[test]
+    fn a_notice_has_no_text_from_the_url() {
+        let notice = |query: &str| notice(&Parameters::parse(query.as_bytes()));
+        assert_eq!(notice("done=purge&count=1200").as_deref(), Some("Purged 1,200 messages."));
+        assert_eq!(
+            notice("done=redrive&count=1&skipped=2").as_deref(),
+            Some("Redrove 1 message, and skipped 2 messages.")
+        );
+        assert_eq!(notice("done=pause&count=call+us").as_deref(), Some("Paused."));
+        assert_eq!(notice("done=call+us"), None);
+    }
+}

@@ -1,0 +1,145 @@
+//! The fields of an action's form, and their substitution into its API request.
+//!
+//! Invariant: a value becomes exactly one validated name in a path, or one JSON value in a body.
+
+use serde::Serialize;
+use serde_json::Value;
+use serde_json::value::RawValue;
+
+use crate::error::{Error, Result};
+use crate::resource::{Resource, id, job_states};
+use crate::visit::Parameters;
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Kind {
+    Text,
+    Number,
+    Json,
+    /// Strings separated by commas.
+    List,
+    /// One of `options`.
+    Select,
+    /// Any of `options`.
+    Checkboxes,
+    Resource,
+    JobState,
+}
+
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct Field {
+    pub(super) name: &'static str,
+    kind: Kind,
+    /// Empty for a field that the user neither sees nor edits.
+    label: &'static str,
+    hint: &'static str,
+    options: &'static [&'static str],
+    /// Whether the user enters it. Otherwise it comes from the link or button that starts the action.
+    is_input: bool,
+    is_required: bool,
+}
+
+pub(super) const RESOURCE: Field = Field::given("resource", "Resource").of(Kind::Resource);
+pub(super) const QUEUE: Field = Field::given("queue", "Job queue");
+pub(super) const PAYLOAD: Field =
+    Field::input("data", "Payload", "Any JSON value.").of(Kind::Json).required();
+
+impl Field {
+    pub(super) const fn given(name: &'static str, label: &'static str) -> Self {
+        Self { is_input: false, ..Self::input(name, label, "") }
+    }
+
+    pub(super) const fn input(name: &'static str, label: &'static str, hint: &'static str) -> Self {
+        Self { name, kind: Kind::Text, label, hint, options: &[], is_input: true, is_required: false }
+    }
+
+    pub(super) const fn of(self, kind: Kind) -> Self {
+        Self { kind, ..self }
+    }
+
+    pub(super) const fn among(self, kind: Kind, options: &'static [&'static str]) -> Self {
+        Self { kind, options, ..self }
+    }
+
+    pub(super) const fn required(self) -> Self {
+        Self { is_required: true, ..self }
+    }
+
+    pub(super) fn is_input(&self) -> bool {
+        self.is_input
+    }
+
+    /// Encodes a value for a path.
+    pub(super) fn segment(&self, value: &str) -> Result<String> {
+        match self.kind {
+            Kind::Resource => Ok(Resource::parse(value)?.path()),
+            _ => Ok(id(self.name, value)?.to_owned()),
+        }
+    }
+
+    /// Encodes a value for a body. An empty one is `null`, which selects the API's default.
+    pub(super) fn json(&self, value: &str) -> Result<String> {
+        let name = self.name;
+        let encoded: Value = match self.kind {
+            _ if value.is_empty() && self.is_required => {
+                return Err(Error::invalid(format!("{name} is required")));
+            }
+            _ if value.is_empty() => Value::Null,
+            Kind::Json => {
+                let raw = serde_json::from_str::<&RawValue>(value);
+                let raw =
+                    raw.map_err(|error| Error::invalid(format!("{name} is not valid JSON: {error}")))?;
+                return Ok(raw.get().to_owned());
+            }
+            Kind::Number => {
+                let invalid = |_| Error::invalid(format!("{name} is {value:?}, expected an integer"));
+                value.parse::<i64>().map_err(invalid)?.into()
+            }
+            Kind::List | Kind::Checkboxes => value.split(',').map(str::trim).collect(),
+            Kind::JobState => job_states(value),
+            Kind::Text | Kind::Select | Kind::Resource => value.into(),
+        };
+        Ok(encoded.to_string())
+    }
+}
+
+/// Replaces each `$name` in `template` with the encoded value of that field.
+pub(super) fn fill(
+    template: &str,
+    fields: &[Field],
+    values: &Parameters,
+    encode: fn(&Field, &str) -> Result<String>,
+) -> Result<String> {
+    let mut pieces = template.split('$');
+    let mut filled = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let rest =
+            piece.trim_start_matches(|character: char| character.is_ascii_lowercase() || character == '_');
+        let name = &piece[..piece.len() - rest.len()];
+        let field = fields.iter().find(|field| field.name == name);
+        let field = field.ok_or_else(|| Error::internal(format!("the action has no field {name}")))?;
+        let value = values.get(name);
+        filled += &encode(field, if field.is_input { value.trim() } else { value })?;
+        filled += rest;
+    }
+    Ok(filled)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn body(form: &str) -> Result<String> {
+        let fields = [PAYLOAD, Field::input("key", "", ""), Field::input("limit", "", "").of(Kind::Number)];
+        fill("[$data,$key,$limit]", &fields, &Parameters::parse(form.as_bytes()), Field::json)
+    }
+
+    #[test]
+    fn a_value_is_one_json_value() {
+        let filled = body(r#"data=18446744073709551617&key=$data","x"#).expect("it is valid");
+        assert_eq!(filled, r#"[18446744073709551617,"$data\",\"x",null]"#);
+        for form in ["data=1,2", "data=1]", "data=", "data=1&limit=1,2"] {
+            assert!(body(form).is_err(), "{form}");
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The table of actions on messages and jobs.
+
+use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE};
+use super::{ACTION, Action, Affects};
+
+const PUBLISH: &[&str] = &["events:publish"];
+const MESSAGE: Field = Field::given("id", "Message");
+const DELAY: Field = Field::input("delay", "Delay", "Such as 30s or 5m.");
+const END_TIME: Field = Field::given("end_time", "");
+const DESTINATION: Field = Field::input(
+    "destination",
+    "Destination queue",
+    "In a dead-letter queue, leave it empty to return each to its source.",
+);
+
+const ON_FAILURES: Action = Action {
+    body: r#"{"error_id":$error_id,"end_time":$end_time}"#,
+    fields: &[RESOURCE, Field::given("error_id", ""), END_TIME],
+    affects: Affects::Failures,
+    noun: "failure",
+    ..ACTION
+};
+const ON_MESSAGE: Action = Action {
+    body: r#"{"message_ids":[$id]}"#,
+    fields: &[RESOURCE, MESSAGE],
+    affects: Affects::One,
+    ..ACTION
+};
+const ON_JOB: Action = Action {
+    body: r#"{"jobs":[{"id":$id}]}"#,
+    fields: &[QUEUE, Field::given("id", "Job")],
+    affects: Affects::One,
+    noun: "job",
+    ..ACTION
+};
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action {
+        name: "send",
+        title: "Send message",
+        scopes: PUBLISH,
+        request: "POST $resource:send",
+        body: r#"{"delay":$delay,"events":[{"id":$event_id,"source":"/dashboard","type":$type,"data":$data}]}"#,
+        fields: &[
+            RESOURCE,
+            Field::given("event_id", ""),
+            PAYLOAD,
+            Field::input("type", "Event type", "Subscriptions route by it.").required(),
+            DELAY,
+        ],
+        done: "Sent the message",
+        ..ACTION
+    },
+    Action {
+        name: "send-job",
+        title: "Send job",
+        scopes: PUBLISH,
+        request: "POST jobQueues/$queue:send",
+        body: r#"{"jobs":[{"data":$data,"delay":$delay,"priority":$priority,"singleton_key":$singleton_key}]}"#,
+        fields: &[
+            QUEUE,
+            PAYLOAD,
+            DELAY,
+            Field::input("priority", "Priority", "Higher runs first. Default: 0.").of(Kind::Number),
+            Field::input("singleton_key", "Singleton key", "The key to which the queue's policy applies."),
+        ],
+        done: "Sent the job",
+        ..ACTION
+    },
+    Action {
+        name: "retry-failures",
+        title: "Retry failures",
+        explanation: "Each is delivered again. Dead letters that were moved here return to their source.",
+        request: "POST $resource/failures:retry",
+        done: "Retried",
+        ..ON_FAILURES
+    },
+    Action {
+        name: "delete-failures",
+        title: "Delete failures",
+        explanation: "Their payloads and attempts are deleted. Later failures are not affected.",
+        is_destructive: true,
+        request: "POST $resource/failures:delete",
+        done: "Deleted",
+        ..ON_FAILURES
+    },
+    Action {
+        name: "replay-message",
+        title: "Retry message",
+        request: "POST $resource:replay",
+        done: "Retried",
+        ..ON_MESSAGE
+    },
+    Action {
+        name: "return-message",
+        title: "Return message to its source",
+        request: "POST $resource:redrive",
+        done: "Returned",
+        ..ON_MESSAGE
+    },
+    Action {
+        name: "delete-message",
+        title: "Delete message",
+        is_destructive: true,
+        request: "DELETE $resource/messages/$id",
+        done: "Deleted the message",
+        ..ON_MESSAGE
+    },
+    Action {
+        name: "retry-job",
+        title: "Retry job",
+        request: "POST jobQueues/$queue:retry",
+        done: "Retried",
+        ..ON_JOB
+    },
+    Action {
+        name: "resume-job",
+        title: "Resume job",
+        request: "POST jobQueues/$queue:resume",
+        done: "Resumed",
+        ..ON_JOB
+    },
+    Action {
+        name: "cancel-job",
+        title: "Cancel job",
+        request: "POST jobQueues/$queue:cancel",
+        done: "Cancelled",
+        ..ON_JOB
+    },
+    Action {
+        name: "return-job",
+        title: "Return job to its source",
+        request: "POST jobQueues/$queue:redrive",
+        body: r#"{"ids":[$id]}"#,
+        done: "Returned",
+        ..ON_JOB
+    },
+    Action {
+        name: "run-job",
+        title: "Run job now",
+        request: "POST jobQueues/$queue:update",
+        body: r#"{"id":$id,"job":{"delay":"0s"}}"#,
+        done: "Rescheduled",
+        ..ON_JOB
+    },
+    Action {
+        name: "delete-job",
+        title: "Delete job",
+        is_destructive: true,
+        request: "POST jobQueues/$queue:delete",
+        done: "Deleted",
+        ..ON_JOB
+    },
+    Action {
+        name: "redrive",
+        title: "Redrive dead letters",
+        explanation: "They move to another queue with their IDs, and get a full set of attempts.",
+        request: "POST $resource:redrive",
+        body: r#"{"destination":$destination,"end_time":$end_time}"#,
+        fields: &[RESOURCE, END_TIME, DESTINATION],
+        affects: Affects::Failures,
+        done: "Redrove",
+        ..ACTION
+    },
+    Action {
+        name: "redrive-jobs",
+        title: "Redrive queued jobs",
+        explanation: "Each queued job is replaced by a new one in another queue, up to 100,000 at a time.",
+        request: "POST jobQueues/$queue:redrive",
+        body: r#"{"destination":$destination,"limit":100000}"#,
+        fields: &[QUEUE, DESTINATION],
+        affects: Affects::Stored("queued"),
+        noun: "job",
+        done: "Redrove",
+        ..ACTION
+    },
+    Action {
+        name: "purge",
+        title: "Purge messages",
+        explanation: "Waiting messages are those that are ready or delayed. Messages in flight are kept.",
+        is_destructive: true,
+        request: "POST $resource:purge",
+        body: r#"{"target":$target}"#,
+        fields: &[RESOURCE, Field::given("target", "Messages").required()],
+        affects: Affects::Stored("$target"),
+        done: "Purged",
+        ..ACTION
+    },
+    Action {
+        name: "purge-topic",
+        title: "Purge topic",
+        explanation: "Groups that have not received these messages never will.",
+        is_destructive: true,
+        request: "POST $resource:purge",
+        fields: &[RESOURCE],
+        affects: Affects::Stored("waiting"),
+        done: "Purged",
+        ..ACTION
+    },
+    Action {
+        name: "purge-jobs",
+        title: "Purge jobs",
+        is_destructive: true,
+        request: "POST jobQueues/$queue:purge",
+        body: r#"{"states":$state}"#,
+        fields: &[QUEUE, Field::given("state", "State").of(Kind::JobState).required()],
+        affects: Affects::Stored("$state"),
+        noun: "job",
+        done: "Purged",
+        ..ACTION
+    },
+];

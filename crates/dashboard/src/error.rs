@@ -1,0 +1,55 @@
+//! The error of a page or an action, which is usually the API's own problem document.
+
+use std::fmt::Display;
+
+use axum::http::StatusCode;
+use millpond_api::InputError;
+use serde::{Deserialize, Serialize};
+
+pub(crate) type Result<T> = std::result::Result<T, Error>;
+
+#[derive(Debug, Deserialize, Serialize)]
+pub(crate) struct Error {
+    status: u16,
+    title: String,
+    detail: String,
+    /// The API's error code. Empty for the dashboard's own errors.
+    pub(crate) code: String,
+}
+
+impl Error {
+    pub(crate) fn new(status: StatusCode, detail: impl Display) -> Self {
+        let title = status.canonical_reason().unwrap_or("error").to_owned();
+        Self { status: status.as_u16(), title, detail: detail.to_string(), code: String::new() }
+    }
+
+    pub(crate) fn invalid(detail: impl Display) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, detail)
+    }
+
+    pub(crate) fn not_found(detail: impl Display) -> Self {
+        Self::new(StatusCode::NOT_FOUND, detail)
+    }
+
+    pub(crate) fn internal(detail: impl Display) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, detail)
+    }
+
+    pub(crate) fn status(&self) -> StatusCode {
+        StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
+    }
+}
+
+impl From<InputError> for Error {
+    fn from(error: InputError) -> Self {
+        Self::invalid(error)
+    }
+}
+
+/// Returns `None` instead of a 404, for things that can disappear between two requests.
+pub(crate) fn optional<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.status() == StatusCode::NOT_FOUND => Ok(None),
+        other => other.map(Some),
+    }
+}

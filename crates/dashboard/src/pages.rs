@@ -1,0 +1,112 @@
+//! Routes the pages, and serves those that show the result of one API request.
+//!
+//! Invariant: a page only reads. It makes a bounded number of API requests.
+
+mod activity;
+mod failures;
+mod message;
+mod messages;
+
+use axum::response::Response;
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+
+use crate::api::with_query;
+use crate::error::{Error, Result, optional};
+use crate::json::{items, text};
+use crate::render::page;
+use crate::resource::{Resource, id};
+use crate::visit::Visit;
+
+const PAGE_SIZE: usize = 50;
+/// Each pool costs two more requests.
+const POOLS_PAGE_SIZE: usize = 20;
+
+pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> {
+    let api = &visit.api;
+    let (template, data) = match *segments {
+        [] => ("overview", overview(visit).await?),
+        ["failures"] => ("failures_all", failures::of_environment(visit).await?),
+        ["topics"] => ("topics", api.get(&paged(visit, "topics")).await?),
+        ["subscriptions"] => ("subscriptions", api.get(&paged(visit, "subscriptions")).await?),
+        ["schedules"] => ("schedules", api.payloads(&paged(visit, "jobSchedules"), None).await?),
+        ["keys"] => ("keys", api.get(&paged(visit, "/v1/keys")).await?),
+        ["environments"] if visit.has_scope("admin") => {
+            ("environments", api.get(&paged(visit, "/v1/environments")).await?)
+        }
+        ["environments"] => ("environments", json!({})),
+        ["pools"] => ("pools", pools(visit).await?),
+        ["deployments"] => {
+            let mut data = api.get("deployments").await?;
+            data["triggers"] = api.get("triggers").await?["triggers"].take();
+            ("deployments", data)
+        }
+        ["triggers", trigger] => {
+            let path = format!("triggers/{}", id("trigger", trigger)?);
+            let mut data = api.get(&format!("{path}/pushes")).await?;
+            data["trigger"] = api.get(&path).await?;
+            ("trigger", data)
+        }
+        _ => return of_resource(visit, segments).await,
+    };
+    page(Some(visit), template, data)
+}
+
+async fn of_resource(visit: &Visit, segments: &[&str]) -> Result<Response> {
+    let (resource, rest) = Resource::split(segments)?;
+    match (resource, rest) {
+        (_, ["messages", message, "data"]) => return message::download(visit, resource, message).await,
+        (Resource::Queue(queue), ["jobs", job, part @ ("data" | "output")]) => {
+            return message::download_job(visit, queue, job, part).await;
+        }
+        _ => {}
+    }
+    let summary = resource.summary(&visit.api).await?;
+    let (template, mut data) = match (resource, rest) {
+        (Resource::Topic(topic), []) => {
+            ("topic", visit.api.get(&paged(visit, &format!("topics/{topic}/groups"))).await?)
+        }
+        (_, []) => ("activity", activity::load(visit, &summary).await?),
+        (_, ["messages"]) => ("messages", messages::load(visit, &summary).await?),
+        (_, ["messages", message]) => ("message", message::load(visit, resource, message).await?),
+        (Resource::Queue(queue), ["jobs", job]) => ("message", message::load_job(visit, queue, job).await?),
+        (Resource::Queue(_) | Resource::Group(..), ["failures"]) => {
+            ("failures", failures::of_resource(visit, resource).await?)
+        }
+        (_, ["settings"]) => ("settings", json!({})),
+        _ => return Err(Error::not_found(format!("there is nothing at {:?}", segments.join("/")))),
+    };
+    data["resource"] = summary;
+    page(Some(visit), template, data)
+}
+
+fn paged(visit: &Visit, path: &str) -> String {
+    with_query(path, &[("page_size", &PAGE_SIZE.to_string()), ("page_token", visit.query.get("page_token"))])
+}
+
+async fn overview(visit: &Visit) -> Result<Value> {
+    let filters = ["search", "kind", "attention", "offset"].map(|name| (name, visit.query.get(name).trim()));
+    let mut data = visit.api.get(&with_query(&format!("overview?page_size={PAGE_SIZE}"), &filters)).await?;
+    data["page_size"] = PAGE_SIZE.into();
+    Ok(data)
+}
+
+/// Finds the pools by their notification queues, `NAME~done`, which avoids listing every job queue.
+async fn pools(visit: &Visit) -> Result<Value> {
+    let (offset, size) = (visit.query.get("offset"), POOLS_PAGE_SIZE.to_string());
+    let query = [("search", "~done"), ("kind", "job_queue"), ("page_size", &size), ("offset", offset)];
+    let mut data = visit.api.get(&with_query("overview", &query)).await?;
+    let mut requests = Vec::new();
+    for notifications in items(&data["items"]) {
+        let Some(name) = text(&notifications["id"]).strip_suffix("~done") else { continue };
+        let Ok(name) = id("pool", name) else { continue };
+        requests.push(async move {
+            let summary = optional(Resource::Queue(name).summary(&visit.api).await)?;
+            let pool = summary.filter(|pool| pool["jobs"]["spec"]["annotations"]["workpool"].is_string());
+            Ok::<_, Error>(pool.map(|pool| json!({ "pool": pool, "notifications": notifications })))
+        });
+    }
+    data["pools"] = try_join_all(requests).await?.into_iter().flatten().collect();
+    data["page_size"] = POOLS_PAGE_SIZE.into();
+    Ok(data)
+}

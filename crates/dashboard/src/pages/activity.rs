@@ -1,0 +1,184 @@
+//! A queue's or group's main page: its `why`, charts, blocked keys and recent batches.
+//!
+//! The server stores a sample only for a minute in which the queue changed. Between samples, counts are therefore
+//! carried forward, throughput is zero, and percentiles have a gap.
+
+use millpond_api::time;
+use serde_json::{Value, json};
+
+use crate::api::with_query;
+use crate::chart::{Chart, Series, Unit};
+use crate::error::{Error, Result};
+use crate::format::now;
+use crate::json::{self, count, items, text};
+use crate::visit::Visit;
+
+const MINUTE: i64 = 60_000;
+/// Each range's name, its length in minutes, and the minutes per point.
+const RANGES: [(&str, i64, i64); 5] =
+    [("15m", 15, 1), ("1h", 60, 1), ("6h", 360, 5), ("24h", 1_440, 20), ("7d", 10_080, 140)];
+/// The most single samples that are read to find the counts between buckets.
+const RECENT_SAMPLES_MAX: i64 = 240;
+
+pub(super) async fn load(visit: &Visit, resource: &Value) -> Result<Value> {
+    let (api, path, id) = (&visit.api, text(&resource["path"]), text(&resource["id"]));
+    let (now, created) = (now(), json::time(&resource["meta"]["create_time"]).unwrap_or_default());
+    let range = match visit.query.get("range") {
+        "" if now - created < 15 * MINUTE => "15m",
+        "" => "1h",
+        range => range,
+    };
+    let Some(&(_, minutes, step)) = RANGES.iter().find(|(name, ..)| *name == range) else {
+        return Err(Error::invalid(format!("range is {range:?}, expected 15m, 1h, 6h, 24h or 7d")));
+    };
+    let width = step * MINUTE;
+    let start = now / width * width - minutes * MINUTE;
+    let statistics = format!("{path}/statistics");
+    let (from, bucket) = (time::render(start), format!("{step}m"));
+    let query = [("from", from.as_str()), ("bucket", &bucket), ("percentiles", "50,95,99")];
+    let buckets = api.get(&with_query(&statistics, &query)).await?;
+    let recent = api.get(&format!("{statistics}?limit={}", RECENT_SAMPLES_MAX.min(minutes + 2))).await?;
+    let history = History {
+        times: (0..=minutes / step).map(|index| start + index * width).collect(),
+        width,
+        created,
+        buckets: items(&buckets["samples"]),
+        recent: items(&recent["samples"]),
+    };
+    let labels = history.labels();
+    let mut data = json!({
+        "why": api.get(&format!("{path}:why")).await?,
+        "range": range,
+        "ranges": RANGES.map(|(name, ..)| name),
+        "charts": history.charts(&labels, resource),
+        "x_labels": (0..=3).map(|third| &labels[third * (labels.len() - 1) / 3]).collect::<Vec<_>>(),
+    });
+    if resource["jobs"]["spec"]["policy"] == "key_strict_fifo" {
+        data["blocked"] = api.get(&format!("jobQueues/{id}/blockedKeys?page_size=50")).await?;
+    } else if resource["kind"] == "queue" {
+        data["batches"] = api.get(&format!("app/batches?queue={id}&page_size=10")).await?["batches"].take();
+    }
+    Ok(data)
+}
+
+struct History<'a> {
+    /// The start of each bucket.
+    times: Vec<i64>,
+    width: i64,
+    created: i64,
+    /// Merged samples, whose counts are the bucket's peak.
+    buckets: &'a [Value],
+    /// Single samples, newest first.
+    recent: &'a [Value],
+}
+
+impl History<'_> {
+    fn labels(&self) -> Vec<String> {
+        let start = if self.width > 60 * MINUTE { 5 } else { 11 };
+        self.times.iter().map(|at| time::render(*at)[start..16].replace('T', " ")).collect()
+    }
+
+    /// Returns each point's time and bucket, or `None` before the resource existed. The point just before that is
+    /// kept, so that a new queue's lines rise from zero.
+    fn points(&self) -> impl Iterator<Item = Option<(i64, &Value)>> {
+        let dated: Vec<_> = self.buckets.iter().map(|bucket| (json::time(&bucket["time"]), bucket)).collect();
+        self.times.iter().map(move |&at| {
+            let bucket = dated.iter().find(|(own, _)| *own == Some(at)).map(|(_, bucket)| *bucket);
+            (bucket.is_some() || at + 2 * self.width > self.created)
+                .then(|| (at, bucket.unwrap_or(&Value::Null)))
+        })
+    }
+
+    fn gauge(&self, field: &str, current: &Value) -> Vec<Option<f64>> {
+        let recent: Vec<_> =
+            self.recent.iter().map(|sample| (json::time(&sample["time"]), sample[field].as_f64())).collect();
+        let mut last = (self.created >= self.times[0]).then_some(0.0);
+        let carry = |point: Option<(i64, &Value)>| {
+            let (at, bucket) = point?;
+            // The previous bucket's peak is the last resort, because the queue may have drained within it.
+            let before = || recent.iter().find(|(own, _)| *own < Some(at))?.1;
+            last = bucket[field].as_f64().or_else(before).or(last);
+            last
+        };
+        let mut values: Vec<_> = self.points().map(carry).collect();
+        values.pop();
+        values.push(Some(count(current) as f64));
+        values
+    }
+
+    /// Returns events per minute. The current bucket is averaged over the samples that it can have so far.
+    fn rate(&self, field: &str) -> Vec<Option<f64>> {
+        let newest = self.recent.first().and_then(|sample| json::time(&sample["time"])).unwrap_or_default();
+        let rate = |(at, bucket): (i64, &Value)| {
+            if Some(&at) == self.times.last() {
+                return Some(bucket[field].as_f64()? / ((newest - at).max(0) / MINUTE + 1) as f64);
+            }
+            Some(count(&bucket[field]) as f64 / (self.width / MINUTE) as f64)
+        };
+        self.points().map(|point| point.and_then(rate)).collect()
+    }
+
+    fn percentiles(&self, field: &str) -> Vec<Series> {
+        let series = |(index, (name, colour))| {
+            let value =
+                |point: Option<(i64, &Value)>| point?.1["percentiles"].get::<usize>(index)?[field].as_f64();
+            (name, colour, self.points().map(value).collect())
+        };
+        [("p50", "blue"), ("p95", "violet"), ("p99", "amber")].into_iter().enumerate().map(series).collect()
+    }
+
+    fn charts(&self, labels: &[String], resource: &Value) -> [Chart; 4] {
+        let is_jobs = resource["kind"] == "job_queue";
+        let gauge = |colour, field, plain: (_, &str), jobs| {
+            let (name, state) = if is_jobs { jobs } else { plain };
+            (name, colour, self.gauge(field, &resource["counts"][state]))
+        };
+        let depth = [
+            gauge("blue", "ready_count", ("Ready", "ready"), ("Ready", "ready")),
+            gauge("violet", "deferred_count", ("Delayed", "delayed"), ("Deferred", "deferred")),
+            gauge("green", "active_count", ("In flight", "leased"), ("Active", "active")),
+            gauge("red", "failed_count", ("Dead", "dead"), ("Failed", "failed")),
+        ];
+        let throughput = [
+            ("Sent", "blue", self.rate("created_delta")),
+            ("Completed", "green", self.rate("completed_delta")),
+            ("Failed", "red", self.rate("failed_delta")),
+        ];
+        [
+            Chart::new("Depth", Unit::Count, labels, &depth),
+            Chart::new("Throughput per minute", Unit::Count, labels, &throughput),
+            Chart::new("Wait time", Unit::Seconds, labels, &self.percentiles("wait_seconds")),
+            Chart::new("Run time", Unit::Seconds, labels, &self.percentiles("run_seconds")),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(minute: i64, ready: u64) -> Value {
+        json!({ "time": time::render(minute * MINUTE), "ready_count": ready, "created_delta": 10 })
+    }
+
+    fn history<'a>(created: i64, buckets: &'a [Value], recent: &'a [Value]) -> History<'a> {
+        let times = [10, 15, 20, 25].map(|minute| minute * MINUTE).into();
+        History { times, width: 5 * MINUTE, created: created * MINUTE, buckets, recent }
+    }
+
+    #[test]
+    fn a_gap_has_the_last_count_and_not_the_last_peak() {
+        let (buckets, recent) = ([sample(15, 900)], [sample(18, 2), sample(16, 900), sample(3, 7)]);
+        let history = history(0, &buckets, &recent);
+        assert_eq!(history.gauge("ready_count", &json!(5)), [7.0, 900.0, 2.0, 5.0].map(Some));
+        assert_eq!(history.rate("created_delta"), [Some(0.0), Some(2.0), Some(0.0), None]);
+    }
+
+    #[test]
+    fn a_new_queue_starts_at_zero_and_ends_with_its_current_count() {
+        assert_eq!(
+            history(21, &[], &[]).gauge("ready_count", &json!("4")),
+            [None, Some(0.0), Some(0.0), Some(4.0)]
+        );
+    }
+}

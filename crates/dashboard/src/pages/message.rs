@@ -1,0 +1,96 @@
+//! One message or job, and the download of its payload.
+
+use axum::body::Body;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, RANGE};
+use axum::http::{HeaderValue, Method};
+use axum::response::{IntoResponse, Response};
+use futures_util::future::try_join_all;
+use serde_json::{Value, json};
+
+use crate::api::read;
+use crate::error::{Error, Result, optional};
+use crate::json::{items, text};
+use crate::payload::{Payload, SHOWN_BYTES_MAX};
+use crate::resource::{Resource, id};
+use crate::visit::Visit;
+
+/// The most parents, and the most children, that a job's page lists with their states.
+const RELATIVES_MAX: usize = 20;
+
+/// A message that is gone still has a page, on which its `why` says what is known.
+pub(super) async fn load(visit: &Visit, resource: Resource<'_>, message: &str) -> Result<Value> {
+    let path = format!("{}/messages/{}", resource.path(), id("message", message)?);
+    let (item, why) = if let Resource::Topic(_) = resource {
+        (visit.api.payloads(&path, None).await?, Value::Null)
+    } else {
+        let item = optional(visit.api.payloads(&path, None).await)?.unwrap_or_default();
+        (item, visit.api.get(&format!("{path}:why")).await?)
+    };
+    // Only the worker that holds the lease may download a queue's leased message.
+    let is_locked = matches!(resource, Resource::Queue(_)) && item["state"] == "leased";
+    let payload = if item["event"]["data_url"].is_string() && !is_locked {
+        let mut api = visit.api.clone();
+        // One byte more than is shown, so that the page can tell that it was cut.
+        let range = HeaderValue::try_from(format!("bytes=0-{SHOWN_BYTES_MAX}")).map_err(Error::internal)?;
+        api.headers.insert(RANGE, range);
+        let head = read(api.open(Method::GET, &resource.data_path(message), String::new()).await?).await?;
+        Some(Payload::new(head.into(), text(&item["event"]["data_content_type"])))
+    } else {
+        Payload::of_event(&item["event"])
+    };
+    let payload = payload.map(|payload| payload.show());
+    Ok(json!({ "id": message, "item": item, "why": why, "payload": payload, "is_locked": is_locked }))
+}
+
+pub(super) async fn load_job(visit: &Visit, queue: &str, job: &str) -> Result<Value> {
+    let path = format!("jobQueues/{queue}/jobs/{}", id("job", job)?);
+    let item = optional(visit.api.payloads(&path, None).await)?.unwrap_or_default();
+    let show = |field| Payload::of_json(field).map(|payload| payload.show());
+    let mut data = json!({
+        "id": job,
+        "is_job": true,
+        "why": visit.api.get(&format!("{path}:why")).await?,
+        "payload": show(&item["data"]),
+        "output": show(&item["output"]),
+        "source_output": show(&item["source"]["output"]),
+        "item": item,
+    });
+    for relation in ["parents", "children"] {
+        if !item.is_null() {
+            data[relation] = relatives(visit, &format!("{path}/{relation}")).await?;
+        }
+    }
+    Ok(data)
+}
+
+async fn relatives(visit: &Visit, path: &str) -> Result<Value> {
+    let listed = optional(visit.api.get(path).await)?.unwrap_or_default();
+    let mut requests = Vec::new();
+    for job in items(&listed["jobs"]).iter().take(RELATIVES_MAX) {
+        // Unlike the job itself, its `why` has no payload, which can be megabytes.
+        let path = format!("jobQueues/{}/jobs/{}:why", text(&job["queue"]), text(&job["id"]));
+        requests.push(async move {
+            let why = optional(visit.api.get(&path).await)?.unwrap_or_else(|| json!({ "reason": "gone" }));
+            Ok::<_, Error>(json!({ "queue": job["queue"], "id": job["id"], "reason": why["reason"] }))
+        });
+    }
+    Ok(json!({ "jobs": try_join_all(requests).await?, "total": items(&listed["jobs"]).len() }))
+}
+
+pub(super) async fn download(visit: &Visit, resource: Resource<'_>, message: &str) -> Result<Response> {
+    let path = resource.data_path(id("message", message)?);
+    Ok(attachment(message, visit.api.open(Method::GET, &path, String::new()).await?.into_body()))
+}
+
+/// `part` is `data` or `output`.
+pub(super) async fn download_job(visit: &Visit, queue: &str, job: &str, part: &str) -> Result<Response> {
+    let item = visit.api.payloads(&format!("jobQueues/{queue}/jobs/{}", id("job", job)?), None).await?;
+    let content = item[part].as_str().ok_or_else(|| Error::not_found(format!("job {job} has no {part}")))?;
+    Ok(attachment(&format!("{job}-{part}.json"), content.to_owned().into()))
+}
+
+/// Ignores the sender's content type, so that a browser never renders a payload as a page of this origin.
+fn attachment(name: &str, body: Body) -> Response {
+    let disposition = format!("attachment; filename=\"{name}\"");
+    ([(CONTENT_TYPE, "application/octet-stream"), (CONTENT_DISPOSITION, &disposition)], body).into_response()
+}

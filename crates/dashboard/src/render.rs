@@ -1,0 +1,86 @@
+//! Renders the embedded templates.
+//!
+//! Invariant: every value is HTML-escaped. No template or filter marks a value as safe.
+
+use std::sync::LazyLock;
+
+use axum::response::{Html, IntoResponse, Response};
+use minijinja::value::Rest;
+use minijinja::{AutoEscape, Environment, State, UndefinedBehavior, Value, context};
+use serde_json::json;
+
+use crate::api::with_query;
+use crate::error::{Error, Result};
+use crate::visit::{Visit, page_url};
+use crate::{chart, format};
+
+macro_rules! templates {
+    ($($name:literal)*) => { [$(($name, include_str!(concat!("../templates/", $name, ".html")))),*] };
+}
+
+static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
+    let mut templates = Environment::new();
+    templates.set_auto_escape_callback(|_| AutoEscape::Html);
+    // The API omits optional fields, so `a.b.c` must work without `b`.
+    templates.set_undefined_behavior(UndefinedBehavior::Chainable);
+    templates.set_trim_blocks(true);
+    templates.set_lstrip_blocks(true);
+    templates.add_function("url", url);
+    templates.add_filter("sparkline", chart::sparkline);
+    format::add_filters(&mut templates);
+    for (name, source) in templates![
+        "action" "activity" "deployments" "environments" "error" "failure_groups" "failures" "failures_all"
+        "key_created" "keys" "layout" "message" "messages" "overview" "pools" "resource" "schedules" "settings"
+        "sign_in" "subscriptions" "topic" "topics" "trigger" "ui"
+    ] {
+        templates.add_template(name, source).expect("a test parses every template");
+    }
+    templates
+});
+
+/// Renders a template with `data` and, for a signed-in user, the [shared variables](Visit::context).
+pub(crate) fn page(visit: Option<&Visit>, template: &str, data: serde_json::Value) -> Result<Response> {
+    let shared = visit.map_or_else(|| json!({}), Visit::context);
+    let variables = context! { ..Value::from_serialize(data), ..Value::from_serialize(shared) };
+    let html = TEMPLATES.get_template(template).and_then(|template| template.render(variables));
+    Ok(Html(html.map_err(|error| Error::internal(format!("{error:#}")))?).into_response())
+}
+
+pub(crate) fn error(visit: Option<&Visit>, error: &Error) -> Response {
+    (error.status(), page(visit, "error", json!({ "error": error })).map_err(|_| ())).into_response()
+}
+
+/// The template function `url(page, {name: value}…)`: a page in the selected environment. Later maps override
+/// earlier ones, and empty values are omitted.
+fn url(state: &State, page: &str, maps: Rest<Value>) -> std::result::Result<String, minijinja::Error> {
+    let mut parameters = std::collections::BTreeMap::new();
+    for map in maps.iter() {
+        for name in map.try_iter()? {
+            let value = Some(map.get_item(&name)?).filter(Value::is_true);
+            parameters.insert(name.to_string(), value.map(|value| value.to_string()).unwrap_or_default());
+        }
+    }
+    let parameters: Vec<_> = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let environment = state.lookup("env").unwrap_or_default();
+    Ok(with_query(&page_url(page, environment.as_str().unwrap_or_default()), &parameters))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_template_parses_and_none_turns_escaping_off() {
+        for (name, template) in TEMPLATES.templates() {
+            let source = template.source().replace(' ', "");
+            assert!(!source.contains("|safe") && !source.contains("autoescape"), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_url_has_the_environment_and_encoded_parameters() {
+        let source = "{{ url('topics', {'a': 'x&y', 'b': 1}, {'b': none}) }}";
+        let html = TEMPLATES.render_str(source, context! { env => "o/p/e" }).expect("it renders");
+        assert_eq!(html.replace("&#x2f;", "/"), "/ui/topics?env=o/p/e&amp;a=x%26y");
+    }
+}

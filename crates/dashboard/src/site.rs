@@ -1,0 +1,121 @@
+//! Routes a browser's request, signs users in and out, and sets the security headers of every response.
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::header::{CONTENT_TYPE, SET_COOKIE};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::response::{IntoResponse, Redirect, Response};
+use millpond_api::vercel::path::VercelPath;
+use serde_json::json;
+use tower::ServiceExt as _;
+
+use crate::api::{Api, with_query};
+use crate::error::{Error, Result};
+use crate::render::{self, page};
+use crate::visit::{Parameters, Visit};
+use crate::{actions, pages, session};
+
+const SIGN_IN_BYTES_MAX: usize = 32 << 10;
+/// Holds a percent-encoded payload of 256 KiB.
+const ACTION_BYTES_MAX: usize = 1 << 20;
+
+const HEADERS: [(&str, &str); 5] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("cache-control", "no-store"),
+    // With `no-referrer`, browsers would send `Origin: null` with the dashboard's own forms.
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+];
+
+const ASSETS: [(&str, &str, &str); 3] = [
+    ("dashboard.css", "text/css; charset=utf-8", include_str!("../assets/dashboard.css")),
+    ("dashboard.js", "text/javascript; charset=utf-8", include_str!("../assets/dashboard.js")),
+    ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),
+];
+
+pub(crate) async fn serve(State(router): State<Router>, request: Request) -> Response {
+    // The Vercel API accepts any prefix, including ours.
+    if VercelPath::of(request.uri().path()).is_some() {
+        return router.oneshot(request).await.into_response();
+    }
+    let (parts, body) = request.into_parts();
+    let mut response = route(router, &parts, body).await.unwrap_or_else(|error| {
+        if error.status() != StatusCode::UNAUTHORIZED {
+            return render::error(None, &error);
+        }
+        let next = parts.uri.path_and_query().filter(|_| parts.method != Method::POST);
+        let next = next.map_or("", |next| next.as_str());
+        Redirect::to(&with_query("/ui/sign-in", &[("next", next)])).into_response()
+    });
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    response
+}
+
+async fn route(router: Router, parts: &Parts, body: Body) -> Result<Response> {
+    let is_post = parts.method == Method::POST;
+    if is_post {
+        session::check_same_origin(&parts.headers)?;
+    } else if !matches!(parts.method, Method::GET | Method::HEAD) {
+        return Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "the dashboard accepts GET and POST"));
+    }
+    let path = parts.uri.path().strip_prefix("/ui/").unwrap_or_default();
+    let segments: Vec<_> = path.split_terminator('/').collect();
+    match (is_post, &segments[..]) {
+        (false, ["assets", name]) => {
+            let asset = ASSETS.iter().find(|(own, ..)| own == name);
+            let (_, content_type, text) = asset.ok_or_else(|| Error::not_found("there is no such file"))?;
+            Ok(([(CONTENT_TYPE, *content_type)], *text).into_response())
+        }
+        (false, ["sign-in"]) => {
+            page(None, "sign_in", json!({ "next": Parameters::of(&parts.uri).get("next") }))
+        }
+        (true, ["sign-in"]) => sign_in(router, parts, body).await,
+        (true, ["sign-out"]) => {
+            let cookie = session::cookie(&parts.headers, None)?;
+            Ok(([(SET_COOKIE, cookie)], Redirect::to("/")).into_response())
+        }
+        _ => {
+            let api = Api::new(router, &parts.headers, session::key(&parts.headers).as_deref());
+            let mut visit = Visit::begin(api, &parts.uri).await?;
+            let response = signed_in(&mut visit, &segments, is_post.then_some(body)).await;
+            Ok(response.unwrap_or_else(|error| render::error(Some(&visit), &error)))
+        }
+    }
+}
+
+/// `form` is the body of a `POST`.
+async fn signed_in(visit: &mut Visit, segments: &[&str], form: Option<Body>) -> Result<Response> {
+    visit.follow_url()?;
+    match (segments, form) {
+        (["actions", name], None) => actions::ask(visit, name).await,
+        (["actions", name], Some(body)) => {
+            actions::perform(visit, name, session::read_form(body, ACTION_BYTES_MAX).await?).await
+        }
+        (_, None) => pages::route(visit, segments).await,
+        (_, Some(_)) => Err(Error::new(StatusCode::METHOD_NOT_ALLOWED, "this page accepts only GET")),
+    }
+}
+
+async fn sign_in(router: Router, parts: &Parts, body: Body) -> Result<Response> {
+    let form = session::read_form(body, SIGN_IN_BYTES_MAX).await?;
+    let (key, next) = (form.get("key").trim(), form.get("next"));
+    let checked = Api::new(router, &parts.headers, Some(key)).get("/v1/credential").await;
+    match checked.and_then(|_| session::cookie(&parts.headers, Some(key))) {
+        Ok(cookie) => {
+            Ok(([(SET_COOKIE, cookie)], Redirect::to(session::local(next).unwrap_or("/"))).into_response())
+        }
+        Err(error) => {
+            let form = page(None, "sign_in", json!({ "next": next, "error": error }))?;
+            Ok((error.status(), form).into_response())
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! One authenticated request: its credential, environment and query, and the context that every page gets.
+
+use std::collections::BTreeMap;
+
+use axum::http::Uri;
+use millpond_api::name::EnvironmentName;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::actions;
+use crate::api::{Api, with_query};
+use crate::error::{Error, Result};
+use crate::json::{items, text};
+
+/// The query parameters that report an action's result. Links to the current page omit them.
+pub(crate) const NOTICE_PARAMETERS: [&str; 3] = ["done", "count", "skipped"];
+
+/// A query or a form. The values of a repeated name are joined by commas.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Parameters(BTreeMap<String, String>);
+
+impl Parameters {
+    pub(crate) fn parse(encoded: &[u8]) -> Self {
+        let mut values = BTreeMap::<String, String>::new();
+        for (name, value) in form_urlencoded::parse(encoded) {
+            let joined = values.entry(name.into_owned()).or_default();
+            if !joined.is_empty() {
+                joined.push(',');
+            }
+            joined.push_str(&value);
+        }
+        Self(values)
+    }
+
+    pub(crate) fn of(uri: &Uri) -> Self {
+        Self::parse(uri.query().unwrap_or_default().as_bytes())
+    }
+
+    /// Returns a value, or `""` if it is missing.
+    pub(crate) fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        self.0.retain(|name, _| keep(name));
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: impl Into<String>) {
+        self.0.insert(name.to_owned(), value.into());
+    }
+}
+
+pub(crate) struct Visit {
+    pub(crate) api: Api,
+    pub(crate) credential: Value,
+    /// `ORG/PROJECT/ENV`.
+    pub(crate) environment: String,
+    pub(crate) query: Parameters,
+    path: String,
+}
+
+impl Visit {
+    /// Authenticates the user, and selects the credential's own environment.
+    pub(crate) async fn begin(api: Api, uri: &Uri) -> Result<Self> {
+        let credential = api.get("/v1/credential").await?;
+        let own = text(&credential["environment"]).to_owned();
+        let (query, path) = (Parameters::of(uri), uri.path().to_owned());
+        let mut visit = Self { api, credential, environment: String::new(), query, path };
+        visit.select(&environment_name(&own)?);
+        Ok(visit)
+    }
+
+    /// Selects the environment that the URL names, if any.
+    pub(crate) fn follow_url(&mut self) -> Result<()> {
+        match self.query.get("env").trim() {
+            "" => {}
+            name => self.select(&environment_name(name)?),
+        }
+        Ok(())
+    }
+
+    fn select(&mut self, name: &EnvironmentName) {
+        self.environment = [name.organization(), name.project(), name.environment()].join("/");
+        self.api.base = format!("/v1/{name}");
+    }
+
+    pub(crate) fn has_scope(&self, scope: &str) -> bool {
+        items(&self.credential["scopes"]).iter().any(|own| own == scope || own == "admin")
+    }
+
+    /// Returns the URL of a page in the selected environment.
+    pub(crate) fn url(&self, page: &str) -> String {
+        page_url(page, &self.environment)
+    }
+
+    /// Returns the variables that the layout and the shared macros use.
+    pub(crate) fn context(&self) -> Value {
+        let kept = self.query.0.iter().filter(|(name, _)| !NOTICE_PARAMETERS.contains(&name.as_str()));
+        let kept: Vec<_> = kept.map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        json!({
+            "credential": self.credential,
+            "env": self.environment,
+            "query": self.query,
+            "here": with_query(&self.path, &kept),
+            "is_admin": self.has_scope("admin"),
+            "allowed": actions::allowed(self),
+            "notice": actions::notice(&self.query),
+        })
+    }
+}
+
+pub(crate) fn page_url(page: &str, environment: &str) -> String {
+    let path = if page.is_empty() { "/".to_owned() } else { format!("/ui/{page}") };
+    with_query(&path, &[("env", environment)])
+}
+
+/// Parses `ORG/PROJECT/ENV` or a full name.
+fn environment_name(name: &str) -> Result<EnvironmentName> {
+    match name.split('/').collect::<Vec<_>>()[..] {
+        [organization, project, environment] => Ok(EnvironmentName::new(organization, project, environment)?),
+        ["orgs", ..] => Ok(EnvironmentName::parse("env", name)?),
+        _ => Err(Error::invalid(format!("env is {name:?}, expected ORG/PROJECT/ENV"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_environment_has_a_short_and_a_full_name() {
+        let full = "orgs/acme/projects/shop/envs/prod";
+        for name in ["acme/shop/prod", full] {
+            assert_eq!(environment_name(name).expect("it is valid").to_string(), full);
+        }
+        for name in ["prod", "acme/shop/..", "acme/shop/prod?force=true", "orgs/a/projects/b/envs/c/queues"] {
+            assert!(environment_name(name).is_err(), "{name}");
+        }
+    }
+}
