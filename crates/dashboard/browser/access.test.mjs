@@ -1,0 +1,100 @@
+// Signing in, scopes, and requests that come from other sites.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer, get } from 'node:http'
+import { test } from 'node:test'
+
+import { ADMIN_KEY, click, counts, failingQueue, listen, open, shows, signIn, startServer } from './harness.mjs'
+
+const [keyed, keyless] = await Promise.all([startServer(ADMIN_KEY), startServer()])
+for (const server of [keyed, keyless]) await failingQueue(server, 'mail', ['Mailbox full'])
+const DELETE = '/ui/actions/delete-failures'
+const form = { resource: 'queues/mail' }
+
+test('signing in returns to the page, with a cookie that only the dashboard accepts', async t => {
+  const page = await open(t, keyed)
+  await signIn(page, 'not-a-key', '/ui/queues/mail/failures')
+  assert.equal(await page.getByRole('alert').count(), 1)
+  await page.getByLabel('Access key').fill(ADMIN_KEY)
+  await click(page, 'Sign in')
+  await shows(page, 'Mailbox full')
+  const [{ httpOnly, sameSite }] = await page.context().cookies()
+  assert.deepEqual([httpOnly, sameSite], [true, 'Lax'])
+  assert.ok(!(await page.content()).includes(ADMIN_KEY))
+  assert.equal((await page.request.get('/v1/queues')).status(), 401)
+
+  await click(page, 'Sign out')
+  assert.deepEqual(await page.context().cookies(), [])
+  await signIn(page, ADMIN_KEY, '/ui/sign-in?next=//localhost:1/')
+  assert.equal(page.url(), `${keyed.url}/`)
+})
+
+test('a key is created, and revoking it ends its session', async t => {
+  const [admin, user] = [await open(t, keyed), await open(t, keyed)]
+  await signIn(admin, ADMIN_KEY, '/ui/keys')
+  await click(admin, 'Create key')
+  await admin.getByLabel('events:write').check()
+  await click(admin, 'Create access key')
+  await signIn(user, await admin.locator('.secret').innerText())
+  assert.match(await user.locator('header').innerText(), /events:(read, events:write|write, events:read)/)
+  await click(admin, 'Done')
+  await click(admin, 'Revoke…')
+  await click(admin, 'Revoke access key')
+  await user.reload()
+  await shows(user, 'Sign in')
+})
+
+test('a read-only key is offered no action, and can perform none', async t => {
+  const { secret } = await keyed.api('keys', { scopes: ['events:read'] })
+  const page = await open(t, keyed)
+  await signIn(page, secret)
+  for (const path of ['/', '/ui/failures', '/ui/queues/mail/failures', '/ui/schedules', '/ui/environments']) {
+    assert.equal((await page.goto(path)).status(), 200)
+    assert.equal(await page.locator('[href*="/actions/"], [action*="/actions/"]').count(), 0, path)
+  }
+  for (const action of ['delete-failures', 'retry-failures', 'pause', 'delete-queue']) {
+    const response = await page.request.post(`/ui/actions/${action}`, { form, headers: { origin: keyed.url } })
+    assert.equal(response.status(), 403, action)
+    assert.match(await response.text(), /credential_scope/)
+  }
+  assert.equal((await page.goto('/ui/keys')).status(), 403)
+  assert.deepEqual(await counts(keyed, 'queues/mail'), [0, 1])
+})
+
+for (const [name, server] of Object.entries({ keyed, keyless })) {
+  test(`another site can link to a ${name} server but not change it`, async t => {
+    const html = `<a href="${server.url}${DELETE}?resource=queues/mail">Link</a>
+      <form method="post" action="${server.url}${DELETE}">
+        <input name="resource" value="queues/mail"><input name="key" value="${ADMIN_KEY}">
+        <button>Delete</button><button formaction="${server.url}/ui/sign-in">Sign in</button>
+      </form>`
+    const port = await listen(createServer((_, response) => response.setHeader('content-type', 'text/html').end(html)))
+    const page = await open(t, server)
+    if (server === keyed) await signIn(page, ADMIN_KEY)
+    // The first is the same site on another port, so the browser sends the cookie. The second is cross-site.
+    for (const host of ['127.0.0.1', 'localhost']) {
+      for (const [control, text] of [['Delete', 'nothing was changed'], ['Sign in', 'nothing was changed'], ['Link', 'This affects 1 failure.']]) {
+        await page.goto(`http://${host}:${port}/`)
+        await click(page, control)
+        await shows(page, text)
+      }
+    }
+    assert.equal((await page.request.post(DELETE, { form })).status(), 403)
+    assert.deepEqual(await counts(server, 'queues/mail'), [0, 1])
+  })
+}
+
+test('pages have a strict policy, check the host and leave the API reachable', async () => {
+  const { headers } = await fetch(keyless.url)
+  assert.match(headers.get('content-security-policy'), /^default-src 'none';.*frame-ancestors 'none'/)
+  assert.doesNotMatch(headers.get('content-security-policy'), /unsafe/)
+  assert.deepEqual([headers.get('x-content-type-options'), headers.get('cache-control')], ['nosniff', 'no-store'])
+
+  const [renamed] = await once(get(keyless.url, { headers: { host: 'other.test' } }), 'response')
+  assert.match(Buffer.concat(await renamed.toArray()).toString(), /host_not_allowed/)
+  assert.equal((await fetch(`${keyless.url}/ui/queues/mail:why`)).status, 400)
+
+  const vercel = { method: 'POST', headers: { authorization: 'Bearer any', 'content-type': 'text/plain' }, body: 'a' }
+  assert.equal((await fetch(`${keyless.url}/ui/api/v3/topic/orders`, vercel)).status, 201)
+})

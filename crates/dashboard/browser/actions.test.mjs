@@ -1,0 +1,220 @@
+// What users do: triage failures, run each action, search, and keep a live page open.
+/* global getSelection, getComputedStyle */
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+
+import { click, counts, eventually, failingQueue, open, send, shows, startServer } from './harness.mjs'
+
+const server = await startServer()
+const { api } = server
+
+/** Opens a page with a controlled clock. */
+async function openLive(t, path) {
+  const page = await open(t, server)
+  await page.clock.install()
+  await page.goto(path)
+  return page
+}
+
+/** Moves the clock only between requests, so that a slow one does not reach the script's timeout. */
+function refreshUntil(page, what, check) {
+  const inFlight = new Set()
+  page.on('request', request => inFlight.add(request))
+  for (const event of ['requestfinished', 'requestfailed']) page.on(event, request => inFlight.delete(request))
+  return eventually(what, async () => {
+    if (!inFlight.size) await page.clock.fastForward(5000)
+    return check()
+  })
+}
+
+/** Follows a link to a form, fills in its fields by name, and submits it. */
+async function submit(page, link, fields = {}) {
+  if (link.startsWith('More > ')) await page.getByText('More', { exact: true }).click()
+  await click(page, link.replace('More > ', ''))
+  for (const [name, value] of Object.entries(fields)) await page.locator(`main [name=${name}]`).fill(value)
+  await Promise.all([page.waitForEvent('load'), page.locator('main button').click()])
+}
+
+test('from the overview to an error, whose group is retried and drains', async t => {
+  const timeouts = [1001, 1002, 1003].map(order => `Timeout for order ${order}\n    at charge (pay.js:12)`)
+  await failingQueue(server, 'payments', [...timeouts, 'Card declined'])
+  const page = await openLive(t, '/')
+  await click(page, '4 failures in payments')
+  await Promise.all([page.waitForEvent('load'), page.getByRole('link', { name: 'Timeout for order' }).click()])
+  await shows(page, 'at charge (pay.js:12)')
+  await click(page, 'Retry 3')
+  await shows(page, 'Retried 3 failures.')
+  await click(page, 'Activity')
+  const stat = name => page.locator('.stats a', { hasText: name }).locator('b').innerText()
+  assert.deepEqual([await stat('Ready'), await stat('Dead letters')], ['3', '1'])
+
+  const { messages } = await api('queues/payments:lease', { max_messages: 10 })
+  await api('queues/payments:ack', { leases: messages.map(message => message.lease) })
+  await refreshUntil(page, 'the page shows an empty queue', async () => (await stat('Ready')) + (await stat('In flight')) === '00')
+  assert.deepEqual(await counts(server, 'queues/payments'), [0, 1])
+})
+
+test('a refresh keeps focus, typed text, an open menu and a selection', async t => {
+  await api('queues?queue_id=live', {})
+  const page = await openLive(t, '/ui/queues/live/messages')
+  const rows = page.locator('tbody tr')
+  await page.getByText('More', { exact: true }).click()
+  await page.keyboard.type('/half a wor')
+  await send(server, 'queues/live', [1])
+  await refreshUntil(page, 'the message appears', () => rows.count())
+  assert.equal(await page.locator('input:focus').inputValue(), 'half a wor')
+  assert.equal(await page.locator('details[open]').count(), 1)
+
+  await rows.locator('a').selectText()
+  const selected = await page.evaluate(() => getSelection().toString())
+  await api('queues/live:purge', {})
+  let refreshes = 0
+  page.on('request', () => refreshes++)
+  await refreshUntil(page, 'a whole refresh has passed', () => refreshes >= 2)
+  assert.equal(await page.evaluate(() => getSelection().toString()), selected)
+  await page.evaluate(() => getSelection().empty())
+  await refreshUntil(page, 'the message disappears', async () => !(await rows.count()))
+})
+
+test('the keyboard navigates, and the theme is remembered', async t => {
+  const page = await open(t, server)
+  await page.goto('/?search=payments')
+  await page.keyboard.press('j')
+  assert.equal(await page.locator(':focus').innerText(), 'payments')
+  await page.getByRole('button', { name: 'Theme' }).click()
+  await Promise.all([page.waitForURL(/schedules/), page.keyboard.type('gs')])
+  assert.equal(await page.locator('html').evaluate(root => getComputedStyle(root).colorScheme), 'dark')
+})
+
+test('a search says how much it covered, and continues', async t => {
+  await api('queues?queue_id=haystack', {})
+  for (let batch = 0; batch < 10; batch++) await send(server, 'queues/haystack', Array(100).fill('hay'))
+  const [needle] = await send(server, 'queues/haystack', ['a Needle'])
+  const page = await open(t, server)
+  await page.goto('/ui/queues/haystack/messages?search=needle')
+  await shows(page, '0 found. Searched 1,000 ready messages; more remain.')
+  await click(page, 'Continue searching')
+  await shows(page, needle)
+})
+
+test('a queue is created, used, purged and deleted without JavaScript', async t => {
+  await api('orgs/acme/projects/shop/envs?env_id=prod', {})
+  const path = 'orgs/acme/projects/shop/envs/prod/queues/mail'
+  const page = await open(t, server, { javaScriptEnabled: false })
+  await page.goto('/ui/environments')
+  await click(page, 'acme/shop/prod')
+  await submit(page, 'Create queue', { id: 'mail', max_deliveries: '500' })
+  await shows(page, 'max_deliveries')
+  await page.getByLabel('Attempt limit').fill('3')
+  await click(page, 'Create queue')
+  assert.equal((await api(path)).spec.max_deliveries, 3)
+
+  await submit(page, 'Send message', { data: '{"id": 9007199254740993}' })
+  await click(page, 'Pause')
+  assert.equal((await api(path)).status.paused, true)
+  await click(page, 'Resume')
+  assert.equal((await api(path)).status.paused, false)
+  await click(page, 'Messages')
+  await shows(page, '9007199254740993')
+
+  await page.getByText('More', { exact: true }).click()
+  await click(page, 'Purge waiting messages…')
+  await shows(page, 'This affects 1 message.')
+  assert.deepEqual(await counts(server, path), [1, 0])
+  await click(page, 'Purge messages')
+  await shows(page, 'Purged 1 message.')
+  await submit(page, 'More > Delete queue…')
+  await shows(page, 'No queues yet')
+})
+
+test('failures are retried, redriven and deleted singly and all at once', async t => {
+  await api('queues?queue_id=parked', {})
+  const [first, second] = await failingQueue(server, 'sync', ['a', 'a', 'b', 'c', 'c'])
+  const page = await open(t, server)
+  await page.goto('/ui/queues/sync/failures')
+  await click(page, 'a')
+  await click(page, 'Retry', page.locator('tr', { hasText: first }))
+  await page.goto(`/ui/queues/sync/messages/${second}`)
+  await submit(page, 'Delete…')
+  assert.deepEqual(await counts(server, 'queues/sync'), [1, 3])
+
+  await submit(page, 'More > Redrive dead letters…', { destination: 'parked' })
+  await shows(page, 'Redrove 3 messages.')
+  await failingQueue(server, 'feed', ['a', 'b', 'b'], { dead_letter_queue: 'parked' })
+  await page.goto('/ui/failures')
+  const parked = page.locator('section', { has: page.getByRole('heading', { name: 'parked' }) })
+  await click(page, 'a', parked)
+  await click(page, 'Retry')
+  assert.deepEqual(await counts(server, 'queues/feed'), [1, 0])
+  await click(page, '← All errors')
+  await submit(page, 'Delete all…')
+  await shows(page, 'No failures')
+})
+
+test('jobs and schedules are sent, run, cancelled, resumed, retried and deleted', async t => {
+  const page = await open(t, server)
+  await page.goto('/')
+  await submit(page, 'Create job queue', { id: 'reports', retry_limit: '0' })
+  await submit(page, 'Send job', { delay: '1h' })
+  const jobs = async () => (await api('jobQueues/reports:find', {})).jobs
+  const [{ id }] = await jobs()
+  await page.goto(`/ui/queues/reports/jobs/${id}`)
+  await click(page, 'Run now')
+  assert.equal((await api('jobQueues/reports:fetch', { wait: '20s' })).jobs.length, 1)
+  await api('jobQueues/reports:fail', { jobs: [{ id }] })
+  await page.reload()
+  for (const [button, state] of [['Retry', 'retry'], ['Cancel job', 'cancelled'], ['Resume', 'created']]) {
+    await click(page, button)
+    assert.equal((await jobs())[0].state, state)
+  }
+  await submit(page, 'Delete…')
+  await shows(page, 'Deleted 1 job.')
+
+  await click(page, 'Schedules')
+  await submit(page, 'Create schedule', { queue: 'reports', expression: '0 0 29 2 *', data: '{"full": true}' })
+  await click(page, 'Run now')
+  assert.deepEqual((await jobs()).map(job => job.data), [{ full: true }])
+  await submit(page, 'Delete…')
+  await shows(page, 'No schedules yet')
+  await api('jobQueues?queue_id=later', {})
+  await page.goto('/ui/queues/reports')
+  await submit(page, 'More > Redrive queued jobs…', { destination: 'later' })
+  await shows(page, 'Redrove 1 job.')
+  await page.goto('/ui/actions/purge-jobs?queue=later&state=queued&resource=queues/reports')
+  await shows(page, 'This affects 1 job.')
+  await page.goto('/ui/queues/later')
+  await submit(page, 'More > Purge queued jobs…')
+  await shows(page, 'Purged 1 job.')
+  await submit(page, 'More > Delete job queue…')
+  await shows(page, 'Deleted the job queue.')
+})
+
+test('topics, groups, subscriptions and deployments are managed', async t => {
+  await api('queues?queue_id=receipts', {})
+  await api('deployments?deployment_id=old', { triggers: [{ topic: 'unused', group: 'a', target: `${server.url}/healthz` }] })
+  const page = await open(t, server)
+  await page.goto('/ui/deployments')
+  await submit(page, 'Stop…')
+  assert.deepEqual((await api('deployments')).deployments, [])
+
+  await click(page, 'Topics')
+  await submit(page, 'Create topic', { id: 'orders' })
+  await submit(page, 'Create group', { id: 'billing' })
+  await click(page, 'Subscriptions')
+  await submit(page, 'Create subscription', { id: 'paid', topic: 'orders', queue: 'receipts', types: 'paid, sent' })
+  await page.goto('/ui/topics/orders')
+  await submit(page, 'Send message', { type: 'sent' })
+  assert.deepEqual(await counts(server, 'queues/receipts'), [1, 0])
+  await click(page, 'billing')
+  await submit(page, 'More > Purge waiting messages…')
+  await shows(page, 'Purged 1 message.')
+  await submit(page, 'More > Delete group…')
+  await click(page, 'Subscriptions')
+  await submit(page, 'Delete…')
+  await page.goto('/ui/topics/orders')
+  await submit(page, 'More > Purge messages…')
+  await shows(page, 'Purged 1 message.')
+  await submit(page, 'More > Delete topic…')
+  await shows(page, 'No topics yet')
+})

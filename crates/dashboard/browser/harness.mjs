@@ -1,0 +1,144 @@
+// Starts the debug binary and Chromium for a test file, and stops them after it.
+
+import assert from 'node:assert/strict'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { delimiter, join, resolve } from 'node:path'
+import { createInterface } from 'node:readline'
+import { after } from 'node:test'
+import { setTimeout as pause } from 'node:timers/promises'
+import { fileURLToPath } from 'node:url'
+
+import { chromium } from 'playwright-core'
+
+export const ADMIN_KEY = 'an-admin-key-for-the-tests'
+/** Only detects a hang. */
+const DEADLINE_MS = 60_000
+const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
+const BINARY = resolve(ROOT, process.env.CARGO_TARGET_DIR ?? 'target', 'debug/millpond')
+
+const cleanups = []
+after(async () => {
+  for (const cleanup of cleanups.reverse()) await cleanup()
+})
+
+export async function eventually(what, check) {
+  const deadline = Date.now() + DEADLINE_MS
+  while (!(await check())) {
+    assert.ok(Date.now() < deadline, `timed out waiting until ${what}`)
+    await pause(25)
+  }
+}
+
+/** Starts a server, which is keyless without `key`. `api` is a GET, or with a body a POST, and throws on errors. */
+export async function startServer(key) {
+  const directory = mkdtempSync(join(tmpdir(), 'millpond-dashboard-'))
+  const child = spawn(BINARY, ['serve', '--listen', '127.0.0.1:0', '--data-dir', directory], {
+    env: { PATH: process.env.PATH, MILLPOND_LOG: 'error,millpond_audit=off', ...(key && { MILLPOND_ADMIN_KEY: key }) },
+    stdio: ['ignore', 'pipe', 'inherit']
+  })
+  const exited = once(child, 'exit')
+  cleanups.push(async () => {
+    child.kill()
+    await exited
+    rmSync(directory, { recursive: true })
+  })
+  const [line] = await Promise.race([once(createInterface(child.stdout), 'line'), exited])
+  const url = /^listening on (.+)/.exec(line)?.[1] ?? assert.fail(`the server did not start: ${line}`)
+  const api = async (path, body, headers) => {
+    const response = await fetch(`${url}/v1/${path}`, {
+      method: body ? 'POST' : 'GET',
+      headers: { 'content-type': 'application/json', ...(key && { authorization: `Bearer ${key}` }), ...headers },
+      body: body?.constructor === Object ? JSON.stringify(body) : body
+    })
+    assert.ok(response.ok, `${path}: ${response.ok || (await response.text())}`)
+    return response.json()
+  }
+  return { url, api }
+}
+
+/** Starts an HTTP server on another loopback port, and returns the port. */
+export async function listen(server) {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  cleanups.push(() => server.close().closeAllConnections())
+  return server.address().port
+}
+
+const DISABLED_FEATURES = [
+  // These cost CPU time for each window or navigation.
+  ...['InitialWebUI', 'RenderDocument', 'SpareRendererForSitePerProcess', 'WebUIOmniboxAimPopup', 'WebUIOmniboxPopup'],
+  // Playwright disables these too, but the flag replaces its list.
+  ...['DialMediaRouteProvider', 'HttpsUpgrades', 'MediaRouter', 'OptimizationHints', 'PaintHolding', 'Translate']
+]
+
+let launched
+function browser() {
+  if (!launched) {
+    const executablePath = process.env.PATH.split(delimiter).map(path => join(path, 'chromium')).find(existsSync)
+    assert.ok(executablePath, 'chromium is not on PATH: see CONTRIBUTING.md')
+    launched = chromium.launch({ executablePath, args: ['--disable-gpu', `--disable-features=${DISABLED_FEATURES}`] })
+    cleanups.push(async () => (await launched).close())
+  }
+  return launched
+}
+
+/** Opens a page in a new profile. The test fails if a script throws or the Content-Security-Policy is violated. */
+export async function open(t, server, options = {}) {
+  const viewport = { width: 1280, height: 800 }
+  const context = await (await browser()).newContext({ baseURL: server.url, viewport, ...options })
+  context.setDefaultTimeout(DEADLINE_MS)
+  const page = await context.newPage()
+  const problems = []
+  page.on('pageerror', error => problems.push(error.message))
+  page.on('console', message => /Content.Security.Policy/.test(message.text()) && problems.push(message.text()))
+  t.after(async () => {
+    await context.close()
+    assert.deepEqual(problems, [])
+  })
+  return page
+}
+
+/** Clicks the button or link with exactly this name, and waits for the page that it leads to. */
+export async function click(page, name, within = page) {
+  const named = role => within.getByRole(role, { name, exact: true })
+  await Promise.all([page.waitForEvent('load'), named('button').or(named('link')).click()])
+}
+
+export async function signIn(page, key, path = '/') {
+  await page.goto(path)
+  await page.getByLabel('Access key').fill(key)
+  await click(page, 'Sign in')
+}
+
+export async function shows(page, text) {
+  const content = await page.locator('main').innerText()
+  assert.ok(content.includes(text), `${page.url()} does not show ${JSON.stringify(text)}:\n${content}`)
+}
+
+export async function send({ api }, path, payloads) {
+  const events = payloads.map((data, index) => ({ id: `${index}`, source: '/test', type: 'test', data }))
+  return (await api(`${path}:send`, { events })).message_ids
+}
+
+/** Sends one message for each error, and fails its only attempt with that error. */
+async function fail(server, queue, errors) {
+  await send(server, `queues/${queue}`, errors.map((_, order) => ({ order })))
+  const { messages } = await server.api(`queues/${queue}:lease`, { max_messages: errors.length })
+  const nacks = messages.map(({ lease }, index) => ({ ...lease, error: errors[index] }))
+  await server.api(`queues/${queue}:settle`, { nacks })
+  return messages.map(message => message.message_id)
+}
+
+/** Creates a queue with dead letters, and returns their IDs. */
+export async function failingQueue(server, queue, errors, spec = {}) {
+  await server.api(`queues?queue_id=${queue}`, { spec: { max_deliveries: 1, ...spec } })
+  return fail(server, queue, errors)
+}
+
+/** Returns the numbers of ready messages and dead letters. */
+export async function counts({ api }, path) {
+  const { status } = await api(path)
+  return [status.ready_count, status.dead_letter_count].map(Number)
+}

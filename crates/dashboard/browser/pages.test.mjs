@@ -1,0 +1,191 @@
+// Every page, filled with markup wherever users can enter text: it is accessible in both themes, fits a phone,
+// and shows the markup as text.
+/* global document, axe */
+
+import assert from 'node:assert/strict'
+import { createServer } from 'node:http'
+import { join } from 'node:path'
+import { test } from 'node:test'
+
+import axeCore from 'axe-core'
+
+import { ADMIN_KEY, click, eventually, failingQueue, listen, open, send, shows, signIn, startServer } from './harness.mjs'
+
+const MARKUP = `"'></pre></textarea><img class=injected src=x onerror=alert(1)><script>alert(2)</script>`
+const LARGE_INTEGER = '18446744073709551617'
+
+const server = await startServer(ADMIN_KEY)
+const { api } = server
+
+async function fillQueues() {
+  const [dead] = await failingQueue(server, 'mail', [`${MARKUP}\n    at send (mail.js:7)`, 'HTTP 503', 'HTTP 503'])
+  await api('queues?queue_id=inbox', { meta: { display_name: MARKUP, labels: { team: 'post' }, annotations: { note: MARKUP } } })
+  const [moved] = await failingQueue(server, 'billing', [MARKUP], { dead_letter_queue: 'inbox' })
+  const text = JSON.stringify(MARKUP)
+  const event = `{"id":${text},"source":"/a","type":${text},"data":{"id":${LARGE_INTEGER},"html":${text}}}`
+  const [json] = (await api('queues/inbox:send', `{"events":[${event}]}`)).message_ids
+  const upload = async (type, body) => {
+    const headers = { 'content-type': type, 'ce-specversion': '1.0', 'ce-id': '1', 'ce-source': '/a', 'ce-type': 'file' }
+    return (await api('queues/inbox:send', body, headers)).message_ids[0]
+  }
+  const large = await upload('text/html', MARKUP.repeat(4000))
+  const binary = await upload('image/png', Uint8Array.from({ length: 256 }, (_, index) => index))
+  return { dead, moved, json, large, binary }
+}
+
+async function fillJobs() {
+  await api('jobQueues?queue_id=reports', { policy: 'key_strict_fifo', retry_limit: 0 })
+  const job = { queue: 'reports', data: MARKUP, singleton_key: MARKUP }
+  const { ids } = await api('jobs:flow', { jobs: [{ ...job, ref: 'parent' }, { ...job, ref: 'child', depends_on: ['parent'] }] })
+  await api('jobQueues/reports:fetch', {})
+  await api('jobQueues/reports:fail', { jobs: [{ id: ids.parent }], output: { message: MARKUP } })
+  await api('jobQueues/reports:schedule', { key: MARKUP, expression: '0 0 1 1 *', job: { singleton_key: 'a' } })
+  await api('jobQueues?queue_id=emails~done', {})
+  await api('jobQueues?queue_id=emails', { annotations: { workpool: '1' } })
+  await api('jobs:supervise', { sample: true })
+  return ids.parent
+}
+
+async function fillTopics() {
+  const port = await listen(createServer((_, response) => response.writeHead(500).end(MARKUP)))
+  await api('topics?topic_id=orders', {})
+  const trigger = { topic: 'orders', group: 'mailer', target: `http://127.0.0.1:${port}/queue`, max_deliveries: 1 }
+  await api('deployments?deployment_id=v1', { triggers: [trigger] })
+  const [id] = await send(server, 'topics/orders', [MARKUP])
+  await eventually('the push has failed', async () => (await api('triggers/v1-1/pushes')).last.length)
+  await eventually('it is a dead letter', async () => (await api('topics/orders/groups/mailer/failures')).groups.length)
+  await api('subscriptions?subscription_id=paid', { spec: { topic: 'orders', queue: 'inbox', types: [MARKUP] } })
+  return id
+}
+
+async function fillApp() {
+  const { version } = await api('app:deploy', { name: 'shop', bundle: 'export default {}', consumers: [{ queue: 'images', max_batch_size: 1 }] })
+  await api('app/queues/images:send', { messages: [{ json: 1 }] })
+  const { batch } = await api('app/queues/images:lease', { version, wait: '20s' })
+  await api(`app/queues/images/batches/${batch.batch}:settle`, { lease_generation: batch.lease_generation, outcome: 'failed', reason: MARKUP })
+}
+
+const [messages, event] = await Promise.all([fillQueues(), fillTopics(), fillApp()])
+const job = await fillJobs()
+await api('keys', { scopes: ['events:read'], display_name: MARKUP })
+await api('orgs/acme/projects/shop/envs?env_id=empty', {})
+const { error_id } = (await api('queues/mail/failures')).groups.find(group => group.count === 1)
+const markup = encodeURIComponent(MARKUP)
+
+/** Each page's name, its path, and text that it must show. */
+const PAGES = [
+  ['overview', '/', 'class=injected'],
+  ['overview-empty', '/?env=acme/shop/empty', 'No queues yet'],
+  ['failures', '/ui/failures', 'class=injected'],
+  ['queue', '/ui/queues/billing', 'Failures in inbox'],
+  ['queue-of-app', '/ui/queues/images', MARKUP],
+  ['queue-messages', `/ui/queues/inbox/messages?search=${markup}`, 'found. Searched 4 ready messages'],
+  ['queue-failures', '/ui/queues/mail/failures', '2 distinct errors'],
+  ['queue-error', `/ui/queues/mail/failures?error_id=${error_id}`, MARKUP],
+  ['queue-settings', '/ui/queues/inbox/settings', MARKUP],
+  ['message', `/ui/queues/inbox/messages/${messages.json}`, `"id": ${LARGE_INTEGER},`],
+  ['message-moved', `/ui/queues/inbox/messages/${messages.moved}`, 'Dead-letter origin'],
+  ['job-queue', '/ui/queues/reports?range=7d', 'Blocked keys'],
+  ['jobs', '/ui/queues/reports/messages?state=failed', MARKUP],
+  ['job', `/ui/queues/reports/jobs/${job}`, 'Children in its flow'],
+  ['topics', '/ui/topics', 'orders'],
+  ['topic', '/ui/topics/orders', 'mailer'],
+  ['group', '/ui/topics/orders/groups/mailer', 'HTTP 500'],
+  ['deployments', '/ui/deployments', 'Last error'],
+  ['trigger', '/ui/triggers/v1-1', 'HTTP 500'],
+  ['schedules', '/ui/schedules', MARKUP],
+  ['subscriptions', '/ui/subscriptions', MARKUP],
+  ['pools', '/ui/pools', 'emails'],
+  ['keys', '/ui/keys', MARKUP],
+  ['environments', '/ui/environments', 'acme/shop/empty'],
+  ['form', `/ui/actions/send-job?queue=reports&data=${markup}&delay=${markup}&back=/ui/${markup}`, 'Send job'],
+  ['form-with-choices', '/ui/actions/create-key', 'Scopes'],
+  ['confirmation', `/ui/actions/delete-failures?resource=queues/mail&error_id=${error_id}`, 'This affects 1 failure.'],
+  ['error', `/ui/queues/mail/messages?state=${markup}`, 'class=injected']
+]
+
+/** Further uses of the same templates, which need no second audit. */
+const VARIANTS = [
+  [`/ui/queues/mail/messages/${messages.dead}`, MARKUP],
+  [`/ui/queues/billing/messages/${messages.moved}`, 'Open it in inbox'],
+  [`/ui/queues/inbox/messages/${messages.large}`, 'Only the first 32 KiB are shown.'],
+  [`/ui/queues/inbox/messages/${messages.binary}`, '0040  40 41 42'],
+  ['/ui/queues/billing/failures', 'failures in inbox'],
+  ['/ui/queues/reports/settings', 'key_strict_fifo'],
+  ['/ui/queues/reports/failures', 'class=injected'],
+  ['/ui/topics/orders/messages', event],
+  [`/ui/topics/orders/messages/${event}`, 'class=injected'],
+  ['/ui/topics/orders/settings', '7 d'],
+  ['/ui/topics/orders/groups/mailer/messages', event],
+  [`/ui/topics/orders/groups/mailer/messages/${event}`, 'HTTP 500 from trigger v1-1'],
+  ['/ui/topics/orders/groups/mailer/settings', 'at_limit'],
+  ['/ui/queues/missing', 'queue_not_found'],
+  ['/?env=acme/shop/missing', 'environment_not_found'],
+  ...['failures', 'topics', 'subscriptions', 'deployments', 'schedules', 'pools'].map(page => [`/ui/${page}?env=acme/shop/empty`, 'No '])
+]
+
+async function checkText(page, text) {
+  await shows(page, text)
+  assert.equal(await page.locator('.injected, body script').count(), 0, page.url())
+}
+
+async function audit(page, name) {
+  await page.evaluate(axeCore.source)
+  // Only contrast depends on the theme, so the second run checks only that.
+  for (const [size, colorScheme, width, runOnly] of [['wide', 'light', 1280], ['narrow', 'dark', 360, ['color-contrast']]]) {
+    await page.emulateMedia({ colorScheme })
+    await page.setViewportSize({ width, height: 800 })
+    if (process.env.SCREENSHOTS) {
+      await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}-${size}.png`), fullPage: true, caret: 'initial' })
+    }
+    const problems = await page.evaluate(async runOnly => {
+      const { violations } = await axe.run({ preload: false, resultTypes: ['violations'], ...(runOnly && { runOnly }) })
+      const { scrollWidth, clientWidth } = document.documentElement
+      return violations
+        .filter(({ impact }) => impact === 'serious' || impact === 'critical')
+        .map(({ id, nodes }) => `${id}: ${nodes[0].html} ${nodes[0].failureSummary}`)
+        .concat(scrollWidth > clientWidth ? [`the page is ${scrollWidth} pixels wide`] : [])
+    }, runOnly)
+    assert.deepEqual(problems, [], `${name}, ${size}`)
+  }
+}
+
+test('every page is accessible, fits a phone and keeps markup as text', async t => {
+  const page = await open(t, server)
+  await page.goto('/')
+  await audit(page, 'sign-in')
+  await signIn(page, ADMIN_KEY)
+  for (const [name, path, text] of PAGES) {
+    await t.test(name, async () => {
+      await page.goto(path)
+      await checkText(page, text)
+      await audit(page, name)
+    })
+  }
+  await page.goto('/ui/keys')
+  await click(page, 'Create key')
+  await page.getByLabel('Description').fill(MARKUP)
+  await click(page, 'Create access key')
+  await checkText(page, MARKUP)
+  await audit(page, 'key-created')
+})
+
+test('messages of every kind, missing things and empty lists have a page', async t => {
+  const page = await open(t, server)
+  await signIn(page, ADMIN_KEY)
+  for (const [path, text] of VARIANTS) {
+    await page.goto(path)
+    await checkText(page, text)
+  }
+})
+
+test('a payload is downloaded whole, and never as a page', async t => {
+  const page = await open(t, server)
+  await signIn(page, ADMIN_KEY)
+  const response = await page.request.get(`/ui/queues/inbox/messages/${messages.large}/data`)
+  assert.equal(await response.text(), MARKUP.repeat(4000))
+  assert.equal(response.headers()['content-type'], 'application/octet-stream')
+  assert.match(response.headers()['content-disposition'], /^attachment;/)
+  const output = await page.request.get(`/ui/queues/reports/jobs/${job}/output`)
+  assert.deepEqual(await output.json(), { message: MARKUP })
+})
