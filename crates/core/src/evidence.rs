@@ -178,6 +178,8 @@ pub struct EvidenceRow {
     pub lost: Vec<LostMessage>,
     /// Its latest failure.
     pub last_failure: Option<LastFailure>,
+    /// Whether dead letters have been moved or copied to it.
+    pub receives_dead_letters: bool,
     /// Deliveries that entered up to this may have a history although their counts were reset.
     pub restarted_through: Sequence,
 }

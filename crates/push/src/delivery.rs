@@ -213,7 +213,9 @@ impl Delivery {
             Ended::Failed { status, body } if body.is_empty() => {
                 Some(format!("HTTP {status} from trigger {trigger}"))
             }
-            Ended::Failed { status, body } => Some(format!("HTTP {status} from trigger {trigger}: {body}")),
+            Ended::Failed { status, body } => {
+                Some(format!("HTTP {status} from trigger {trigger}: {}", headline(body)))
+            }
             Ended::Succeeded { status } => {
                 Some(format!("HTTP {status} from trigger {trigger}, whose handler did not ack the message"))
             }
@@ -270,5 +272,28 @@ impl Delivery {
         let trigger = self.feed.trigger();
         let report = Command::ReportTrigger { id: trigger.id.clone(), uid: trigger.uid, trouble };
         self.shared.insist(self.environment(), report).await;
+    }
+}
+
+/// Returns an error page's text on one line, without tags, so that the first line of the error names the cause.
+fn headline(body: &str) -> String {
+    if !body.trim_start().starts_with('<') {
+        return body.to_owned();
+    }
+    let texts = body.split('<').filter_map(|part| part.split_once('>')).map(|(_, text)| text);
+    texts.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::headline;
+
+    #[test]
+    fn an_html_error_page_is_reduced_to_its_text() {
+        assert_eq!(
+            headline("<!DOCTYPE html>\n<title>Error</title>\n<pre>no  route</pre><a hr"),
+            "Error no route"
+        );
+        assert_eq!(headline("1 < 2\nat f"), "1 < 2\nat f");
     }
 }

@@ -112,6 +112,7 @@ impl Core {
                         return self.move_later(row, target);
                     }
                     self.note_loss(row.queue, LossKind::Moved(queue.clone()), 1, &[row.message_id()]);
+                    self.note_dead_letter_queue(target);
                     if row.is_progress() {
                         self.copy_out(row, target, stamp);
                     } else {

@@ -5,6 +5,7 @@ use crate::command::MessageRef;
 use crate::job::{JobId, JobQueueView};
 use crate::outcome::QueueView;
 use crate::row::DeliveryRow;
+use crate::time::Timestamp;
 
 /// A request about evidence. Names are those of queues, job queues or groups.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -28,7 +29,7 @@ pub enum EvidenceCommand {
 pub enum Resolution {
     /// Deletes it.
     Delete,
-    /// Replays it, retries it if it is a job, or returns it to its source if it was moved.
+    /// Replays it, retries it if it is a failed job, or returns it to its source if it was moved or copied.
     Retry,
 }
 
@@ -56,6 +57,8 @@ pub struct Trail {
     pub attempts: Vec<Attempt>,
     /// Its ID, if it is a job.
     pub job: Option<JobId>,
+    /// When it failed, if it is a dead letter or a failed job. One that was moved counts only while it waits.
+    pub failed_at: Option<Timestamp>,
 }
 
 /// What became of a message.
@@ -99,7 +102,7 @@ pub struct Health {
     pub jobs: Option<JobQueueView>,
     /// The reasons why it needs attention.
     pub attention: Vec<Attention>,
-    /// Whether a plain queue, group or trigger moves dead letters to it.
+    /// Whether it is a dead-letter queue.
     pub receives_dead_letters: bool,
     /// Its recent losses, the latest last.
     pub losses: Vec<Loss>,

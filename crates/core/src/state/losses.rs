@@ -6,6 +6,7 @@ use crate::evidence::{Attempt, EvidenceRow, LOST_MESSAGES_KEPT, LastFailure, Los
 use crate::id::{LogNumber, MessageId, QueueNumber};
 use crate::record::RecordKey;
 use crate::row::{DeliveryRow, DeliveryState};
+use crate::spec::AtLimit;
 use crate::state::{Core, QueueState};
 
 /// A topic's message that has expired: its log, its offset and its ID.
@@ -18,8 +19,12 @@ impl Core {
             return None;
         }
         self.batch.records.insert(RecordKey::Evidence(queue));
+        Some(self.cached_evidence(queue))
+    }
+
+    fn cached_evidence(&mut self, queue: QueueNumber) -> &mut EvidenceRow {
         let new = || Arc::new(EvidenceRow { queue, ..EvidenceRow::default() });
-        Some(Arc::make_mut(self.evidence.entry(queue).or_insert_with(new)))
+        Arc::make_mut(self.evidence.entry(queue).or_insert_with(new))
     }
 
     /// Deletes the evidence of a queue whose last delivery is gone.
@@ -27,6 +32,32 @@ impl Core {
         if self.evidence.remove(&queue).is_some() {
             self.batch.records.insert(RecordKey::Evidence(queue));
         }
+    }
+
+    pub(crate) fn receives_dead_letters(&self, queue: QueueNumber) -> bool {
+        self.evidence.get(&queue).is_some_and(|row| row.receives_dead_letters)
+    }
+
+    /// Notes that a dead letter has arrived in a queue. It stays a dead-letter queue if its sources are deleted.
+    pub(crate) fn note_dead_letter_queue(&mut self, queue: QueueNumber) {
+        if !self.receives_dead_letters(queue)
+            && let Some(evidence) = self.evidence_mut(queue)
+        {
+            evidence.receives_dead_letters = true;
+        }
+    }
+
+    /// Marks, in memory, the dead-letter queues that were filled before evidence was recorded.
+    pub(super) fn find_dead_letter_queues(&mut self) {
+        let of_specs = self.queues.values().filter_map(|queue| match &queue.row.spec.at_limit {
+            AtLimit::MoveTo { queue, .. } => Some(&**queue),
+            _ => None,
+        });
+        let of_jobs = self.jobs.queues.values().filter_map(|row| row.settings.dead_letter.as_deref());
+        let queues: Vec<_> = of_specs.chain(of_jobs).filter_map(|name| self.queue_named(name)).collect();
+        let filled: Vec<_> =
+            queues.iter().filter(|own| own.counters.messages() > 0).map(|own| own.number()).collect();
+        filled.into_iter().for_each(|queue| self.cached_evidence(queue).receives_dead_letters = true);
     }
 
     /// Returns the total of acks of a queue or group.

@@ -57,6 +57,7 @@ impl Core {
         let sampled = sampled.filter(|queue| !self.jobs.is_job_queue(queue.number()));
         let totals = sampled.map(|queue| (queue.number(), self.throughput(queue)));
         self.jobs.statistics.opened_with = totals.collect();
+        self.find_dead_letter_queues();
     }
 
     /// Returns the totals of a queue or group. A group counts the messages sent to its topic.

@@ -36,7 +36,7 @@ pub(super) fn describe_loss(kind: &LossKind, is_plural: bool) -> (&'static str, 
 
 fn loss_note(loss: &Loss, noun: &str) -> String {
     let (_, fate) = describe_loss(&loss.kind, loss.count > 1);
-    let when = if loss.first_at == loss.last_at {
+    let when = if loss.first_at.as_millis() / 1_000 == loss.last_at.as_millis() / 1_000 {
         format!("at {}", at(loss.last_at))
     } else {
         format!("between {} and {}", at(loss.first_at), at(loss.last_at))
@@ -59,9 +59,17 @@ fn notes(health: &Health) -> Vec<String> {
     let noun = if health.jobs.is_some() { "job" } else { "message" };
     let counts = &health.view.counters;
     let role = (health.receives_dead_letters && counts.ready + counts.delayed > 0)
-        .then(|| "It is a dead-letter queue, so its messages may have failed elsewhere.".to_owned());
+        .then(|| format!("It is a dead-letter queue, so its {noun}s may have failed elsewhere."));
+    let copies = health
+        .jobs
+        .as_ref()
+        .and_then(|jobs| jobs.row.settings.dead_letter.as_ref())
+        .filter(|_| counts.dead > 0);
+    let copies = copies.map(|queue| {
+        format!("Failed jobs are also copied to queue {queue}; retrying both runs a job twice.")
+    });
     let losses = health.losses.iter().rev().map(|loss| loss_note(loss, noun));
-    role.into_iter().chain(losses).chain(health.last_failure.iter().map(failure_note)).collect()
+    role.into_iter().chain(copies).chain(losses).chain(health.last_failure.iter().map(failure_note)).collect()
 }
 
 /// Renders the response of `:why`.

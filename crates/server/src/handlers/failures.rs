@@ -10,7 +10,7 @@ use axum::response::Response;
 use millpond_api::Fault;
 use millpond_api::failures::{ERROR_ID_BYTES, EXAMINED_DEFAULT, EXAMINED_MAX, SELECTION};
 use millpond_core::command::{Browse, Cursor, WaiterId};
-use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Health, Resolution};
+use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Health, Resolution, Trail};
 use millpond_core::row::{DeliveryRow, DeliveryState};
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome};
@@ -49,20 +49,21 @@ impl<'a> Walk<'a> {
     }
 
     /// Examines up to `limit` more deliveries and returns the dead letters among them, or `None` at the end.
-    async fn next(&mut self, limit: usize) -> Result<Option<Vec<DeliveryRow>>, ApiError> {
+    async fn next(&mut self, limit: usize) -> Result<Option<Vec<(DeliveryRow, Trail)>>, ApiError> {
         let Some(&state) = self.states.last() else { return Ok(None) };
         let until = (state == DeliveryState::Dead).then(|| Timestamp::from_millis(self.end.as_millis() + 1));
         let (queue, after, waiter) = (self.path.queue()?, self.after, WaiterId(0));
         let browse = Browse { queue, state, after, from: None, until, limit, contents: false, waiter };
         let outcome = self.app.submit(&self.path.environment, Command::Browse(browse)).await?.outcome;
-        let Outcome::Browsed(mut page) = outcome else { return Err(unexpected(&outcome)) };
+        let Outcome::Browsed(page) = outcome else { return Err(unexpected(&outcome)) };
         self.after = page.next;
         if self.after.is_none() {
             self.states.pop();
         }
         self.examined += page.deliveries.len();
-        page.deliveries.retain(|row| row.dead_letter.as_ref().is_some_and(|dead| dead.at <= self.end));
-        Ok(Some(page.deliveries))
+        let trails = trails_of(self.app, &self.path.environment, page.deliveries.clone()).await?;
+        let all = page.deliveries.into_iter().zip(trails);
+        Ok(Some(all.filter(|(_, trail)| trail.failed_at.is_some_and(|at| at <= self.end)).collect()))
     }
 }
 
@@ -90,8 +91,7 @@ pub(crate) async fn list(
     while walk.examined < limit
         && let Some(rows) = walk.next(STEP_MESSAGES.min(limit - walk.examined)).await?
     {
-        let trails = trails_of(app, &path.environment, rows.clone()).await?;
-        rows.iter().zip(&trails).for_each(|(row, trail)| groups.add(row, trail));
+        rows.iter().for_each(|(row, trail)| groups.add(row, trail));
     }
     let counts = health.view.counters;
     let total = counts.dead + if health.receives_dead_letters { counts.ready + counts.delayed } else { 0 };
@@ -116,11 +116,10 @@ pub(crate) async fn resolve<const DELETE: bool>(
     let mut walk = Walk::new(app, path, &health, end.min(app.engine.now()));
     let resolution = if DELETE { Resolution::Delete } else { Resolution::Retry };
     let (mut selected, mut affected) = (0, 0);
-    while let Some(mut rows) = walk.next(STEP_MESSAGES).await? {
-        if let Some(wanted) = &wanted {
-            let mut trails = trails_of(app, &path.environment, rows.clone()).await?.into_iter();
-            rows.retain(|_| trails.next().is_some_and(|trail| error_id(&trail) == *wanted));
-        }
+    while let Some(failures) = walk.next(STEP_MESSAGES).await? {
+        let is_wanted = |trail: &Trail| wanted.as_ref().is_none_or(|id| error_id(trail) == *id);
+        let rows: Vec<_> =
+            failures.into_iter().filter_map(|(row, trail)| is_wanted(&trail).then_some(row)).collect();
         if rows.is_empty() {
             continue;
         }

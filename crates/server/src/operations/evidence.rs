@@ -116,7 +116,9 @@ fn of_groups() -> Vec<Operation> {
 fn overview() -> Operation {
     Operation::new(GET, Environment, "overview", "overview", Reads, handler!(overview::get))
         .named("queues", "overview.get", "List queues and groups, those that need attention first")
-        .description("Examines at most 50,000 queues and groups.")
+        .description(
+            "Examines at most 50,000 queues and groups, and fewer groups if they have many partitions.",
+        )
         .query("search", json!({ "type": "string" }), "Only names that contain this, in any case.")
         .query("kind", words(["group", "job_queue", "queue"]), "Only this kind.")
         .query("attention", boolean(), "Only those that need attention.")

@@ -66,6 +66,7 @@ impl Core {
         let Some(queue) = self.queues.get_mut(&number) else { return };
         let counters = &mut queue.counters;
         match tally {
+            Tally::DeadLetter => self.note_dead_letter_queue(number),
             Tally::Delivered => counters.total_delivered += 1,
             Tally::Expired(message) => {
                 counters.total_expired += 1;

@@ -1,13 +1,13 @@
 //! Locates messages, reads their trails, and retries or deletes dead letters of any kind of queue.
 
 use super::check::check_count;
-use super::transaction::{Halt, Step, Transaction};
+use super::transaction::{Halt, Job, Step, Transaction};
 use crate::apply::move_messages::is_dead_letter;
 use crate::change::RowKey;
 use crate::command::MessageRef;
 use crate::evidence::{EvidenceCommand, EvidenceOutcome, Resolution, Trail, Whereabouts};
 use crate::id::QueueNumber;
-use crate::job::{JobAction, JobState};
+use crate::job::{JobAction, JobState, Redriven};
 use crate::row::{DeliveryRow, DeliveryState, Role};
 use crate::stamp::Stamp;
 use crate::state::Core;
@@ -89,21 +89,38 @@ impl Core {
     }
 }
 
+impl Job {
+    /// Returns whether it waits in a dead-letter queue as the copy of a failed job.
+    fn is_waiting_dead_letter(&self) -> bool {
+        self.state().is_queued() && self.row.source.as_ref().is_some_and(|source| source.state.is_none())
+    }
+}
+
 impl Transaction<'_> {
     fn trail(&mut self, row: &DeliveryRow) -> Step<Trail> {
         let (attempts, job) = (self.history(row), self.job_of(row.clone()));
-        Ok(Trail { attempts: attempts?, job: job?.map(|job| job.row.id) })
+        let (attempts, job) = (attempts?, job?);
+        let failed_at = match &job {
+            Some(job) if job.is_waiting_dead_letter() => Some(row.sent_at),
+            Some(job) if job.state() != JobState::Failed => None,
+            _ => row.dead_letter.as_ref().filter(|_| is_dead_letter(row)).map(|dead| dead.at),
+        };
+        Ok(Trail { attempts, job: job.map(|job| job.row.id), failed_at })
     }
 
     fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {
         let Some(current) = self.delivery(row.sequence)?.filter(|current| current == row) else {
             return Ok(false);
         };
-        let Some(job) = self.job_of(current)?.filter(|job| job.state() == JobState::Failed) else {
-            return Ok(false);
-        };
-        let action = if resolution == Resolution::Delete { JobAction::Delete } else { JobAction::Retry };
-        match self.transition(&job, action, None) {
+        let has_failed = |job: &Job| job.state() == JobState::Failed || job.is_waiting_dead_letter();
+        let Some(job) = self.job_of(current)?.filter(has_failed) else { return Ok(false) };
+        if resolution == Resolution::Delete {
+            return self.transition(&job, JobAction::Delete, None);
+        }
+        if job.is_waiting_dead_letter() {
+            return Ok(matches!(self.redrive_job(&job, None)?, Some(Redriven::Moved(_))));
+        }
+        match self.transition(&job, JobAction::Retry, None) {
             // The queue's policy allows no second job with its key, and nothing was changed.
             Err(Halt::Rejected(_)) => Ok(false),
             other => other,

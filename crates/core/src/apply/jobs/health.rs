@@ -1,6 +1,5 @@
 //! Judges whether queues and groups need attention, and ranks them for an overview.
 
-use std::collections::BTreeSet;
 use std::ops::Bound::Included;
 
 use super::check::check_count;
@@ -12,13 +11,15 @@ use crate::evidence::{
 use crate::id::QueueNumber;
 use crate::job::{JobKey, JobValue};
 use crate::outcome::{Rejection, Why};
-use crate::row::CountersRow;
-use crate::spec::AtLimit;
+use crate::row::{CountersRow, Role};
 use crate::stamp::Stamp;
 use crate::state::{Core, QueueState};
 
 /// The most queues and groups that an overview examines.
 const EXAMINED_MAX: usize = 50_000;
+/// The most work that an overview spends on counting groups, each of which visits all its topic's partitions. It
+/// covers about 6,000 groups without partitions, or 160 with 500 each.
+const GROUPS_COST_MAX: usize = 420_000;
 /// The number of samples in a trend.
 const TREND_SAMPLES: usize = 30;
 /// The number of consecutive failures from which a queue is failing.
@@ -42,16 +43,21 @@ impl Core {
 
     /// Returns the matching queues and groups in the order of an overview, and the overview without its items.
     fn rank(&self, query: &OverviewQuery, stamp: &Stamp) -> (Vec<QueueNumber>, Overview) {
-        let (search, targets) = (query.search.to_ascii_lowercase(), self.dead_letter_queues());
-        let (mut overview, mut ranked, mut readers) = (Overview::default(), Vec::new(), self.readers());
-        for queue in readers.by_ref().take(EXAMINED_MAX) {
-            overview.examined += 1;
+        let (search, mut budget) = (query.search.to_ascii_lowercase(), GROUPS_COST_MAX);
+        let (mut overview, mut ranked) = (Overview::default(), Vec::new());
+        for queue in self.readers().take(EXAMINED_MAX) {
             let is_named = search.is_empty() || queue.row.name.to_ascii_lowercase().contains(&search);
-            if !is_named || query.kind.is_some_and(|kind| kind != self.kind_of(queue)) {
+            let matches = is_named && query.kind.is_none_or(|kind| kind == self.kind_of(queue));
+            let Some(left) = budget.checked_sub(if matches { self.cost_of_counting(queue) } else { 0 })
+            else {
+                break;
+            };
+            (budget, overview.examined) = (left, overview.examined + 1);
+            if !matches {
                 continue;
             }
             let (counters, totals) = (self.counters_of(queue), &mut overview.totals);
-            let urgent = self.attention(queue, &counters, targets.contains(&*queue.row.name), stamp).next();
+            let urgent = self.attention(queue, &counters, stamp).next();
             totals.queues += 1;
             totals.attention += u64::from(urgent.is_some());
             totals.ready += counters.ready;
@@ -64,8 +70,14 @@ impl Core {
             }
         }
         ranked.sort_by_key(|(rank, _)| *rank);
-        (overview.matched, overview.complete) = (ranked.len(), readers.next().is_none());
+        (overview.matched, overview.complete) =
+            (ranked.len(), self.readers().nth(overview.examined).is_none());
         (ranked.into_iter().map(|(_, queue)| queue).collect(), overview)
+    }
+
+    fn cost_of_counting(&self, queue: &QueueState) -> usize {
+        let Role::Group { topic } = queue.row.role else { return 0 };
+        self.queues.get(&topic).and_then(QueueState::log).map_or(0, |topic| self.cost_of_group(topic))
     }
 
     fn kind_of(&self, queue: &QueueState) -> OverviewKind {
@@ -76,31 +88,16 @@ impl Core {
         }
     }
 
-    /// Returns the names of the plain queues to which dead letters are moved.
-    fn dead_letter_queues(&self) -> BTreeSet<&str> {
-        let of_specs = self.readers().take(EXAMINED_MAX).filter_map(|queue| match &queue.row.spec.at_limit {
-            AtLimit::MoveTo { queue, .. } => Some(&**queue),
-            _ => None,
-        });
-        let of_triggers =
-            self.triggers.iter().filter_map(|trigger| trigger.spec.dead_letter_queue.as_deref());
-        let is_plain =
-            |name: &&str| self.names.get(*name).is_some_and(|queue| !self.jobs.is_job_queue(*queue));
-        of_specs.chain(of_triggers).filter(is_plain).collect()
-    }
-
     fn healths(&mut self, readers: &[QueueNumber], stamp: &Stamp) -> Step<Vec<Health>> {
         let rows = readers.iter().filter_map(|queue| self.jobs.queues.get(queue).cloned()).collect();
         let mut jobs = self.job_queue_views(rows, stamp)?.into_iter().peekable();
-        let targets = self.dead_letter_queues();
         let health = |number: &QueueNumber| {
             let (queue, view) = (self.queues.get(number)?, self.view_of(*number, stamp)?);
-            let receives_dead_letters = targets.contains(&*queue.row.name);
             let losses = self.evidence.get(number).into_iter().flat_map(|row| &row.losses);
             Some(Health {
                 jobs: jobs.next_if(|own| own.row.queue == *number),
-                attention: self.attention(queue, &view.counters, receives_dead_letters, stamp).collect(),
-                receives_dead_letters,
+                attention: self.attention(queue, &view.counters, stamp).collect(),
+                receives_dead_letters: self.receives_dead_letters(*number),
                 losses: losses
                     .filter(|loss| stamp.now.since(loss.last_at) < LOSS_REPORTED_FOR)
                     .cloned()
@@ -127,10 +124,10 @@ impl Core {
         &self,
         queue: &QueueState,
         counters: &CountersRow,
-        receives_dead_letters: bool,
         stamp: &Stamp,
     ) -> impl Iterator<Item = Attention> {
         let waiting = counters.ready + counters.delayed;
+        let receives_dead_letters = self.receives_dead_letters(queue.number());
         let is_stalled = match self.why(queue, counters, stamp) {
             // Busy workers do not poll, and a dead-letter queue needs no consumer.
             Why::NoConsumer { .. } => counters.leased == 0 && !receives_dead_letters,

@@ -1,6 +1,6 @@
 //! Copies a job that has ended to its dead-letter and `on_complete` queues, in the commit that ends it.
 
-use super::transaction::{Job, Step, Transaction};
+use super::transaction::{Job, Step, Tally, Transaction};
 use crate::job::{JobState, JobValue, Source};
 use crate::planted;
 
@@ -43,6 +43,7 @@ impl Transaction<'_> {
         }
         if state.is_none() {
             self.copy_history(job, &mut copy)?;
+            self.tally(queue.queue, Tally::DeadLetter);
         }
         if let Some(refusal) = self.admit(&copy, &payload)? {
             self.mark_refused(&mut copy, refusal);

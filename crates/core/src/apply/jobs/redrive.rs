@@ -19,27 +19,30 @@ impl Transaction<'_> {
             )
             .into());
         }
-        let results = self.each(&redrive.ids, |own, id| {
-            let Some(job) = own.load_id(queue, *id)?.filter(|job| job.state().is_queued()) else {
-                return Ok(None);
-            };
-            // Taking a job from behind a held FIFO key would let it overtake the holder.
-            if job.is_fifo()
-                && own.get_ref(&job.unique("holder"))?.is_some_and(|holder| holder != job.reference())
-            {
-                return Ok(None);
-            }
-            let destination =
-                redrive.destination.as_ref().or(job.row.source.as_ref().map(|source| &source.queue));
-            match destination.and_then(|name| own.core.job_queue(name).ok()) {
-                Some(destination) => own.redrive_one(&job, destination).map(Some),
-                None => Ok(Some(Redriven::Unroutable)),
-            }
+        let results = self.each(&redrive.ids, |own, id| match own.load_id(queue, *id)? {
+            Some(job) => own.redrive_job(&job, redrive.destination.as_deref()),
+            None => Ok(None),
         })?;
         if redrive.validate_only {
             self.writes = Writes { next_sequence: self.core.environment.next_sequence, ..Writes::default() };
         }
         Ok(JobOutcome::Redriven(results.into_iter().flatten().collect()))
+    }
+
+    /// Redrives a job, by default to its source. Returns `None` if it is not waiting, or must keep its place.
+    pub(super) fn redrive_job(&mut self, job: &Job, destination: Option<&str>) -> Step<Option<Redriven>> {
+        // Taking a job from behind a held FIFO key would let it overtake the holder.
+        if !job.state().is_queued()
+            || job.is_fifo()
+                && self.get_ref(&job.unique("holder"))?.is_some_and(|holder| holder != job.reference())
+        {
+            return Ok(None);
+        }
+        let destination = destination.or(job.row.source.as_ref().map(|source| &*source.queue));
+        match destination.and_then(|name| self.core.job_queue(name).ok()) {
+            Some(destination) => self.redrive_one(job, destination).map(Some),
+            None => Ok(Some(Redriven::Unroutable)),
+        }
     }
 
     fn redrive_one(&mut self, job: &Job, destination: &Arc<JobQueueRow>) -> Step<Redriven> {

@@ -88,6 +88,8 @@ pub(super) enum Payload {
 /// An event that a queue's totals count.
 #[derive(Debug)]
 pub(super) enum Tally {
+    /// A dead letter arrived.
+    DeadLetter,
     Delivered,
     Expired(MessageId),
     /// An attempt was unsuccessful.

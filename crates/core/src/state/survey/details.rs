@@ -169,7 +169,7 @@ impl Core {
     }
 
     /// Returns the cost of counting one of a topic's groups, if it has to read every bitmap.
-    fn cost_of_group(&self, topic: &Log) -> usize {
+    pub(crate) fn cost_of_group(&self, topic: &Log) -> usize {
         let partitions = topic.family.partitions.values().filter_map(|number| self.queues.get(number)?.log());
         READING_COST + partitions.chain([topic]).map(|log| LANE_COST + log.segment_count()).sum::<usize>()
     }

@@ -15,7 +15,7 @@ const GROUPS_MAX: usize = 100;
 /// The messages that a group lists, among others and alone.
 const LISTED: usize = 5;
 const LISTED_ALONE: usize = 100;
-/// Words after which a short number names the kind of error.
+/// The endings of words after which a short number names the kind of error.
 const CODE_WORDS: [&str; 6] = ["code", "errno", "error", "http", "signal", "status"];
 
 /// Replaces each word that contains a digit with `#`, unless it is a status code. A word includes `-`, `_`, `.` and
@@ -27,7 +27,8 @@ fn mask(summary: &str) -> String {
         let (gap, tail) = rest.split_at(start);
         let end = tail.find(|own: char| !own.is_alphanumeric() && !is_inner(own)).unwrap_or(tail.len());
         let word = tail[..end].trim_end_matches(is_inner);
-        let is_code = word.len() <= 5 && CODE_WORDS.iter().any(|known| previous.eq_ignore_ascii_case(known));
+        let is_code =
+            word.len() <= 5 && CODE_WORDS.iter().any(|known| previous.to_ascii_lowercase().ends_with(known));
         let varies = word.contains(|own: char| own.is_ascii_digit() || own == '@');
         masked.extend([gap, if varies && !is_code && previous != "trigger" { "#" } else { word }]);
         (rest, previous) = (&tail[word.len()..], word);
@@ -68,7 +69,7 @@ impl Groups {
     }
 
     pub(super) fn add(&mut self, row: &DeliveryRow, trail: &Trail) {
-        let (id, failed_at) = (error_id(trail), row.dead_letter.as_ref().map_or(row.due_at, |dead| dead.at));
+        let (id, failed_at) = (error_id(trail), trail.failed_at.unwrap_or(row.due_at));
         if self.only.as_ref().is_some_and(|only| *only != id) {
             return;
         }
@@ -114,6 +115,7 @@ mod tests {
             ("no mailbox for ada@example.com", "no mailbox for #"),
             ("HTTP 503 from trigger v2-mail: busy", "HTTP 503 from trigger v2-mail: busy"),
             ("exit code 2: error 123456", "exit code 2: error #"),
+            ("SMTPError: 451 4.7.1", "SMTPError: 451 #"),
             ("größe 7 €", "größe # €"),
         ] {
             assert_eq!(mask(summary), masked);

@@ -79,6 +79,42 @@ async fn failed_jobs_are_retried_unless_their_policy_forbids_it() {
 }
 
 #[tokio::test]
+async fn a_dead_letter_queue_lists_its_failures_after_its_source_is_deleted() {
+    let scene = Scene::new().await;
+    scene.queue("dead", json!({})).await;
+    scene.queue("q", json!({ "max_deliveries": 1, "dead_letter_queue": "dead" })).await;
+    scene.send(&["1"]).await;
+    scene.fail(Q, "no").await;
+    scene.delete(Q).await.ok();
+    assert_eq!(each(&scene.read("/v1/queues/dead/failures").await["groups"], "error"), json!(["no"]));
+    let retried = scene.post("/v1/queues/dead/failures:retry", json!({})).await.ok();
+    assert_eq!(retried, json!({ "affected_count": 0, "skipped_count": 1 }));
+}
+
+#[tokio::test]
+async fn the_copies_in_a_dead_letter_queue_of_jobs_are_failures() {
+    let scene = Scene::new().await;
+    scene.post("/v1/jobQueues?queue_id=dead", json!({})).await.ok();
+    scene.post("/v1/jobQueues?queue_id=j", json!({ "retry_limit": 0, "dead_letter": "dead" })).await.ok();
+    for queue in ["j", "dead"] {
+        scene.post(&format!("/v1/jobQueues/{queue}:send"), json!({ "jobs": [{}] })).await.ok();
+    }
+    scene.fail_job(json!("no")).await;
+    assert_eq!(
+        each(&scene.read("/v1/overview").await["items"], "attention"),
+        json!([["dead_letters"], ["dead_letters"]])
+    );
+    assert!(
+        scene.read("/v1/queues/j:why").await["sentence"].to_string().contains("also copied to queue dead")
+    );
+    assert_eq!(each(&scene.read("/v1/queues/dead/failures").await["groups"], "error"), json!(["no"]));
+    assert_eq!(scene.post("/v1/queues/dead/failures:retry", json!({})).await.ok()["affected_count"], 1);
+    for queue in ["j", "dead"] {
+        assert_eq!(scene.read(&format!("/v1/jobQueues/{queue}")).await["status"]["queued_count"], 1);
+    }
+}
+
+#[tokio::test]
 async fn a_malformed_selection_is_refused_by_name() {
     let scene = Scene::new().await;
     scene.queue("q", json!({})).await;

@@ -1,10 +1,13 @@
 //! `:why` of queues, groups and messages, and the overview.
 
+use millpond_core::Command;
+use millpond_core::command::{CreateQueue, Start};
+use millpond_core::spec::QueueSpec;
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 
 use super::{G, Q, Scene, each};
-use crate::harness::refused;
+use crate::harness::{HOME, refused};
 
 async fn reason(scene: &Scene, reader: &str, id: &str) -> (Value, String) {
     let why = scene.read(&format!("{reader}/messages/{id}:why")).await;
@@ -150,4 +153,26 @@ async fn the_overview_ranks_by_attention_and_filters() {
         assert_eq!(each(&scene.read(&format!("/v1/overview?{query}")).await["items"], "id"), ids, "{query}");
     }
     assert_eq!(scene.get("/v1/overview?kind=topic").await.json()["field"], "kind");
+}
+
+#[tokio::test]
+async fn the_overview_stops_counting_groups_with_many_partitions_and_says_so() {
+    let scene = Scene::new().await;
+    scene.topic(&[]).await;
+    let partitions = (0..350).map(|number| format!("topics/t/partitions/p{number}"));
+    let create = |name: String| {
+        let (name, start, spec, annotations) =
+            (name.into(), Start::Earliest, QueueSpec::topic(), "{}".into());
+        scene.engine.submit(
+            HOME,
+            Command::CreateQueue(CreateQueue { name, start, spec, annotations, validate_only: false }),
+        )
+    };
+    let groups = (0..350).map(|number| format!("topics/t/groups/g{number:03}"));
+    futures_util::future::try_join_all(partitions.chain(groups).map(create)).await.expect("they are created");
+
+    let all = scene.read("/v1/overview").await;
+    assert!(all["complete"] == false && (1..350).contains(&all["examined_count"].as_u64().expect("a count")));
+    let last = scene.read("/v1/overview?search=g349").await;
+    assert_eq!((&last["complete"], each(&last["items"], "id")), (&json!(true), json!(["g349"])));
 }
