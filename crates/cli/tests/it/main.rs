@@ -3,6 +3,7 @@
 mod access;
 mod alerts;
 mod apps;
+mod background;
 mod connecting;
 mod database;
 mod demo;

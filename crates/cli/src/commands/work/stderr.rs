@@ -3,6 +3,9 @@
 //! A background process can hold the pipe open forever, so nothing waits for the pipe to close.
 
 use std::io::Write as _;
+use std::os::fd::AsFd as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use millpond_client::{CancellationToken, ERROR_BYTES_MAX};
@@ -17,6 +20,8 @@ const BYTES_KEPT: usize = 4 << 10;
 const SUMMARY_CHARS_MAX: usize = 300;
 /// How long a stopped command's last output may wait for a stalled reader of the worker's stderr.
 const LAST_WRITE: Duration = Duration::from_secs(1);
+/// How often a `cat` that copies for a background process is checked for having exited.
+const REAP_EVERY: Duration = Duration::from_secs(1);
 /// The beginnings of lines that runtimes and build tools print after the actual error.
 const TRAILERS: [&str; 8] = [
     "note: ",
@@ -58,13 +63,45 @@ pub(crate) async fn supervise<Stop: Future<Output = &'static str>>(
         }
     };
     let (ended, ()) = tokio::join!(running, copying);
-    // Closing the pipe would kill a background process at its next write.
-    tokio::spawn(async move {
-        while let Some(chunk) = read(&mut pipe).await {
-            write(chunk).await;
-        }
-    });
+    release(pipe).await;
     (ended, tail)
+}
+
+/// Closes the pipe of a command that has exited, unless that would kill a background process at its next write.
+async fn release(mut pipe: ChildStderr) {
+    // The pipe is non-blocking, so this reports its end without waiting for it.
+    let mut byte = [0];
+    match rustix::io::read(&pipe, &mut byte) {
+        Ok(0) => return,
+        Ok(_) => drop(tokio::time::timeout(LAST_WRITE, write(byte.to_vec())).await),
+        Err(_) => {}
+    }
+    match spawn_cat(&pipe) {
+        // Waiting through tokio would hold a pidfd for each process.
+        Ok(mut cat) => tokio::spawn(async move {
+            while matches!(cat.try_wait(), Ok(None)) {
+                tokio::time::sleep(REAP_EVERY).await;
+            }
+        }),
+        Err(_) => tokio::spawn(async move {
+            while let Some(chunk) = read(&mut pipe).await {
+                write(chunk).await;
+            }
+        }),
+    };
+}
+
+/// Starts a `cat` that copies the pipe to the worker's stderr, and can outlive the worker.
+fn spawn_cat(pipe: &ChildStderr) -> std::io::Result<std::process::Child> {
+    let mut cat = Command::new("cat");
+    cat.stdin(pipe.as_fd().try_clone_to_owned()?).stdout(std::io::stderr()).stderr(Stdio::null());
+    cat.env_remove(crate::access_arguments::ADMIN_KEY).process_group(0);
+    // Both descriptors share the mode: `cat` needs a blocking pipe, and tokio a non-blocking one.
+    rustix::io::ioctl_fionbio(pipe, false)?;
+    cat.spawn().or_else(|error| {
+        rustix::io::ioctl_fionbio(pipe, true)?;
+        Err(error)
+    })
 }
 
 /// Copies the pipe until the command has exited, and then what it holds at that moment.
