@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use millpond_client::{Client, DeadLetterQuery};
 
 use super::reader::{Reader, ReaderArguments};
-use super::{Common, peek};
+use super::{Common, peek, why};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::tell;
 use crate::value;
@@ -80,6 +80,12 @@ impl List {
             tell("more dead letters exist; raise --max COUNT to list them");
         } else if messages.is_empty() && !self.common.format.json {
             tell_none(&client, &reader).await;
+            if client.diagnose(reader.source()).await.is_ok_and(|found| why::is_dead_letter_queue(&found)) {
+                let words = reader.words();
+                tell(&format!(
+                    "it is a dead-letter queue, where failures wait as ordinary messages: list them with `millpond peek {words}` or `millpond dead errors {words}`"
+                ));
+            }
         }
         Ok(Exit::Done)
     }

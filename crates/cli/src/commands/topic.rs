@@ -19,7 +19,7 @@ pub(crate) enum TopicCommand {
     Delete(Delete),
     /// List the topics of an environment, with their counts
     List(List),
-    /// Remove a topic's messages for all its groups
+    /// Remove a topic's messages for all its groups, with their pending retries and dead letters
     Purge(Purge),
     /// Show a topic's policies and counts
     Show(Show),
@@ -204,9 +204,11 @@ impl Purge {
         if !self.confirm.is_given() {
             let status = client.get_topic(&self.topic).await.map_err(failed)?.status;
             let held = count_of(status.ready_count + status.delayed_count, "message");
-            self.confirm
-                .ask(&what, &format!("Remove {held} from topic {}, for all its groups?", self.topic))
-                .await?;
+            let question = format!(
+                "Remove {held} from topic {}, with the pending retries and dead letters of all its groups?",
+                self.topic
+            );
+            self.confirm.ask(&what, &question).await?;
         }
         bulk::show_purged(client.purge_topic(&self.topic).await.map_err(failed)?, &self.common)
     }

@@ -7,8 +7,9 @@ mod app;
 use clap::Args;
 use clap::builder::Resettable;
 use millpond_client::app::AppQueue;
-use millpond_client::diagnosis::{AttemptOutcome, Diagnosis, LastFailure, Loss, MessageDiagnosis};
-use millpond_client::failures::FailureQuery;
+use millpond_client::diagnosis::{
+    AttemptOutcome, Diagnosis, LastFailure, Loss, MessageDiagnosis, MessageReason,
+};
 use millpond_client::inspect::MessageDetail;
 use millpond_client::{Client, DeadLetterQuery, Error, Why as Reason};
 use serde::Serialize;
@@ -98,6 +99,9 @@ impl Why {
     fn explain(&self, reader: &Reader, diagnosis: &Diagnosis, context: Context) -> Outcome {
         let Context { mut advice, pointers, app } = context;
         let Diagnosis { why, notes, losses, last_failure, .. } = diagnosis;
+        if why.reason == "no_consumer" && is_dead_letter_queue(diagnosis) {
+            advice = advice::on_dead_letter_queue(reader, &advice);
+        }
         let on_evidence = advice::on_evidence(reader, diagnosis);
         let is_superseded = matches!(why.reason.as_str(), "empty" | "delivering") && !on_evidence.is_empty();
         if is_superseded {
@@ -135,7 +139,10 @@ impl Why {
         };
         let found =
             found.map_err(|error| Failure::call(&format!("diagnose {id} in {}", reader.titled()), &error))?;
-        let advice = advice::on_message(reader, &found);
+        // The server refuses a replay while a dead-letter queue is set.
+        let can_replay =
+            found.reason == MessageReason::Dead && reader.dead_letter_queue(client).await.is_none();
+        let advice = advice::on_message(reader, &found, can_replay);
         self.common.format.show(&MessageAnswer { found: &found, advice: &advice }, || {
             let text = attempts::append(safe(&found.sentence), &found.attempts);
             if advice.is_empty() { text } else { format!("{text}\nwhat to do: {}", safe(&advice)) }
@@ -163,7 +170,7 @@ async fn job_context(client: &Client, reader: &Reader, why: &mut Reason) -> Resu
 /// a restricted key cannot supply.
 async fn message_context(client: &Client, reader: &Reader, diagnosis: &Diagnosis) -> Context {
     let reason = diagnosis.why.reason.as_str();
-    let mut context = Context { advice: advice::advice(reader, reason), ..Context::default() };
+    let mut context = Context { advice: advice::advice(reader, &diagnosis.why), ..Context::default() };
     if let Reader::Queue(queue) = reader {
         context.app = client.app().queue(queue).await.unwrap_or_default();
         context.pointers.extend(context.app.iter().flat_map(|declared| app::notes(queue, declared)));
@@ -180,10 +187,6 @@ async fn message_context(client: &Client, reader: &Reader, diagnosis: &Diagnosis
         0 => {}
         damaged if damaged == dead && reason == "all_dead" => context.advice = advice::on_damage(reader),
         _ => context.pointers.push(format!("some dead letters are damaged; {}", advice::on_damage(reader))),
-    }
-    if dead == 0 && reason == "no_consumer" && holds_moved_dead_letters(client, reader).await {
-        let words = reader.words();
-        context.pointers.push(format!("see why its messages failed with `millpond dead errors {words}`"));
     }
     if reason == "empty"
         && diagnosis.losses.iter().all(|loss| loss.queue.is_none())
@@ -208,10 +211,9 @@ async fn count_damaged(client: &Client, reader: &Reader) -> u64 {
     page.messages.iter().filter(is_damaged).count() as u64
 }
 
-async fn holds_moved_dead_letters(client: &Client, reader: &Reader) -> bool {
-    let mut query = FailureQuery::default();
-    query.limit = Some(1);
-    client.list_failures(reader.source(), &query).await.is_ok_and(|found| !found.groups.is_empty())
+/// Returns whether messages wait in a queue that has received dead letters. Only a note says so.
+pub(super) fn is_dead_letter_queue(diagnosis: &Diagnosis) -> bool {
+    diagnosis.notes.iter().any(|note| note.starts_with("It is a dead-letter queue"))
 }
 
 async fn paused_subscriptions(client: &Client, queue: &str) -> Option<Vec<String>> {

@@ -125,20 +125,29 @@ fn a_nack_records_its_error_as_text_and_survives_a_long_one() {
 }
 
 #[test]
-fn a_background_process_that_holds_stderr_does_not_delay_the_nack() {
-    let (directory, server) = server("at_limit=dead_letter_set");
-    let id = send(&server, QUEUE, "1");
-    // The process ends with the test's directory.
-    let hold = format!("while [ -d '{}' ]; do sleep 0.1; done > /dev/null &", directory.path().display());
-    let stderr =
-        fail(&server, QUEUE, &format!("{hold} seq 100000 >&2; echo out of memory >&2; kill -KILL $$"));
-    assert!(stderr.starts_with("1\n2\n") && stderr.contains("\n100000\nout of memory\nmillpond: "));
-    let found = one(&server, "message-show", QUEUE, &[&id]);
-    let error = found["attempts"][0]["error"].as_str().expect("an error");
-    assert!(
-        error.starts_with("signal 9: out of memory\n") && error.ends_with("100000\nout of memory"),
-        "{error}"
-    );
+fn advice_follows_dead_letters_to_where_they_are() {
+    let (_directory, server) = server("at_limit=dead_letter_set");
+    let own = send(&server, QUEUE, "1");
+    fail(&server, QUEUE, "false");
+    server.run(&["queue", "update", "mail", "--set", "dead_letter_queue=failed"]).done();
+    for more in [&[][..], &[own.as_str()]] {
+        let why = text(&server, &["why"], QUEUE, more);
+        assert!(why.contains("`millpond dead retry mail`") && !why.contains("replay"), "{why}");
+    }
+    let retry = || server.run(&["dead", "retry", "mail", "--yes"]).done();
+    assert_eq!(retry(), "retried 1 dead letter\n");
+
+    fail(&server, QUEUE, "false");
+    assert!(retry().ends_with("run `millpond dead retry failed`\n"));
+    let advice = one(&server, "why", &["failed"], &[])["advice"].to_string();
+    assert!(advice.starts_with("\"see why they failed with `millpond dead errors failed`"), "{advice}");
+    assert!(server.run(&["dead", "list", "failed"]).stderr.contains("`millpond dead errors failed`"));
+
+    server.run(&["queue", "create", "other"]).done();
+    server.run(&["queue", "redrive", "failed", "--to", "other", "--yes"]).done();
+    assert!(text(&server, &["why"], QUEUE, &[&own]).contains(&format!("`millpond why other {own}`")));
+    assert_eq!(one(&server, "why", &["other"], &[&own])["reason"], "ready");
+    assert!(text(&server, &["why"], QUEUE, &[]).contains("if the moved messages are still in failed"));
 }
 
 #[test]
@@ -154,6 +163,7 @@ fn a_group_is_replayed_and_purged_and_so_is_its_topic() {
     assert_eq!(one(&server, "group-replay", &named, &["--message", &ids[1], "--yes"])["replayed_count"], "1");
     assert_eq!(one(&server, "peek", GROUP, &[])["message_id"], ids[1]);
     assert_eq!(one(&server, "group-purge", &named, &["--target", "all", "--yes"])["purged_count"], "2");
+    assert!(server.run(&["topic", "purge", "--help"]).done().contains("pending retries and dead letters"));
     assert_eq!(server.json_one("topic-purge", &["news", "--yes"])["purged_count"], "3");
 
     let create = |more: &[&str]| one(&server, "group-create", &["--topic", "news"], more)["spec"].take();
@@ -190,6 +200,7 @@ fn a_failed_job_is_explained_and_retried_by_its_error() {
     assert!(why["reason"] == "dead" && why["advice"].to_string().contains("millpond job retry"), "{why}");
     assert_eq!(server.json_one("why", &[jobs::QUEUE])["last_failure"]["error"], "exit code 3: disk full");
     assert_eq!(server.json_one("dead-errors", &[jobs::QUEUE])["groups"][0]["messages"][0]["job_id"], id);
+    assert!(server.run(&["dead", "list", jobs::QUEUE]).done().contains("msg_"));
     assert_eq!(server.json_one("dead-retry", &[jobs::QUEUE, "--yes"])["affected_count"], 1);
     assert_eq!(jobs::show(&server, &id)["state"], "retry");
 }

@@ -112,10 +112,7 @@ fn dead_letters_are_listed_replayed_and_purged() {
         (3, "more dead letters exist; raise --max COUNT to list them\n")
     );
     let why = server.run(&["why", "mail"]).done();
-    assert!(
-        why.contains("`millpond dead list mail`") && why.contains("`millpond queue replay mail`"),
-        "{why}"
-    );
+    assert!(why.contains("`millpond dead list mail`") && why.contains("`millpond dead retry mail`"), "{why}");
 
     let one = server.json_one("queue-replay", &["mail", "--message", &ids[0], "--yes"]);
     assert_eq!(one["replayed_count"], "1");

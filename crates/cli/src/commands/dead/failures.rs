@@ -165,7 +165,12 @@ impl Change {
         if let (Some(id), 0, 0) = (&self.error, result.affected_count, result.skipped_count) {
             return Err(no_such_error(&what, id, &reader));
         }
-        let done = format!("{done} {}", count_of(result.affected_count, "dead letter"));
+        let mut done = format!("{done} {}", count_of(result.affected_count, "dead letter"));
+        if (result.affected_count, result.skipped_count) == (0, 0)
+            && let Some(id) = reader.dead_letter_queue(&client).await
+        {
+            done += &format!("; its failed messages move to the queue {id}: run `millpond dead {verb} {id}`");
+        }
         self.common.format.show(&result, || match result.skipped_count {
             0 => done,
             skipped => format!("{done}, skipped {skipped}; see `millpond dead errors {}`", reader.words()),

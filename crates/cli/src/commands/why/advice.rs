@@ -13,7 +13,7 @@ const FAILURE_RECORDS: &str = "workpool~failures";
 
 /// What is the matter and what to do, in one sentence.
 pub(crate) fn sentence(reader: &Reader, why: &Reason) -> String {
-    compose(&reader.called(), why, &advice(reader, &why.reason))
+    compose(&reader.called(), why, &advice(reader, why))
 }
 
 /// Like [`sentence`], for a job queue.
@@ -29,15 +29,15 @@ pub(super) fn compose(called: &str, why: &Reason, advice: &str) -> String {
 }
 
 /// What to do; empty for a reason that is newer than this program.
-pub(super) fn advice(reader: &Reader, reason: &str) -> String {
+pub(super) fn advice(reader: &Reader, why: &Reason) -> String {
     match reader {
-        Reader::Group { topic, .. } => advice_on_group(reader, topic, reason),
-        Reader::Queue(queue) => advice_on_queue(queue, reason),
+        Reader::Group { topic, .. } => advice_on_group(reader, topic, why),
+        Reader::Queue(queue) => advice_on_queue(queue, &why.reason),
     }
 }
 
-fn advice_on_group(reader: &Reader, topic: &str, reason: &str) -> String {
-    match reason {
+fn advice_on_group(reader: &Reader, topic: &str, why: &Reason) -> String {
+    match why.reason.as_str() {
         "all_dead" => on_dead_letters(reader),
         "all_delayed" => "wait: failed messages are retried automatically".to_owned(),
         "all_leased" => "wait for the workers".to_owned(),
@@ -50,14 +50,20 @@ fn advice_on_group(reader: &Reader, topic: &str, reason: &str) -> String {
         }
         "no_consumer" => format!("start a worker, such as `millpond work {} --exec CMD`", reader.words()),
         "no_deployment" => format!(
-            "redeploy, lease the messages with `millpond lease {} --partition ID`, or let them expire",
-            reader.words()
+            "redeploy, lease the messages with `millpond lease {} --partition {}` (unpartitioned ones without --partition), or let them expire",
+            reader.words(),
+            safe(deployment_in(&why.detail).unwrap_or("ID"))
         ),
         "paused" => format!("resume delivery with `{}`", reader.command("resume")),
         "target_down" => "start the target; pushes resume automatically".to_owned(),
         "trigger_starts" => "wait for the initial delay to pass".to_owned(),
         _ => String::new(),
     }
+}
+
+/// Returns the deployment that the detail of `no_deployment` names. The response has no field for it.
+fn deployment_in(detail: &str) -> Option<&str> {
+    Some(detail.split_once(" for deployment ")?.1.split_once(", ")?.0)
 }
 
 fn advice_on_queue(queue: &str, reason: &str) -> String {
@@ -121,9 +127,17 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
 }
 
 fn on_dead_letters(reader: &Reader) -> String {
-    let (words, replay) = (reader.words(), reader.command("replay"));
+    let words = reader.words();
     format!(
-        "inspect them with `millpond dead errors {words}` or `millpond dead list {words}`, fix the cause, then run `{replay}`"
+        "inspect them with `millpond dead errors {words}` or `millpond dead list {words}`, fix the cause, then run `millpond dead retry {words}`"
+    )
+}
+
+/// Returns the advice for a dead-letter queue that no worker polls. `otherwise` says how to start one.
+pub(super) fn on_dead_letter_queue(reader: &Reader, otherwise: &str) -> String {
+    let words = reader.words();
+    format!(
+        "see why they failed with `millpond dead errors {words}`, fix the cause, then return them with `millpond dead retry {words}`; to process them here instead, {otherwise}"
     )
 }
 
@@ -140,7 +154,7 @@ pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis) -> Vec<String>
     let is_empty = diagnosis.why.reason == "empty";
     let on_losses = diagnosis.losses.iter().filter_map(|loss| match (&loss.kind, &loss.queue) {
         (LossKind::Moved, Some(queue)) => Some(format!(
-            "see why the moved messages failed with `millpond dead errors {queue}`, then return them with `millpond dead retry {queue}`"
+            "if the moved messages are still in {queue}, see why they failed with `millpond dead errors {queue}`, then return them with `millpond dead retry {queue}`"
         )),
         (LossKind::Expired, _) => Some(
             "expired messages cannot be recovered: send them again, and add workers or raise the retention or TTL"
@@ -168,13 +182,18 @@ pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis) -> Vec<String>
 }
 
 /// Returns what to do about one message or job; empty if its explanation says it all.
-pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis) -> String {
+pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: bool) -> String {
     let words = reader.words();
     let id = found.job_id.as_ref().or(found.message_id.as_ref()).map_or("ID", String::as_str);
     match (&found.reason, found.job_id.is_some(), &found.queue) {
         (MessageReason::Ready, ..) => format!("if it is not delivered soon, run `millpond why {words}`"),
         (MessageReason::Dead, true, _) => {
             format!("fix the cause, then run `millpond job retry {words} {id}`")
+        }
+        (MessageReason::Dead, false, _) if !can_replay => {
+            format!(
+                "fix the cause, then retry it and the other dead letters with `millpond dead retry {words}`"
+            )
         }
         (MessageReason::Dead, false, _) => {
             format!("fix the cause, then run `{} --message {id}`", reader.command("replay"))
@@ -185,9 +204,7 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis) -> String {
         (MessageReason::Blocked, true, _) => {
             format!("see its key and parents with `millpond job show {words} {id}`")
         }
-        (MessageReason::Moved, _, Some(queue)) => format!(
-            "find it with `millpond dead errors {queue}`, fix the cause, then return it with `millpond dead retry {queue}`"
-        ),
+        (MessageReason::Moved, _, Some(queue)) => format!("follow it with `millpond why {queue} {id}`"),
         (MessageReason::Damaged, ..) => {
             "send it again, and look for more damage with `millpond check`".to_owned()
         }
@@ -209,6 +226,18 @@ mod tests {
         rows.filter_map(|line| line.split('`').nth(1)).collect()
     }
 
+    fn why(reason: &str, detail: &str) -> Reason {
+        Reason { reason: reason.to_owned(), detail: detail.to_owned(), since: None, until: None }
+    }
+
+    #[test]
+    fn advice_on_a_deployment_names_its_partition() {
+        let group = Reader::Group { topic: "t".to_owned(), group: "g".to_owned(), partition: None };
+        let detail = "1 message is ready for deployment dpl_1, which has no trigger for this group";
+        assert!(advice(&group, &why("no_deployment", detail)).contains("--partition dpl_1`"));
+        assert!(advice(&group, &why("no_deployment", "reworded")).contains("--partition ID`"));
+    }
+
     #[test]
     fn every_reason_that_is_documented_has_advice() {
         let group = Reader::Group { topic: "t".to_owned(), group: "g".to_owned(), partition: None };
@@ -216,11 +245,11 @@ mod tests {
         assert!(of_queues.len() >= 9, "{of_queues:?}");
         for reason in of_queues {
             assert!(!advice_on_queue("q", reason).is_empty(), "{reason}");
-            assert!(!advice(&group, reason).is_empty(), "{reason}");
+            assert!(!advice(&group, &why(reason, "")).is_empty(), "{reason}");
         }
         let of_groups = reasons(include_str!("../../../../../docs/reference/topics.md"));
         assert_eq!(of_groups, ["target_down", "trigger_starts", "no_deployment"]);
-        assert!(of_groups.iter().all(|reason| !advice(&group, reason).is_empty()));
+        assert!(of_groups.iter().all(|reason| !advice(&group, &why(reason, "")).is_empty()));
     }
 
     #[test]
@@ -246,7 +275,6 @@ mod tests {
 
     #[test]
     fn a_reason_that_is_not_known_is_told_in_the_servers_words() {
-        let why = Reason { reason: "new".to_owned(), detail: "told so".to_owned(), since: None, until: None };
-        assert_eq!(sentence(&Reader::Queue("q".to_owned()), &why), "q: told so");
+        assert_eq!(sentence(&Reader::Queue("q".to_owned()), &why("new", "told so")), "q: told so");
     }
 }
