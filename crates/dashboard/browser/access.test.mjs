@@ -98,3 +98,22 @@ test('pages have a strict policy, check the host and leave the API reachable', a
   const vercel = { method: 'POST', headers: { authorization: 'Bearer any', 'content-type': 'text/plain' }, body: 'a' }
   assert.equal((await fetch(`${keyless.url}/ui/api/v3/topic/orders`, vercel)).status, 201)
 })
+
+test('signing in explains an unusable key, and asks for an environment outside the default', async () => {
+  const post = { method: 'POST', headers: { origin: keyed.url }, redirect: 'manual' }
+  const signIn = key => fetch(`${keyed.url}/ui/sign-in`, { ...post, body: new URLSearchParams({ key }) })
+  assert.match(await (await signIn('clé')).text(), /This key is unknown/)
+  const refused = await signIn((await keyed.api('keys', { scopes: ['events:publish'] })).secret)
+  assert.deepEqual(refused.headers.getSetCookie(), [])
+  assert.match(await refused.text(), /This key lacks the scope events:read/)
+
+  await keyed.api('orgs/acme/projects/shop/envs?env_id=prod', {})
+  for (const parent of ['orgs/acme', 'orgs/acme/projects/shop']) {
+    const { secret } = await keyed.api('keys', { scopes: ['events:read'], parent })
+    const headers = { cookie: (await signIn(secret)).headers.get('set-cookie').split(';')[0] }
+    for (const [path, target] of [['/', '/ui/environments'], ['/?env=acme/shop/prod', '/?env=acme/shop/prod']]) {
+      const { status, url } = await fetch(keyed.url + path, { headers })
+      assert.deepEqual([status, url], [200, keyed.url + target])
+    }
+  }
+})

@@ -218,3 +218,55 @@ test('topics, groups, subscriptions and deployments are managed', async t => {
   await submit(page, 'More > Delete topic…')
   await shows(page, 'No topics yet')
 })
+
+/** Requests an action's form or performs it, without a browser. Returns the status and the page. */
+async function act(method, action, fields) {
+  const [url, values] = [`${server.url}/ui/actions/${action}`, new URLSearchParams(fields)]
+  const post = { method, headers: { origin: server.url }, body: values }
+  const response = await (method === 'GET' ? fetch(`${url}?${values}`) : fetch(url, post))
+  return `${response.status} ${await response.text()}`
+}
+
+test('an action refuses another kind of resource', async () => {
+  await api('topics?topic_id=kept', {})
+  for (const method of ['GET', 'POST']) {
+    for (const action of ['delete-group', 'delete-queue', 'purge']) {
+      assert.match(await act(method, action, { resource: 'topics/kept' }), /^400 .*expected a (group|queue)/s)
+    }
+  }
+  await api('topics/kept')
+})
+
+test('deleting what is in use needs force', async () => {
+  await api('queues?queue_id=used', {})
+  await api('queues?queue_id=user', { spec: { dead_letter_queue: 'used' } })
+  await api('topics?topic_id=used', {})
+  await api('subscriptions?subscription_id=user', { spec: { topic: 'used', queue: 'user' } })
+  for (const kind of ['queue', 'topic']) {
+    const resource = `${kind}s/used`
+    assert.match(await act('POST', `delete-${kind}`, { resource }), /^409 .*use force.*type="checkbox" name="force"/s)
+    assert.match(await act('POST', `delete-${kind}`, { resource, force: '1' }), /^200 .*Deleted the/s)
+  }
+})
+
+test('a redrive needs a destination except in a dead-letter queue', async () => {
+  await failingQueue(server, 'ordinary', ['a'])
+  assert.match(await act('GET', 'redrive', { resource: 'queues/ordinary' }), /^200 .* required>.*use Retry/s)
+  assert.match(await act('POST', 'redrive', { resource: 'queues/ordinary' }), /^400 .*destination is required/s)
+  await api('queues?queue_id=moved', {})
+  await failingQueue(server, 'source', ['a'], { dead_letter_queue: 'moved' })
+  assert.match(await act('POST', 'redrive', { resource: 'queues/moved' }), /Redrove 1 message\./)
+})
+
+test('the copy of a failed job is retried by a redrive', async () => {
+  await api('jobQueues?queue_id=copies', {})
+  await api('jobQueues?queue_id=copied', { retry_limit: 0, dead_letter: 'copies' })
+  await api('jobQueues/copied:send', { jobs: [{ data: {} }] })
+  const [{ id }] = (await api('jobQueues/copied:fetch', { wait: '20s' })).jobs
+  await api('jobQueues/copied:fail', { jobs: [{ id }] })
+  assert.match(await act('GET', 'retry-failures', { resource: 'queues/copied' }), /does not remove its copy/)
+  const [{ error_id, messages }] = (await api('queues/copies/failures')).groups
+  const page = await (await fetch(`${server.url}/ui/queues/copies/failures?error_id=${error_id}`)).text()
+  assert.deepEqual(page.match(/data-key="re\w+-job"/g), ['data-key="return-job"'])
+  assert.match(await act('POST', 'return-job', { queue: 'copies', id: messages[0].job_id }), /Returned 1 job\./)
+})

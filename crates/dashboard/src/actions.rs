@@ -5,6 +5,7 @@
 mod field;
 mod messages;
 mod resources;
+mod target;
 
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse, Redirect, Response};
@@ -16,17 +17,16 @@ use crate::error::{Error, Result};
 use crate::format::{counted, now};
 use crate::json::{count, items, text};
 use crate::render::page;
-use crate::resource::{Resource, id};
+use crate::resource::id;
 use crate::session::local;
 use crate::visit::{Parameters, Visit};
 use field::{Field, fill};
+use target::{count_failures, fit, resource_of};
 
 const WRITE: &[&str] = &["events:write"];
 /// The fields in which the API reports how many messages or jobs a request changed.
 const RESULT_COUNTS: [&str; 5] =
     ["affected_count", "deleted_count", "purged_count", "redriven_count", "replayed_count"];
-/// The most failures that a confirmation counts, which is the API's limit.
-const COUNTED_FAILURES_MAX: &str = "10000";
 
 #[derive(Serialize)]
 struct Action {
@@ -41,6 +41,11 @@ struct Action {
     request: &'static str,
     body: &'static str,
     fields: &'static [Field],
+    /// The [kinds](crate::resource::Resource::kind) that its `resource` field accepts.
+    kinds: &'static [&'static str],
+    /// Replaces it in a queue where no moved dead letters are waiting.
+    #[serde(skip)]
+    in_ordinary_queue: Option<&'static Action>,
     /// What the confirmation counts.
     #[serde(skip)]
     affects: Affects,
@@ -61,6 +66,8 @@ const ACTION: Action = Action {
     request: "",
     body: "{}",
     fields: &[],
+    kinds: &[],
+    in_ordinary_queue: None,
     affects: Affects::Uncounted,
     noun: "message",
     done: "",
@@ -70,7 +77,7 @@ const ACTION: Action = Action {
 enum Affects {
     Uncounted,
     One,
-    /// One of the [resource's counts](Resource::summary). `$name` selects it by a field.
+    /// One of the [resource's counts](crate::resource::Resource::summary). `$name` selects it by a field.
     Stored(&'static str),
     Failures,
     Triggers,
@@ -112,7 +119,9 @@ pub(crate) async fn ask(visit: &Visit, name: &str) -> Result<Response> {
             format!("this action needs a key with the scope {scope}"),
         ));
     }
-    form(visit, action, visit.query.clone(), None).await
+    let mut values = visit.query.clone();
+    let action = fit(visit, action, &mut values).await?;
+    form(visit, action, values, None).await
 }
 
 async fn form(
@@ -121,8 +130,6 @@ async fn form(
     mut values: Parameters,
     error: Option<&Error>,
 ) -> Result<Response> {
-    // Otherwise a link could make the page count one queue and act on another.
-    values.retain(|name| name == "back" || action.fields.iter().any(|field| field.name == name));
     let affected = match action.affects {
         Affects::Uncounted => Value::Null,
         Affects::One => json!({ "count": 1 }),
@@ -145,37 +152,13 @@ async fn form(
     page(Some(visit), "action", data)
 }
 
-fn resource_of(values: &Parameters) -> Result<Resource<'_>> {
-    match values.get("resource") {
-        "" => Ok(Resource::Queue(id("queue", values.get("queue"))?)),
-        path => Resource::parse(path),
-    }
-}
-
-/// Also sets `end_time`, so that the action spares whatever fails after the user has seen the count.
-async fn count_failures(visit: &Visit, values: &mut Parameters) -> Result<Value> {
-    let path = format!("{}/failures", resource_of(values)?.path());
-    let query = [("error_id", values.get("error_id")), ("limit", COUNTED_FAILURES_MAX)];
-    let failures = visit.api.get(&with_query(&path, &query)).await?;
-    values.set("end_time", text(&failures["time"]));
-    let (groups, is_complete) = (items(&failures["groups"]), failures["complete"] == true);
-    let listed: u64 = groups.iter().map(|group| count(&group["count"])).sum();
-    Ok(if !values.get("error_id").is_empty() {
-        let bound = (!is_complete).then_some("at least");
-        json!({ "count": listed, "bound": bound, "error": failures["groups"][0]["error"] })
-    } else if is_complete && count(&failures["group_count"]) == groups.len() as u64 {
-        json!({ "count": listed })
-    } else {
-        // In a dead-letter queue, this includes the messages that were sent to it directly.
-        json!({ "count": failures["dead_letter_count"], "bound": "up to" })
-    })
-}
-
 pub(crate) async fn perform(visit: &Visit, name: &str, mut values: Parameters) -> Result<Response> {
-    let action = find(name)?;
+    let action = fit(visit, find(name)?, &mut values).await?;
     let result = match call(visit, action, &mut values).await {
         Ok(result) => result,
-        Err(error) if action.fields.iter().any(Field::is_input) => {
+        Err(error)
+            if error.status() != StatusCode::FORBIDDEN && action.fields.iter().any(Field::is_input) =>
+        {
             return Ok((error.status(), form(visit, action, values, Some(&error)).await?).into_response());
         }
         Err(error) => return Err(error),
@@ -253,6 +236,7 @@ mod tests {
         for action in all() {
             let mut values = Parameters::default();
             let templates = [action.request, action.body].concat();
+            assert_eq!(templates.contains("$resource"), !action.kinds.is_empty(), "{}", action.name);
             for field in action.fields {
                 values.set(field.name, if field.name == "resource" { "queues/a" } else { "1" });
                 assert!(templates.contains(&format!("${}", field.name)), "{}: {}", action.name, field.name);

@@ -7,7 +7,7 @@ mod failures;
 mod message;
 mod messages;
 
-use axum::response::Response;
+use axum::response::{IntoResponse, Redirect, Response};
 use futures_util::future::try_join_all;
 use serde_json::{Value, json};
 
@@ -23,6 +23,9 @@ const PAGE_SIZE: usize = 50;
 const POOLS_PAGE_SIZE: usize = 20;
 
 pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> {
+    if visit.needs_environment() && !matches!(segments, ["environments" | "keys"]) {
+        return Ok(Redirect::to("/ui/environments").into_response());
+    }
     let api = &visit.api;
     let (template, data) = match *segments {
         [] => ("overview", overview(visit).await?),

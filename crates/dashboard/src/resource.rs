@@ -47,6 +47,15 @@ impl<'a> Resource<'a> {
         }
     }
 
+    /// A job queue is a `queue` here, because its path does not tell it apart.
+    pub(crate) fn kind(self) -> &'static str {
+        match self {
+            Self::Queue(_) => "queue",
+            Self::Topic(_) => "topic",
+            Self::Group(..) => "group",
+        }
+    }
+
     /// Returns the path below the environment, which is also that of its page.
     pub(crate) fn path(self) -> String {
         match self {
@@ -70,7 +79,7 @@ impl<'a> Resource<'a> {
         let (dead, completed) = (of("dead_letter_count"), of("finished_count"));
         let mut counts = json!({
             "ready": ready, "delayed": delayed, "leased": leased, "dead": dead, "completed": completed,
-            "waiting": ready + delayed, "dead_letters": dead, "total": ready + delayed + leased + dead + completed,
+            "waiting": ready + delayed, "total": ready + delayed + leased + dead + completed,
         });
         let jobs = self.job_queue(api, &summary["spec"]).await?;
         if let Some(jobs) = &jobs {
@@ -88,12 +97,11 @@ impl<'a> Resource<'a> {
                 counts[state] = jobs["status"][format!("{state}_count")].clone();
             }
         }
-        let (kind, topic, id) = match self {
-            Self::Queue(queue) => (if jobs.is_some() { "job_queue" } else { "queue" }, None, queue),
-            Self::Topic(topic) => ("topic", None, topic),
-            Self::Group(topic, group) => ("group", Some(topic), group),
+        let (topic, id) = match self {
+            Self::Queue(id) | Self::Topic(id) => (None, id),
+            Self::Group(topic, group) => (Some(topic), group),
         };
-        summary["kind"] = kind.into();
+        summary["kind"] = if jobs.is_some() { "job_queue" } else { self.kind() }.into();
         summary["id"] = id.into();
         summary["topic"] = topic.into();
         summary["path"] = self.path().into();

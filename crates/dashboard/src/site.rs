@@ -14,7 +14,7 @@ use tower::ServiceExt as _;
 use crate::api::{Api, with_query};
 use crate::error::{Error, Result};
 use crate::render::{self, page};
-use crate::visit::{Parameters, Visit};
+use crate::visit::{Parameters, Visit, grants};
 use crate::{actions, pages, session};
 
 const SIGN_IN_BYTES_MAX: usize = 32 << 10;
@@ -108,8 +108,8 @@ async fn signed_in(visit: &mut Visit, segments: &[&str], form: Option<Body>) -> 
 async fn sign_in(router: Router, parts: &Parts, body: Body) -> Result<Response> {
     let form = session::read_form(body, SIGN_IN_BYTES_MAX).await?;
     let (key, next) = (form.get("key").trim(), form.get("next"));
-    let checked = Api::new(router, &parts.headers, Some(key)).get("/v1/credential").await;
-    match checked.and_then(|_| session::cookie(&parts.headers, Some(key))) {
+    let checked = check_key(&Api::new(router, &parts.headers, Some(key)), key).await;
+    match checked.and_then(|()| session::cookie(&parts.headers, Some(key))) {
         Ok(cookie) => {
             Ok(([(SET_COOKIE, cookie)], Redirect::to(session::local(next).unwrap_or("/"))).into_response())
         }
@@ -118,4 +118,16 @@ async fn sign_in(router: Router, parts: &Parts, body: Body) -> Result<Response> 
             Ok((error.status(), form).into_response())
         }
     }
+}
+
+async fn check_key(api: &Api, key: &str) -> Result<()> {
+    // The API would answer that the `Authorization` header is missing.
+    if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return Err(Error::new(StatusCode::UNAUTHORIZED, "this key is unknown"));
+    }
+    if !grants(&api.get("/v1/credential").await?, "events:read") {
+        let detail = "this key lacks the scope events:read, which the dashboard needs";
+        return Err(Error::new(StatusCode::FORBIDDEN, detail));
+    }
+    Ok(())
 }

@@ -85,7 +85,14 @@ impl Visit {
     }
 
     pub(crate) fn has_scope(&self, scope: &str) -> bool {
-        items(&self.credential["scopes"]).iter().any(|own| own == scope || own == "admin")
+        grants(&self.credential, scope)
+    }
+
+    /// Whether the selected environment is the server's default, and lies outside the key's parent.
+    pub(crate) fn needs_environment(&self) -> bool {
+        let (parent, own) = (text(&self.credential["parent"]), text(&self.credential["environment"]));
+        let is_reachable = parent == "*" || format!("{own}/").starts_with(&format!("{parent}/"));
+        !is_reachable && self.api.base == format!("/v1/{own}")
     }
 
     /// Returns the URL of a page in the selected environment.
@@ -100,6 +107,7 @@ impl Visit {
         json!({
             "credential": self.credential,
             "env": self.environment,
+            "needs_environment": self.needs_environment(),
             "query": self.query,
             "here": with_query(&self.path, &kept),
             "is_admin": self.has_scope("admin"),
@@ -107,6 +115,10 @@ impl Visit {
             "notice": actions::notice(&self.query),
         })
     }
+}
+
+pub(crate) fn grants(credential: &Value, scope: &str) -> bool {
+    items(&credential["scopes"]).iter().any(|own| own == scope || own == "admin")
 }
 
 pub(crate) fn page_url(page: &str, environment: &str) -> String {

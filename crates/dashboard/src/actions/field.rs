@@ -22,6 +22,12 @@ pub(super) enum Kind {
     Select,
     /// Any of `options`.
     Checkboxes,
+    /// One checkbox.
+    Flag,
+    /// The ID of a new resource, in the query of the request that creates it.
+    Name,
+    /// A key's parent, in full or as `ORG[/PROJECT[/ENV]]`.
+    Parent,
     Resource,
     JobState,
 }
@@ -69,10 +75,22 @@ impl Field {
         self.is_input
     }
 
+    fn is_checked(&self, value: &str) -> Result<bool> {
+        match value {
+            "" | "1" => Ok(value == "1"),
+            _ => Err(Error::invalid(format!("{} is {value:?}, expected 1 or nothing", self.name))),
+        }
+    }
+
     /// Encodes a value for a path.
     pub(super) fn segment(&self, value: &str) -> Result<String> {
         match self.kind {
             Kind::Resource => Ok(Resource::parse(value)?.path()),
+            Kind::Flag => Ok(self.is_checked(value)?.to_string()),
+            // The API refuses it with the rule for its kind of ID.
+            Kind::Name if id(self.name, value).is_err() => {
+                Ok(form_urlencoded::byte_serialize(value.as_bytes()).collect())
+            }
             _ => Ok(id(self.name, value)?.to_owned()),
         }
     }
@@ -95,12 +113,26 @@ impl Field {
                 let invalid = |_| Error::invalid(format!("{name} is {value:?}, expected an integer"));
                 value.parse::<i64>().map_err(invalid)?.into()
             }
-            Kind::List | Kind::Checkboxes => value.split(',').map(str::trim).collect(),
+            Kind::List | Kind::Checkboxes => {
+                value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+            }
+            Kind::Flag => self.is_checked(value)?.into(),
+            Kind::Parent => full_parent(value).into(),
             Kind::JobState => job_states(value),
-            Kind::Text | Kind::Select | Kind::Resource => value.into(),
+            Kind::Text | Kind::Name | Kind::Select | Kind::Resource => value.into(),
         };
         Ok(encoded.to_string())
     }
+}
+
+/// Expands the short form that the dashboard shows. The API validates the result.
+fn full_parent(parent: &str) -> String {
+    let names: Vec<_> = parent.split('/').map(str::trim).collect();
+    if matches!(names[..], ["*"] | ["orgs", _] | [_, _, _, _, ..]) {
+        return parent.to_owned();
+    }
+    let pairs = ["orgs", "projects", "envs"].into_iter().zip(names);
+    pairs.flat_map(<[&str; 2]>::from).collect::<Vec<_>>().join("/")
 }
 
 /// Replaces each `$name` in `template` with the encoded value of that field.
@@ -132,6 +164,18 @@ mod tests {
     fn body(form: &str) -> Result<String> {
         let fields = [PAYLOAD, Field::input("key", "", ""), Field::input("limit", "", "").of(Kind::Number)];
         fill("[$data,$key,$limit]", &fields, &Parameters::parse(form.as_bytes()), Field::json)
+    }
+
+    #[test]
+    fn typed_values_are_normalized() {
+        let field = |kind| Field::input("a", "", "").of(kind);
+        assert_eq!(field(Kind::List).json(",a, ,b,").expect("a list"), r#"["a","b"]"#);
+        assert_eq!(field(Kind::Name).segment("a&b/c").expect("a name"), "a%26b%2Fc");
+        assert_eq!(full_parent("acme / shop / prod"), "orgs/acme/projects/shop/envs/prod");
+        assert_eq!(full_parent("acme"), "orgs/acme");
+        for full in ["*", "orgs/acme", "orgs/acme/projects/shop"] {
+            assert_eq!(full_parent(full), full);
+        }
     }
 
     #[test]

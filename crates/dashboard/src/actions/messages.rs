@@ -10,12 +10,19 @@ const END_TIME: Field = Field::given("end_time", "");
 const DESTINATION: Field = Field::input(
     "destination",
     "Destination queue",
-    "In a dead-letter queue, leave it empty to return each to its source.",
+    "Leave it empty to return each to its source. Any that did not come from elsewhere are then skipped.",
 );
+const REQUIRED_DESTINATION: Field = Field::input(
+    "destination",
+    "Destination queue",
+    "Another queue. To keep failures in this queue, use Retry on its Failures tab.",
+)
+.required();
 
 const ON_FAILURES: Action = Action {
     body: r#"{"error_id":$error_id,"end_time":$end_time}"#,
     fields: &[RESOURCE, Field::given("error_id", ""), END_TIME],
+    kinds: &["queue", "group"],
     affects: Affects::Failures,
     noun: "failure",
     ..ACTION
@@ -23,6 +30,7 @@ const ON_FAILURES: Action = Action {
 const ON_MESSAGE: Action = Action {
     body: r#"{"message_ids":[$id]}"#,
     fields: &[RESOURCE, MESSAGE],
+    kinds: &["queue", "group"],
     affects: Affects::One,
     ..ACTION
 };
@@ -31,6 +39,30 @@ const ON_JOB: Action = Action {
     fields: &[QUEUE, Field::given("id", "Job")],
     affects: Affects::One,
     noun: "job",
+    ..ACTION
+};
+const REDRIVE: Action = Action {
+    name: "redrive",
+    title: "Redrive dead letters",
+    explanation: "They move to another queue with their IDs, and get a full set of attempts.",
+    request: "POST $resource:redrive",
+    body: r#"{"destination":$destination,"end_time":$end_time}"#,
+    fields: &[RESOURCE, END_TIME, REQUIRED_DESTINATION],
+    kinds: &["queue"],
+    affects: Affects::Failures,
+    done: "Redrove",
+    ..ACTION
+};
+const REDRIVE_JOBS: Action = Action {
+    name: "redrive-jobs",
+    title: "Redrive queued jobs",
+    explanation: "Each queued job is replaced by a new one in another queue, up to 100,000 at a time.",
+    request: "POST jobQueues/$queue:redrive",
+    body: r#"{"destination":$destination,"limit":100000}"#,
+    fields: &[QUEUE, REQUIRED_DESTINATION],
+    affects: Affects::Stored("queued"),
+    noun: "job",
+    done: "Redrove",
     ..ACTION
 };
 
@@ -48,6 +80,7 @@ pub(super) const ACTIONS: &[Action] = &[
             Field::input("type", "Event type", "Subscriptions route by it.").required(),
             DELAY,
         ],
+        kinds: &["queue", "topic"],
         done: "Sent the message",
         ..ACTION
     },
@@ -95,6 +128,7 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "return-message",
         title: "Return message to its source",
         request: "POST $resource:redrive",
+        kinds: &["queue"],
         done: "Returned",
         ..ON_MESSAGE
     },
@@ -151,48 +185,31 @@ pub(super) const ACTIONS: &[Action] = &[
         done: "Deleted",
         ..ON_JOB
     },
-    Action {
-        name: "redrive",
-        title: "Redrive dead letters",
-        explanation: "They move to another queue with their IDs, and get a full set of attempts.",
-        request: "POST $resource:redrive",
-        body: r#"{"destination":$destination,"end_time":$end_time}"#,
-        fields: &[RESOURCE, END_TIME, DESTINATION],
-        affects: Affects::Failures,
-        done: "Redrove",
-        ..ACTION
-    },
-    Action {
-        name: "redrive-jobs",
-        title: "Redrive queued jobs",
-        explanation: "Each queued job is replaced by a new one in another queue, up to 100,000 at a time.",
-        request: "POST jobQueues/$queue:redrive",
-        body: r#"{"destination":$destination,"limit":100000}"#,
-        fields: &[QUEUE, DESTINATION],
-        affects: Affects::Stored("queued"),
-        noun: "job",
-        done: "Redrove",
-        ..ACTION
-    },
+    Action { fields: &[RESOURCE, END_TIME, DESTINATION], in_ordinary_queue: Some(&REDRIVE), ..REDRIVE },
+    Action { fields: &[QUEUE, DESTINATION], in_ordinary_queue: Some(&REDRIVE_JOBS), ..REDRIVE_JOBS },
     Action {
         name: "purge",
         title: "Purge messages",
-        explanation: "Waiting messages are those that are ready or delayed. Messages in flight are kept.",
+        explanation: "This deletes the ready and delayed messages, including dead letters that were moved here. \
+                      Messages in flight are kept.",
         is_destructive: true,
         request: "POST $resource:purge",
-        body: r#"{"target":$target}"#,
-        fields: &[RESOURCE, Field::given("target", "Messages").required()],
-        affects: Affects::Stored("$target"),
+        body: r#"{"target":"waiting"}"#,
+        fields: &[RESOURCE],
+        kinds: &["queue", "group"],
+        affects: Affects::Stored("waiting"),
         done: "Purged",
         ..ACTION
     },
     Action {
         name: "purge-topic",
         title: "Purge topic",
-        explanation: "Groups that have not received these messages never will.",
+        explanation: "Groups that have not received these messages never will. Every group's pending retries and \
+                      dead letters are deleted too.",
         is_destructive: true,
         request: "POST $resource:purge",
         fields: &[RESOURCE],
+        kinds: &["topic"],
         affects: Affects::Stored("waiting"),
         done: "Purged",
         ..ACTION

@@ -4,21 +4,23 @@ use super::field::{Field, Kind, PAYLOAD, QUEUE, RESOURCE};
 use super::{ACTION, Action, Affects};
 
 const ADMIN: &[&str] = &["admin"];
-const NAME: Field = Field::input("id", "Name", "Letters, digits, _ and -.").required();
+const NAME: Field = Field::input("id", "Name", "Letters, digits, _ and -.").of(Kind::Name).required();
 const SCHEDULE_KEY: Field = Field::given("key", "Key");
 const SUBSCRIPTION: Field = Field::given("id", "Subscription");
 const DEAD_LETTER_QUEUE: Field = Field::input(
     "dead_letter_queue",
     "Dead-letter queue",
-    "An existing queue. By default, dead letters stay here.",
+    "An existing plain queue. By default, dead letters stay here.",
 );
+const FORCE_QUEUE: Field =
+    Field::input("force", "Force", "Delete it even if it is in use, for example as a dead-letter queue.")
+        .of(Kind::Flag);
 const POLICIES: &[&str] = &["standard", "short", "singleton", "stately", "exclusive", "key_strict_fifo"];
 const SCOPES: &[&str] = &["events:read", "events:publish", "events:write", "admin"];
 
 const DELETE: Action = Action { is_destructive: true, affects: Affects::One, ..ACTION };
 const DELETE_WITH_CONTENTS: Action = Action {
-    request: "DELETE $resource",
-    fields: &[RESOURCE],
+    request: "DELETE $resource?force=$force",
     affects: Affects::Stored("total"),
     next: Some(""),
     ..DELETE
@@ -30,6 +32,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Pause",
         request: "POST $resource:pause",
         fields: &[RESOURCE],
+        kinds: &["queue", "group"],
         done: "Paused",
         ..ACTION
     },
@@ -38,6 +41,7 @@ pub(super) const ACTIONS: &[Action] = &[
         title: "Resume",
         request: "POST $resource:resume",
         fields: &[RESOURCE],
+        kinds: &["queue", "group"],
         done: "Resumed",
         ..ACTION
     },
@@ -49,7 +53,9 @@ pub(super) const ACTIONS: &[Action] = &[
         body: r#"{"spec":{"max_deliveries":$max_deliveries,"visibility_timeout":$visibility_timeout,
             "retention":$retention,"concurrency_max":$concurrency_max,"dead_letter_queue":$dead_letter_queue}}"#,
         fields: &[
-            Field::input("id", "Name", "Lower-case letters, digits and inner hyphens.").required(),
+            Field::input("id", "Name", "1 to 63 of a-z, 0-9 and -, with no - at either end.")
+                .of(Kind::Name)
+                .required(),
             Field::input("max_deliveries", "Attempt limit", "1 to 100. Default: 5.").of(Kind::Number),
             Field::input("visibility_timeout", "Lease duration", "1s to 12h. Default: 30s."),
             Field::input("retention", "Retention", "60s to 14d. Default: 4d."),
@@ -69,7 +75,7 @@ pub(super) const ACTIONS: &[Action] = &[
         body: r#"{"policy":$policy,"retry_limit":$retry_limit,"retry_delay":$retry_delay,
             "expire_in":$expire_in,"dead_letter":$dead_letter_queue}"#,
         fields: &[
-            NAME,
+            Field::input("id", "Name", "1 to 255 letters, digits, _, ., ~ and -.").of(Kind::Name).required(),
             Field::input("policy", "Policy", "Limits the jobs that share a singleton key.")
                 .among(Kind::Select, POLICIES)
                 .required(),
@@ -77,7 +83,11 @@ pub(super) const ACTIONS: &[Action] = &[
                 .of(Kind::Number),
             Field::input("retry_delay", "Retry delay", "Default: 0s."),
             Field::input("expire_in", "Attempt timeout", "1s to 14d. Default: 15m."),
-            DEAD_LETTER_QUEUE,
+            Field::input(
+                "dead_letter_queue",
+                "Dead-letter queue",
+                "An existing job queue. It gets a copy of each job that fails for good.",
+            ),
         ],
         done: "Created the job queue",
         next: Some("queues/$id"),
@@ -113,17 +123,25 @@ pub(super) const ACTIONS: &[Action] = &[
             .of(Kind::Number),
             DEAD_LETTER_QUEUE,
         ],
+        kinds: &["topic"],
         done: "Created the group",
         next: Some("$resource/groups/$id"),
         ..ACTION
     },
-    Action { name: "delete-queue", title: "Delete queue", done: "Deleted the queue", ..DELETE_WITH_CONTENTS },
+    Action {
+        name: "delete-queue",
+        title: "Delete queue",
+        fields: &[RESOURCE, FORCE_QUEUE],
+        kinds: &["queue"],
+        done: "Deleted the queue",
+        ..DELETE_WITH_CONTENTS
+    },
     Action {
         name: "delete-job-queue",
         title: "Delete job queue",
         explanation: "Its schedules are deleted too.",
-        request: "DELETE jobQueues/$queue",
-        fields: &[QUEUE],
+        request: "DELETE jobQueues/$queue?force=$force",
+        fields: &[QUEUE, FORCE_QUEUE],
         noun: "job",
         done: "Deleted the job queue",
         ..DELETE_WITH_CONTENTS
@@ -132,6 +150,12 @@ pub(super) const ACTIONS: &[Action] = &[
         name: "delete-topic",
         title: "Delete topic",
         explanation: "Its groups and partitions are deleted too.",
+        fields: &[
+            RESOURCE,
+            Field::input("force", "Force", "Delete it even if it has subscriptions, and delete those too.")
+                .of(Kind::Flag),
+        ],
+        kinds: &["topic"],
         done: "Deleted the topic",
         next: Some("topics"),
         ..DELETE_WITH_CONTENTS
@@ -139,7 +163,11 @@ pub(super) const ACTIONS: &[Action] = &[
     Action {
         name: "delete-group",
         title: "Delete group",
-        explanation: "Its progress and dead letters are discarded. The topic keeps its messages.",
+        explanation: "Its progress and dead letters are discarded. The topic keeps its messages. If the group \
+                      has a trigger, it is created again and the retained messages are pushed again.",
+        request: "DELETE $resource",
+        fields: &[RESOURCE],
+        kinds: &["group"],
         done: "Deleted the group",
         ..DELETE_WITH_CONTENTS
     },
@@ -239,8 +267,9 @@ pub(super) const ACTIONS: &[Action] = &[
             Field::input(
                 "parent",
                 "Parent",
-                "An environment, a project, an organization, or * for the whole server.",
+                "ORG/PROJECT/ENV, ORG/PROJECT, ORG, their full names, or * for the whole server.",
             )
+            .of(Kind::Parent)
             .required(),
             Field::input("ttl", "Lifetime", "Such as 90d. By default, it never expires."),
             Field::input("rate_limit", "Rate limit", "Requests per second.").of(Kind::Number),

@@ -1,0 +1,70 @@
+//! Checks what an action is aimed at, and counts the failures there.
+
+use serde_json::{Value, json};
+
+use super::Action;
+use crate::api::with_query;
+use crate::error::{Error, Result};
+use crate::json::{count, items, text};
+use crate::resource::{Resource, id};
+use crate::visit::{Parameters, Visit};
+
+/// The most failures that a confirmation counts, which is the API's limit.
+const COUNTED_FAILURES_MAX: &str = "10000";
+
+/// Returns the variant of `action` for its target. It precedes both the form and the call, so that a link cannot
+/// make the page describe one thing and do another.
+pub(super) async fn fit(
+    visit: &Visit,
+    action: &'static Action,
+    values: &mut Parameters,
+) -> Result<&'static Action> {
+    values.retain(|name| name == "back" || action.fields.iter().any(|field| field.name == name));
+    if !action.kinds.is_empty() {
+        let path = values.get("resource");
+        if !action.kinds.contains(&Resource::parse(path)?.kind()) {
+            let expected = action.kinds.join(" or ");
+            return Err(Error::invalid(format!("resource is {path:?}, expected a {expected}")));
+        }
+    }
+    match action.in_ordinary_queue {
+        Some(ordinary) if !holds_moved_dead_letters(visit, resource_of(values)?).await? => Ok(ordinary),
+        _ => Ok(action),
+    }
+}
+
+pub(super) fn resource_of(values: &Parameters) -> Result<Resource<'_>> {
+    match values.get("resource") {
+        "" => Ok(Resource::Queue(id("queue", values.get("queue"))?)),
+        path => Resource::parse(path),
+    }
+}
+
+/// The failures of a dead-letter queue include its waiting messages, whereas its status does not.
+async fn holds_moved_dead_letters(visit: &Visit, resource: Resource<'_>) -> Result<bool> {
+    let failures = visit.api.get(&format!("{}/failures?limit=1", resource.path())).await?;
+    let own = &visit.api.get(&resource.path()).await?["status"];
+    Ok(count(&failures["dead_letter_count"]) > count(&own["dead_letter_count"]))
+}
+
+/// Also sets `end_time`, so that the action spares whatever fails after the user has seen the count.
+pub(super) async fn count_failures(visit: &Visit, values: &mut Parameters) -> Result<Value> {
+    let resource = resource_of(values)?;
+    let summary = resource.summary(&visit.api).await?;
+    let query = [("error_id", values.get("error_id")), ("limit", COUNTED_FAILURES_MAX)];
+    let failures = visit.api.get(&with_query(&format!("{}/failures", resource.path()), &query)).await?;
+    values.set("end_time", text(&failures["time"]));
+    let (groups, is_complete) = (items(&failures["groups"]), failures["complete"] == true);
+    let listed: u64 = groups.iter().map(|group| count(&group["count"])).sum();
+    let mut affected = if !values.get("error_id").is_empty() {
+        let bound = (!is_complete).then_some("at least");
+        json!({ "count": listed, "bound": bound, "error": failures["groups"][0]["error"] })
+    } else if is_complete && count(&failures["group_count"]) == groups.len() as u64 {
+        json!({ "count": listed })
+    } else {
+        // In a dead-letter queue, this includes the messages that were sent to it directly.
+        json!({ "count": failures["dead_letter_count"], "bound": "up to" })
+    };
+    affected["resource"] = summary;
+    Ok(affected)
+}
