@@ -14,12 +14,10 @@ use millpond_core::spec::{AtLimit, QueueSpec};
 use millpond_core::{Command, Outcome};
 use millpond_engine::environment::{Action, Ticket};
 use millpond_store::checksum::{damaged_content, is_damaged};
-use millpond_store::{MemoryDisk, MemoryDump};
 
 use crate::auditor::{Token, Verdict, demand, token_of};
 use crate::driver::{Driver, Request, Simulation};
 use crate::invariants;
-use crate::opening::ENVIRONMENT;
 use crate::redrive::{content_of, lease};
 
 const QUEUE: &str = "q";
@@ -32,7 +30,6 @@ const STEPS: u64 = 300;
 
 pub(crate) struct World {
     driver: Driver,
-    backup: Option<MemoryDisk>,
     calls: BTreeMap<Ticket, Command>,
     /// The number of stored messages. Nothing is acked, so it never falls.
     stored: usize,
@@ -41,7 +38,7 @@ pub(crate) struct World {
 
 impl Simulation for World {
     fn new(driver: Driver) -> Self {
-        Self { driver, backup: None, calls: BTreeMap::new(), stored: 0, delivered: BTreeSet::new() }
+        Self { driver, calls: BTreeMap::new(), stored: 0, delivered: BTreeSet::new() }
     }
 
     fn driver(&mut self) -> &mut Driver {
@@ -60,7 +57,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        let stored = self.dump().messages.len();
+        let stored = self.driver.dump().messages.len();
         demand!(stored >= self.stored, "only {stored} of {} messages are left", self.stored);
         self.stored = stored;
         Ok(())
@@ -86,29 +83,14 @@ impl Simulation for World {
         self.calls.retain(|ticket, _| !is_lost(*ticket));
         Ok(())
     }
-
-    fn back_up(&mut self) {
-        self.backup = Some(self.driver.disk.copy());
-    }
-
-    fn restore(&mut self) -> Verdict {
-        self.backup.take().map_or(Ok(()), |copy| self.restore_from(&copy))
-    }
-
-    /// No request here is a long poll.
-    fn abandon(&mut self, _: usize) {}
 }
 
 impl World {
-    fn dump(&self) -> MemoryDump {
-        self.driver.disk.dump(ENVIRONMENT)
-    }
-
     /// Submits a command, and runs the server with the clock stopped until it is idle.
     fn call(&mut self, command: Command) -> Verdict {
         self.calls.insert(self.driver.submit(Request::Queue(command.clone())), command);
         self.run_until_idle()?;
-        invariants::check(&self.driver.open.environment, &self.dump(), &self.driver.settings)
+        invariants::check(&self.driver.open.environment, &self.driver.dump(), &self.driver.settings)
     }
 
     fn set_up(&mut self) -> Verdict {
@@ -138,7 +120,7 @@ impl World {
             0 => lease(QUEUE),
             1 => lease(GROUP),
             _ => {
-                let messages = self.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
+                let messages = self.driver.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
                 Command::Revive(Revive { queue: QUEUE.into(), messages, before: Tally::default() })
             }
         };
@@ -158,7 +140,8 @@ impl World {
             self.call(lease(GROUP))?;
         }
         demand!(self.delivered.len() as Token == 2 * MESSAGES, "only {:?} were delivered", self.delivered);
-        let dead = self.dump().deliveries.iter().filter(|row| row.state == DeliveryState::Dead).count();
+        let dead =
+            self.driver.dump().deliveries.iter().filter(|row| row.state == DeliveryState::Dead).count();
         demand!(dead as Token == MESSAGES, "{dead} messages are quarantined");
         Ok(())
     }

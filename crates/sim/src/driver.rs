@@ -11,7 +11,7 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, JobCommand, Stamp};
 use millpond_engine::CommitFailure;
 use millpond_engine::environment::{Action, Doubt, EnvironmentSettings, Leftovers, Ticket};
-use millpond_store::{MemoryDisk, StoreErrorKind, StoreFactory};
+use millpond_store::{MemoryDisk, MemoryDump, StoreErrorKind, StoreFactory};
 
 use crate::auditor::{Breach, Verdict, demand};
 use crate::clock::SimClock;
@@ -45,6 +45,7 @@ pub(crate) struct Driver {
     pub(crate) open: Opening,
     pub(crate) coverage: EventCounts,
     pub(crate) trace: Trace,
+    backup: Option<MemoryDisk>,
     openings: u64,
     /// The last commit that the simulation has checked.
     checked: CommitSequence,
@@ -84,6 +85,7 @@ impl Driver {
             open,
             coverage: EventCounts::new(),
             trace,
+            backup: None,
             openings: 1,
             checked: CommitSequence::default(),
             wake,
@@ -93,6 +95,10 @@ impl Driver {
 
     pub(crate) fn now(&mut self) -> Timestamp {
         self.open.stamps.advance(self.clock.read())
+    }
+
+    pub(crate) fn dump(&self) -> MemoryDump {
+        self.disk.dump(ENVIRONMENT)
     }
 
     pub(crate) fn note(&mut self, event: &'static str) {
@@ -190,13 +196,19 @@ pub(crate) trait Simulation: Sized {
     /// Reloads the stored state after a restart, and forgets the calls that will get no response.
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict;
 
-    fn back_up(&mut self);
+    /// Copies the store. A simulation whose model depends on the history copies that too.
+    fn back_up(&mut self) {
+        let driver = self.driver();
+        driver.backup = Some(driver.disk.copy());
+    }
 
     /// Restores the backup with [`Self::restore_from`], if there is one.
-    fn restore(&mut self) -> Verdict;
+    fn restore(&mut self) -> Verdict {
+        self.driver().backup.take().map_or(Ok(()), |copy| self.restore_from(&copy))
+    }
 
     /// Disconnects the client of the Nth long poll, if there is one.
-    fn abandon(&mut self, nth: usize);
+    fn abandon(&mut self, _nth: usize) {}
 
     /// Injects a fault now and then, advances the clock, and takes a step.
     fn step_with_faults(&mut self) -> Verdict {

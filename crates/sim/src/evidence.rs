@@ -20,12 +20,10 @@ use millpond_core::spec::{AtLimit, AttemptLimit, Counted, QueueSpec};
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, JobCommand, Outcome};
 use millpond_engine::environment::{Action, Ticket};
-use millpond_store::{MemoryDisk, MemoryDump};
 
 use crate::auditor::{Breach, Verdict, demand};
 use crate::driver::{Driver, Request, Simulation};
 use crate::invariants;
-use crate::opening::ENVIRONMENT;
 use crate::redrive::{content_of, lease};
 
 const QUEUE: &str = "q";
@@ -40,7 +38,6 @@ const STEPS_PER_ROUND: u64 = 120;
 
 pub(crate) struct World {
     driver: Driver,
-    backup: Option<MemoryDisk>,
     calls: BTreeMap<Ticket, Request>,
     last_outcome: Option<Outcome>,
     leases: Vec<(Box<str>, LeaseRef)>,
@@ -50,8 +47,8 @@ pub(crate) struct World {
 
 impl Simulation for World {
     fn new(driver: Driver) -> Self {
-        let (backup, calls, last_outcome, leases, started_at) = Default::default();
-        Self { driver, backup, calls, last_outcome, leases, started_at }
+        let (calls, last_outcome, leases, started_at) = Default::default();
+        Self { driver, calls, last_outcome, leases, started_at }
     }
 
     fn driver(&mut self) -> &mut Driver {
@@ -78,7 +75,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        invariants::check_histories(&self.dump())
+        invariants::check_histories(&self.driver.dump())
     }
 
     fn receive(&mut self, action: Action) -> Verdict {
@@ -109,24 +106,9 @@ impl Simulation for World {
         self.started_at = self.driver.now();
         Ok(())
     }
-
-    fn back_up(&mut self) {
-        self.backup = Some(self.driver.disk.copy());
-    }
-
-    fn restore(&mut self) -> Verdict {
-        self.backup.take().map_or(Ok(()), |copy| self.restore_from(&copy))
-    }
-
-    /// No request here is a long poll.
-    fn abandon(&mut self, _: usize) {}
 }
 
 impl World {
-    fn dump(&self) -> MemoryDump {
-        self.driver.disk.dump(ENVIRONMENT)
-    }
-
     fn submit(&mut self, request: Request) {
         self.calls.insert(self.driver.submit(request.clone()), request);
     }
@@ -136,7 +118,7 @@ impl World {
         self.submit(Request::Queue(command));
         self.run_until_idle()?;
         demand!(self.calls.is_empty(), "a request gets no response: {:?}", self.calls);
-        invariants::check(&self.driver.open.environment, &self.dump(), &self.driver.settings)?;
+        invariants::check(&self.driver.open.environment, &self.driver.dump(), &self.driver.settings)?;
         Ok(self.last_outcome.take())
     }
 
@@ -165,7 +147,7 @@ impl World {
     }
 
     fn draw_request(&mut self) -> Request {
-        let mut dead = self.dump().deliveries;
+        let mut dead = self.driver.dump().deliveries;
         let random = &mut self.driver.streams.workload;
         dead.retain(|row| row.state == DeliveryState::Dead && random.chance(600));
         let reader = random.one_of(&[QUEUE, GROUP, GROUP, DROPPING]);
@@ -231,7 +213,7 @@ impl World {
     /// Returns the number of messages that a queue has lost, unless a jump of the clock may have reset it.
     fn lost_by(&mut self, queue: QueueNumber, created_at: Timestamp) -> Option<u64> {
         let mut count = 0;
-        for record in self.dump().records {
+        for record in self.driver.dump().records {
             let Record::Evidence(row) = record else { continue };
             for loss in row.losses.iter().filter(|_| row.queue == queue) {
                 count += loss.count;
@@ -252,7 +234,7 @@ impl World {
         }
         // Counters include what has expired until the sweep reaches it, and browsing does not.
         let now = self.driver.now();
-        let is_swept = self.dump().deliveries.iter().all(|row| row.expires_at > now);
+        let is_swept = self.driver.dump().deliveries.iter().all(|row| row.expires_at > now);
         let states = [DeliveryState::Ready, DeliveryState::Leased, DeliveryState::Dead];
         for (state, count) in states.into_iter().zip([counters.ready, counters.leased, counters.dead]) {
             let rows = self.browse(name, state)?;
@@ -272,7 +254,7 @@ impl World {
         if row.sent_at <= self.started_at {
             return Ok(());
         }
-        let dump = self.dump();
+        let dump = self.driver.dump();
         let history = invariants::histories(&dump).find(|(delivery, _)| *delivery == row.sequence);
         let numbers: Vec<_> =
             history.iter().flat_map(|(_, attempts)| *attempts).map(|own| own.number).collect();

@@ -19,12 +19,11 @@ use millpond_core::row::{DataKind, DeliveryRow, MessageContent, Role};
 use millpond_core::spec::{QueueSpec, TriggerSpec};
 use millpond_core::{Command, Outcome};
 use millpond_engine::environment::{Action, Ticket};
-use millpond_store::{MemoryDisk, MemoryDump};
+use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Token, Verdict, demand, token_of};
 use crate::driver::{Driver, Request, Simulation};
 use crate::invariants;
-use crate::opening::ENVIRONMENT;
 
 const TOPIC: &str = "topics/t";
 const PARTITION: &str = "topics/t/partitions/d";
@@ -38,7 +37,6 @@ const STEPS: u64 = 400;
 
 pub(crate) struct World {
     driver: Driver,
-    backup: Option<MemoryDisk>,
     calls: BTreeMap<Ticket, Command>,
     /// The IDs that the sends returned.
     originals: BTreeSet<MessageId>,
@@ -53,7 +51,7 @@ pub(crate) struct World {
 impl Simulation for World {
     fn new(driver: Driver) -> Self {
         let (calls, originals, received) = Default::default();
-        Self { driver, backup: None, calls, originals, received, is_acking: false, leases: Vec::new() }
+        Self { driver, calls, originals, received, is_acking: false, leases: Vec::new() }
     }
 
     fn driver(&mut self) -> &mut Driver {
@@ -72,7 +70,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        let received = received(&self.dump())?;
+        let received = received(&self.driver.dump())?;
         let is_whole = self.is_acking || received.is_superset(&self.received);
         demand!(is_whole, "only {received:?} of {:?} are left", self.received);
         self.received = received;
@@ -102,27 +100,12 @@ impl Simulation for World {
 
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
         self.calls.retain(|ticket, _| !is_lost(*ticket));
-        self.received = received(&self.dump())?;
+        self.received = received(&self.driver.dump())?;
         Ok(())
     }
-
-    fn back_up(&mut self) {
-        self.backup = Some(self.driver.disk.copy());
-    }
-
-    fn restore(&mut self) -> Verdict {
-        self.backup.take().map_or(Ok(()), |copy| self.restore_from(&copy))
-    }
-
-    /// No request here is a long poll.
-    fn abandon(&mut self, _: usize) {}
 }
 
 impl World {
-    fn dump(&self) -> MemoryDump {
-        self.driver.disk.dump(ENVIRONMENT)
-    }
-
     fn submit(&mut self, command: Command) {
         let ticket = self.driver.submit(Request::Queue(command.clone()));
         self.calls.insert(ticket, command);
@@ -133,7 +116,7 @@ impl World {
         self.submit(command);
         self.run_until_idle()?;
         demand!(self.calls.is_empty(), "a request gets no response: {:?}", self.calls);
-        invariants::check(&self.driver.open.environment, &self.dump(), &self.driver.settings)
+        invariants::check(&self.driver.open.environment, &self.driver.dump(), &self.driver.settings)
     }
 
     fn set_up(&mut self) -> Verdict {
@@ -167,7 +150,7 @@ impl World {
     }
 
     fn request(&mut self) {
-        let ids: Vec<_> = self.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
+        let ids: Vec<_> = self.driver.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
         let random = &mut self.driver.streams.workload;
         let group = random.one_of(&[FAILING, FAILING, OTHER]);
         let command = match (random.below(4), random.pick(&ids)) {
@@ -209,7 +192,7 @@ impl World {
         self.driver.clock.pass(LEASE_MAX);
         self.call(Command::Tick)?;
         self.leases.clear();
-        let messages = self.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
+        let messages = self.driver.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
         let before = Tally::default();
         self.call(Command::MoveMessages(MoveMessages { queue: DEAD.into(), messages, to: None, before }))?;
         self.is_acking = true;
