@@ -6,6 +6,7 @@ use millpond_api::schema::{boolean, integer, words};
 use serde_json::json;
 
 use super::Mount::Environment;
+use super::parameters::or_empty;
 use super::{GET, Handler, Operation, POST};
 use crate::access::Permission::{Manages, Reads};
 use crate::handlers::{failures, overview, why};
@@ -120,9 +121,9 @@ fn overview() -> Operation {
             "Examines at most 50,000 queues and groups, and fewer groups if they have many partitions.",
         )
         .query("search", json!({ "type": "string" }), "Only names that contain this, in any case.")
-        .query("kind", words(["group", "job_queue", "queue"]), "Only this kind.")
+        .query("kind", words(["group", "job_queue", "queue", ""]), "Only this kind.")
         .query("attention", boolean(), "Only those that need attention.")
-        .query("offset", integer(0..=u32::MAX), "The number of matches to skip.")
+        .query("offset", or_empty(integer(0..=u32::MAX)), "The number of matches to skip.")
         .query("page_size", json!({ "type": "integer", "minimum": 0 }), "Default 50, at most 100.")
         .returns("Overview")
 }

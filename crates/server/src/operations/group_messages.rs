@@ -27,7 +27,8 @@ fn backlog() -> Vec<Operation> {
             .named(MESSAGES, "groups.peek", "Peek at a group's messages")
             .description("Covers all partitions. Returns at most 8 MiB of content.")
             .optional_body("GroupPeekInput")
-            .returns("GroupMessageList"),
+            .returns("GroupMessageList")
+            .codes(&[PageTokenInvalid]),
         Operation::new(
             POST,
             Environment,

@@ -7,6 +7,7 @@ use millpond_core::job::limits::KEY_BYTES_MAX;
 use serde_json::json;
 
 use super::Mount::Environment;
+use super::parameters::or_empty;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::access::Permission::{self, Consumes, Deploys, Manages, Reads, Sends};
 use crate::handlers::jobs::{queues, schedules, search, send, work};
@@ -222,8 +223,6 @@ fn history() -> Vec<Operation> {
             .named("groups", "groups.statistics", "Get a group's statistics")
             .codes(&[GroupNotFound, TopicNotFound]),
     ];
-    // An empty value counts as absent.
-    let or_empty = |schema| json!({ "anyOf": [schema, { "const": "" }] });
     let describe = |operation: Operation| {
         operation
             .description("Newest first. The server takes a sample each minute in which the counts changed.")

@@ -3,7 +3,7 @@
 use millpond_api::ErrorCode::*;
 use millpond_api::event::{batch, structured};
 use millpond_api::limits::FILTER_BYTES_MAX;
-use millpond_api::schema::{boolean, component, duration_in, text, words};
+use millpond_api::schema::{boolean, component, duration_in, text, time, words};
 use millpond_api::send::{DELAY, TTL};
 use serde_json::{Value, json};
 
@@ -18,14 +18,17 @@ pub(super) const WHY: &str = "Returns the first reason that applies.";
 pub(super) const DATA: &str = "Returns the payload as it was sent, with its content type. A download in \
     progress continues even if the message is deleted.";
 
+/// Widens the schema of a query parameter: an empty value counts as omitted.
+pub(super) fn or_empty(schema: Value) -> Value {
+    json!({ "anyOf": [schema, { "const": "" }] })
+}
+
 impl Operation {
     pub(super) fn lists_dead_letters(self) -> Self {
-        // An empty query parameter counts as omitted.
-        let optional_time = || json!({ "anyOf": [millpond_api::schema::time(), { "const": "" }] });
         self.description("Sorted by dead-letter time. A short page is not necessarily the last.")
             .paged("100")
-            .query("start_time", optional_time(), "Only messages dead-lettered at or after this time.")
-            .query("end_time", optional_time(), "Only messages dead-lettered before this time.")
+            .query("start_time", or_empty(time()), "Only messages dead-lettered at or after this time.")
+            .query("end_time", or_empty(time()), "Only messages dead-lettered before this time.")
     }
 
     pub(super) fn validate_only(self) -> Self {

@@ -226,7 +226,8 @@ fn inspection() -> Vec<Operation> {
         .named(MESSAGES, "queues.peek", "Peek at messages")
         .description("Takes no lease and counts no delivery. Returns at most 8 MiB of content.")
         .optional_body("PeekInput")
-        .returns("MessageList"),
+        .returns("MessageList")
+        .codes(&[PageTokenInvalid]),
         Operation::new(
             GET,
             Environment,

@@ -339,7 +339,7 @@ fn inspection() -> Vec<Operation> {
         .description("Reads one partition, or the unpartitioned messages. Returns at most 8 MiB of content.")
         .optional_body("TopicPeekInput")
         .returns("TopicMessageList")
-        .codes(&[PartitionNotFound, TopicNotFound]),
+        .codes(&[PageTokenInvalid, PartitionNotFound, TopicNotFound]),
         Operation::new(
             GET,
             Environment,
