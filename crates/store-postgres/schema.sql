@@ -304,6 +304,16 @@ create table millpond.deleted_environment (
     PRIMARY KEY (number)
 );
 
+create table millpond.member (
+    id                  uuid not null, -- equals server.id while the member is active
+    name                text not null,
+    url                 text not null,
+    version             text not null,
+    started_at          timestamp with time zone not null,
+    seen_at             timestamp with time zone not null,
+    PRIMARY KEY (id)
+) with (fillfactor=10);
+
 CREATE OR REPLACE FUNCTION millpond.allow_sql_settle(queue text, options jsonb DEFAULT '{}'::jsonb)
  RETURNS void
  LANGUAGE plpgsql
@@ -2174,6 +2184,7 @@ comment on table millpond.environment is 'One row an environment: its name, and 
 comment on table millpond.head is 'One row an environment: its fence, which every commit moves, and what the owner needs at its next opening.';
 comment on table millpond.intake_reach is 'Of an environment: transactions of which something in the intake may not have been taken in. Brought up to date now and then.';
 comment on table millpond.low_water is 'Nothing that is of use sorts before these keys. Raised now and then, lowered in the commit that writes a row before one.';
+comment on table millpond.member is 'The active server and the standby servers, with the addresses that requests are forwarded to. Each renews its row every second.';
 comment on table millpond.migration is 'Steps of the schema that were applied, in order. There is no way back.';
 comment on table millpond.record is 'Subscriptions, fan-outs, job queues and schedules, which the server loads in full, and job entries (keys under job/), which it reads by range.';
 comment on table millpond.server is 'The server that serves this schema. It renews its row each second; five seconds without that and another may take its place.';

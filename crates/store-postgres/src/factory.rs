@@ -16,7 +16,7 @@ use tokio_postgres::Row;
 use crate::connection::Target;
 use crate::lineage::{Identity, Seen, Stored, judge};
 use crate::pool::Pool;
-use crate::presence::Presence;
+use crate::presence::{self, Presence};
 use crate::row::{self, QUEUE_COLUMNS, get, newest_counters, unsigned};
 use crate::session::Session;
 use crate::settings::PostgresSettings;
@@ -59,24 +59,30 @@ const FULL_FOR: Duration = Duration::from_secs(5);
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 impl PostgresFactory {
-    /// Connects, creates or migrates the schema, and acquires its ownership lease.
+    /// Connects, creates the schema if it is missing, acquires its ownership lease and migrates it.
     ///
     /// # Errors
     /// `Unavailable` if the database is unreachable or read-only, or another server owns the schema;
     /// `Corrupt` if PostgreSQL is too old or the schema is from a newer version of Millpond.
     pub fn open(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
+        Self::open_as(url, settings, presence::new_id())
+    }
+
+    pub(crate) fn open_as(
+        url: &str,
+        settings: PostgresSettings,
+        server_id: String,
+    ) -> Result<Self, StoreError> {
         let target = Target::parse(url)?;
         check_schema_name(&settings.schema)?;
-        let pool = Arc::new(Pool::new(target, settings));
+        let pool = Arc::new(Pool::new(target, settings, server_id));
         pooling::check_own_connections(&pool)?;
         let session = pool.take()?;
-        schema::migrate(&session, &pool.settings().schema)?;
+        schema::prepare(&session, &pool.settings().schema)?;
         let presence = Presence::take(&pool)?;
-        pool.give(session);
         let renewing = Some(presence.renew(Arc::clone(&pool))?);
-        let upkeep: Arc<Upkeep> = Arc::default();
-        let vacuuming = Some(upkeep.start(Arc::clone(&pool), Arc::clone(&presence))?);
-        let shared = FactoryState {
+        // From here on, dropping the state releases the lease.
+        let mut shared = FactoryState {
             pool,
             presence,
             open: Mutex::default(),
@@ -85,10 +91,17 @@ impl PostgresFactory {
             renewing,
             watcher: Arc::default(),
             watching: Mutex::default(),
-            upkeep,
-            vacuuming,
+            upkeep: Arc::default(),
+            vacuuming: None,
         };
+        schema::migrate(&session, &shared.pool.settings().schema)?;
+        shared.pool.give(session);
+        shared.vacuuming = Some(shared.upkeep.start(Arc::clone(&shared.pool), Arc::clone(&shared.presence))?);
         Ok(Self { shared: Arc::new(shared) })
+    }
+
+    pub(crate) fn presence(&self) -> Arc<Presence> {
+        Arc::clone(&self.shared.presence)
     }
 
     /// Returns how far the database's clock is ahead of the local one, in milliseconds; negative if it is
@@ -170,6 +183,7 @@ impl StoreFactory for PostgresFactory {
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {
+        self.shared.check_held()?;
         let sql = "update environment set next_due = $2 where name = $1 returning 1";
         let rows = self.shared.pool.with(|session| {
             session.query(sql, &[&text::stored(environment), &next_due], "saving an environment's due time")

@@ -6,6 +6,7 @@
 //! | `connection`, `password` | Connection strings, TLS and password files |
 //! | `session`, `pool`, `pooling` | Connections, the pool, and rejecting transaction-mode poolers |
 //! | `presence`, `lineage` | The ownership lease; distinguishing a restart from a restore |
+//! | `member` | The list of servers, standing by, and the state of replication |
 //! | `store`, `write` | Commits |
 //! | `reader`, `scan`, `row`, `snapshot` | Reads, index scans, row decoding and export |
 //! | `watcher`, `external`, `sweep` | Commands sent from SQL, lease claims and their cleanup |
@@ -28,6 +29,7 @@ mod factory;
 mod job_ranges;
 mod keyed;
 mod lineage;
+mod member;
 mod password;
 #[cfg(test)]
 mod plans;
@@ -51,6 +53,7 @@ mod write;
 
 pub use connection::database_of;
 pub use factory::PostgresFactory;
+pub use member::Member;
 pub use password::with_password;
 pub use settings::PostgresSettings;
 pub use snapshot::PostgresSnapshots;

@@ -10,11 +10,15 @@ use crate::row::get;
 use crate::session::Session;
 use crate::settings::PostgresSettings;
 
+/// The first key of the advisory lock that marks a server's connections: `mlpd` in ASCII.
+const LOCK_CLASS: i32 = 0x6d6c_7064;
+
 /// Where connections come from.
 #[derive(Debug)]
 pub(crate) struct Pool {
     target: Target,
     settings: PostgresSettings,
+    server_id: String,
     free: Mutex<Free>,
 }
 
@@ -27,13 +31,17 @@ struct Free {
 }
 
 impl Pool {
-    pub(crate) fn new(target: Target, settings: PostgresSettings) -> Self {
+    pub(crate) fn new(target: Target, settings: PostgresSettings, server_id: String) -> Self {
         let target = target.for_writing();
-        Self { target, settings, free: Mutex::default() }
+        Self { target, settings, server_id, free: Mutex::default() }
     }
 
     pub(crate) fn settings(&self) -> &PostgresSettings {
         &self.settings
+    }
+
+    pub(crate) fn server_id(&self) -> &str {
+        &self.server_id
     }
 
     /// A connection that is free, or a new one.
@@ -56,12 +64,25 @@ impl Pool {
         let settings = PostgresSettings { answer_timeout, ..self.settings.clone() };
         let session = Session::connect(&self.target, &settings)?.of_generation(generation);
         let context = "checking for a standby";
-        let rows = session.query("select pg_is_in_recovery()", &[], context)?;
+        // The lock blocks nobody. It marks the connection for `Pool::end_stalled_transactions`.
+        let sql = "select pg_is_in_recovery(), pg_try_advisory_lock_shared($1, hashtext($2))";
+        let rows = session.query(sql, &[&LOCK_CLASS, &self.server_id], context)?;
         if rows.first().map_or(Ok(true), |row| get(row, 0))? {
             let what = "the database is read-only: it is a standby";
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }
         Ok(session)
+    }
+
+    /// Terminates the connections on which a replaced server has left a transaction open. A frozen server would
+    /// otherwise hold its locks until the transaction times out.
+    pub(crate) fn end_stalled_transactions(&self, server_id: &str) -> Result<(), StoreError> {
+        let sql = "select pg_terminate_backend(a.pid) from pg_locks l join pg_stat_activity a on a.pid = l.pid \
+                   where l.locktype = 'advisory' and l.classid = $1::int::oid and l.objid = hashtext($2)::oid \
+                   and a.datname = current_database() and a.usename = session_user \
+                   and a.xact_start is not null and a.wait_event_type = 'Client'";
+        let context = "ending the previous server's transactions";
+        self.with(|session| session.query(sql, &[&LOCK_CLASS, &server_id], context)).map(drop)
     }
 
     /// A connection in order is free again.

@@ -14,6 +14,7 @@
 //! database, a different timeline or missing commits. Its in-memory state is then out of date.
 
 mod clock;
+mod holder;
 mod memory;
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -26,18 +27,19 @@ use millpond_store::{Outage, StoreError, StoreErrorKind};
 use crate::lineage::Identity;
 use crate::pool::Pool;
 use crate::presence::clock::{CLOCK_SAMPLES_FIRST, ClockSamples};
+pub(crate) use crate::presence::holder::Holder;
 use crate::presence::memory::Memory;
-use crate::process;
 use crate::row::get;
 use crate::session::Session;
+use crate::{process, schema};
 
-const RENEW_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// After a renewal that failed.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How long the lease counts as held after a renewal is sent: one second less than its takeover age.
-const HELD_FOR: Duration = Duration::from_secs(4);
+pub(crate) const HELD_FOR: Duration = Duration::from_secs(4);
 /// A renewal that is not answered within this time is sent again, on a new connection: an old one may be dead and not know it.
-const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
+pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
 /// A row that nobody renews for so long is free.
 const FREE_AFTER: Duration = Duration::from_secs(5);
 /// How long a server that starts waits for a row to get old.
@@ -45,6 +47,9 @@ const PATIENCE: Duration = Duration::from_secs(7);
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
 /// What the column `process` says of a server that stopped in order.
 const STOPPED: &str = "stopped";
+
+const BUSY: &str = "another server,";
+const TAKEN_OVER: &str = "has taken over";
 
 /// The shared state of the ownership lease.
 #[derive(Debug)]
@@ -66,11 +71,13 @@ pub(crate) struct Presence {
     watched: Mutex<Option<(String, Instant)>>,
     ended: Mutex<bool>,
     end: Condvar,
+    /// Locked while the renewal thread runs.
+    renewing: Mutex<()>,
 }
 
 /// The result of an attempt to acquire the ownership lease.
 enum Asked {
-    Taken { lived_lately: bool, identity: Identity, seen_at: i64 },
+    Taken { lived_lately: bool, identity: Identity, seen_at: i64, replaced: Vec<String> },
     Busy { name: String, seen_at: String, age: f64 },
 }
 
@@ -78,7 +85,7 @@ impl Presence {
     /// Acquires the ownership lease, waiting for an abandoned one to expire.
     pub(crate) fn take(pool: &Pool) -> Result<Arc<Self>, StoreError> {
         let presence = Self {
-            id: uuid(),
+            id: pool.server_id().to_owned(),
             begun: Instant::now(),
             held_until: AtomicU64::new(0),
             hold: AtomicU64::new(0),
@@ -89,6 +96,7 @@ impl Presence {
             watched: Mutex::default(),
             ended: Mutex::new(false),
             end: Condvar::new(),
+            renewing: Mutex::default(),
         };
         let mut first_seen: Option<String> = None;
         loop {
@@ -108,7 +116,7 @@ impl Presence {
                     let is_renewed = first_seen.as_ref().is_some_and(|first| *first != seen_at);
                     if is_renewed || presence.begun.elapsed() > PATIENCE {
                         let what = format!(
-                            "another server, {name}, serves this schema (last seen {age:.1} s ago). Stop it, or use another schema"
+                            "{BUSY} {name}, serves this schema (last seen {age:.1} s ago). Stop it, or use another schema"
                         );
                         return Err(StoreError::new(StoreErrorKind::Unavailable, what));
                     }
@@ -139,6 +147,12 @@ impl Presence {
         self.end.notify_all();
     }
 
+    /// Ends the renewals and waits until the lease has been released.
+    pub(crate) fn release(&self) {
+        self.stop();
+        drop(lock(&self.renewing));
+    }
+
     /// The number of the hold, if the ownership lease is held right now.
     pub(crate) fn hold(&self) -> Option<u64> {
         let hold = self.hold.load(Ordering::Acquire);
@@ -167,6 +181,7 @@ impl Presence {
     }
 
     fn run(&self, pool: &Pool) {
+        let _renewing = lock(&self.renewing);
         let mut session: Option<Session> = None;
         let mut clock = ClockSamples::default();
         let (mut wait, mut outage) = (RENEW_EVERY, Outage::default());
@@ -196,6 +211,7 @@ impl Presence {
                 Err(error) => {
                     pool.forget_free();
                     if self.hold().is_none()
+                        && !error.context.ends_with(TAKEN_OVER)
                         && let Some(lasted) = outage.failed(self.begun.elapsed())
                     {
                         tracing::warn!(%error, ?lasted, "ownership lease not held");
@@ -204,9 +220,10 @@ impl Presence {
                 }
             }
         }
-        if let Ok(session) = session.map_or_else(|| pool.connect(), Ok) {
+        self.held_until.store(0, Ordering::Release);
+        if let Ok(session) = session.map_or_else(|| pool.connect_for(ANSWER_WITHIN), Ok) {
             let sql = "update server set process = $2 where id = $1::text::uuid";
-            // Nobody is harmed if it stays: it gets old.
+            // A lease that is not released expires.
             let _: Result<_, StoreError> = session.query(sql, &[&self.id, &STOPPED], "leaving");
         }
     }
@@ -224,13 +241,16 @@ impl Presence {
         }
         // Another server holds or held the lease, so in-memory state may be stale.
         if self.held_until.swap(0, Ordering::AcqRel) != 0 {
-            tracing::error!("another server took the ownership lease; not serving until it is released");
+            tracing::error!("another server took the ownership lease; standing by");
         }
+        // Without locks, so that a server that stands by cannot delay the holder's renewals.
+        if let Some(holder) = Holder::read(session)?.filter(|holder| !holder.is_overdue) {
+            return Err(taken_over(&holder.name));
+        }
+        schema::check_supported(session, &pool.settings().schema)?;
         match self.ask(pool)? {
             Asked::Taken { .. } => Ok(()),
-            Asked::Busy { name, .. } => {
-                Err(StoreError::new(StoreErrorKind::Unavailable, format!("{name} has taken over")))
-            }
+            Asked::Busy { name, .. } => Err(taken_over(&name)),
         }
     }
 
@@ -283,7 +303,12 @@ impl Presence {
             }
             result
         })?;
-        if let Asked::Taken { lived_lately, identity, seen_at } = &asked {
+        if let Asked::Taken { lived_lately, identity, seen_at, replaced } = &asked {
+            for server in replaced {
+                if let Err(error) = pool.end_stalled_transactions(server) {
+                    tracing::warn!(%error, "cannot end the previous server's transactions");
+                }
+            }
             *lock(&self.renewed) = (identity.clone(), *seen_at);
             self.lived_lately.store(*lived_lately, Ordering::Release);
             self.hold.fetch_add(1, Ordering::AcqRel);
@@ -308,16 +333,16 @@ impl Presence {
                 return Ok(Asked::Busy { name: get(&row, 0)?, seen_at, age });
             }
         }
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        let name = format!("{} process {}", host.trim(), std::process::id());
         let sql = "insert into server values ($1::text::uuid, $2, $3, clock_timestamp(), clock_timestamp()) \
                    on conflict (id) do update set seen_at = excluded.seen_at, process = excluded.process \
                    returning (extract(epoch from seen_at) * 1000000)::bigint";
-        let rows = session.query(sql, &[&self.id, &name, &process::this()], context)?;
+        let rows = session.query(sql, &[&self.id, &process::name(), &process::this()], context)?;
         let seen_at = rows.first().map_or(Ok(0), |row| get(row, 0))?;
-        session.query("delete from server where id <> $1::text::uuid", &[&self.id], context)?;
+        let sql = "delete from server where id <> $1::text::uuid returning id::text";
+        let replaced = session.query(sql, &[&self.id], context)?;
+        let replaced = replaced.iter().map(|row| get(row, 0)).collect::<Result<_, _>>()?;
         session.batch("commit", context)?;
-        Ok(Asked::Taken { lived_lately: youngest * 1e6 < LATELY_MICROS as f64, identity, seen_at })
+        Ok(Asked::Taken { lived_lately: youngest * 1e6 < LATELY_MICROS as f64, identity, seen_at, replaced })
     }
 
     /// Whether a row has stayed as it is for long enough while this server looked on.
@@ -359,12 +384,21 @@ const NO_CONTROL_DATA: &str = "cannot run pg_control_system, pg_control_checkpoi
 /// A server that was there within this time counts as having been there lately.
 const LATELY_MICROS: i64 = 60_000_000;
 
+fn taken_over(name: &str) -> StoreError {
+    StoreError::new(StoreErrorKind::Unavailable, format!("{name} {TAKEN_OVER}"))
+}
+
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A random identifier.
-fn uuid() -> String {
+/// Returns whether [`Presence::take`] failed because another server holds the ownership lease.
+pub(crate) fn is_busy(error: &StoreError) -> bool {
+    error.context.starts_with(BUSY)
+}
+
+/// Returns a random server ID.
+pub(crate) fn new_id() -> String {
     let bits = fastrand::u128(..);
     let hex = format!("{bits:032x}");
     let part = |from: usize, to: usize| hex.get(from..to).unwrap_or_default();

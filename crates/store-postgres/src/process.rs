@@ -2,6 +2,12 @@
 
 use std::fs;
 
+/// Returns the host name and process ID, for people.
+pub(crate) fn name() -> String {
+    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    format!("{} process {}", host.trim(), std::process::id())
+}
+
 /// Boot, process namespace, number and start of this process; empty where the system does not tell.
 pub(crate) fn this() -> String {
     let told = || {

@@ -21,15 +21,30 @@ const STEPS: &[Step] = &[
     Step { name: "batches", sql: include_str!("../migrations/0006_batches.sql") },
     Step { name: "work_pools", sql: include_str!("../migrations/0007_work_pools.sql") },
     Step { name: "checksums", sql: include_str!("../migrations/0008_checksums.sql") },
+    Step { name: "members", sql: include_str!("../migrations/0009_members.sql") },
 ];
 
 /// The oldest PostgreSQL that will do, and the newest that tests run on: numbers as `server_version_num` has them.
 const VERSION_MIN: i32 = 140_000;
 const VERSION_TESTED: i32 = 189_999;
 
-/// Makes the schema what this version needs.
-pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError> {
+/// Checks that this version can serve the schema, and creates it if it is missing. An existing schema is left as it is,
+/// since a server of an earlier version may be using it.
+pub(crate) fn prepare(session: &Session, schema: &str) -> Result<(), StoreError> {
     check_version(session)?;
+    match applied(session, schema)? {
+        0 => migrate(session, schema),
+        applied => check_not_later(schema, applied, known()).and_then(|()| check_owner(session, schema)),
+    }
+}
+
+/// Checks that no later version has migrated the schema.
+pub(crate) fn check_supported(session: &Session, schema: &str) -> Result<(), StoreError> {
+    check_not_later(schema, applied(session, schema)?, known())
+}
+
+/// Applies the missing migrations. For an existing schema, the caller must hold the ownership lease.
+pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError> {
     let known = known();
     loop {
         let before = applied(session, schema)?;

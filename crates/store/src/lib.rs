@@ -44,6 +44,7 @@ mod error;
 mod memory;
 mod outage;
 pub mod persisted;
+mod servers;
 mod snapshot;
 
 use std::path::Path;
@@ -62,6 +63,7 @@ pub use backup::{BackedUp, Backup, CopyProgress};
 pub use error::{StoreError, StoreErrorKind};
 pub use memory::{BesideError, MemoryBeside, MemoryDisk, MemoryDump, MemoryStore};
 pub use outage::Outage;
+pub use servers::{Active, ServerEntry, Servers};
 pub use snapshot::{PAGE_BYTES, PAGE_ROWS, RowCounts, RowKind, Snapshot, SnapshotHead, Snapshots, StoredRow};
 
 /// The state loaded when an environment is opened.
