@@ -53,6 +53,7 @@ error_codes! {
     CrossOrigin "cross_origin" 403 final "cross-origin request refused",
     DedupLimit "dedup_limit" 429 final "too many live idempotency keys",
     DeploymentNotFound "deployment_not_found" 404 final "deployment has no triggers",
+    DurabilityLost "durability_lost" 503 retry "too few synchronous standbys",
     EnvironmentNotFound "environment_not_found" 404 final "environment does not exist",
     EtagMismatch "etag_mismatch" 409 final "resource has changed since it was read",
     EventConflict "event_conflict" 409 final "event was already published with another payload",
@@ -152,6 +153,7 @@ mod tests {
         let expected = [
             "byte_limit",
             "concurrency_limit",
+            "durability_lost",
             "message_limit",
             "outcome_unknown",
             "rate_limited",

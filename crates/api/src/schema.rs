@@ -15,6 +15,7 @@ mod jobs;
 mod messages;
 mod problem;
 mod queues;
+mod servers;
 mod subscriptions;
 mod topics;
 mod triggers;
@@ -36,6 +37,7 @@ pub fn components() -> Map<String, Value> {
     all.into_iter()
         .chain([
             access::all(),
+            servers::all(),
             app::all(),
             backups::all(),
             evidence::all(),

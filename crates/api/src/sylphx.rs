@@ -48,7 +48,9 @@ fn codes(code: ErrorCode) -> (&'static str, &'static str) {
         }
         ByteLimit | MessageLimit => ("SPEND_LIMIT_REACHED", "RESOURCE_EXHAUSTED"),
         RequestTimeout => ("DEADLINE_EXCEEDED", "DEADLINE_EXCEEDED"),
-        OutcomeUnknown | ShuttingDown | StorageFull | StorageUnavailable => ("UNAVAILABLE", "UNAVAILABLE"),
+        DurabilityLost | OutcomeUnknown | ShuttingDown | StorageFull | StorageUnavailable => {
+            ("UNAVAILABLE", "UNAVAILABLE")
+        }
         Internal | StorageCorrupt => ("INTERNAL", "INTERNAL"),
     }
 }

@@ -15,6 +15,8 @@ mod log;
 mod serve;
 #[path = "../src/serve_arguments.rs"]
 mod serve_arguments;
+#[path = "../src/services.rs"]
+mod services;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser};
 
@@ -29,6 +31,21 @@ fn main() -> anyhow::Result<()> {
     let matches = Arguments::command().get_matches();
     let Arguments::Serve(command) = Arguments::from_arg_matches(&matches)?;
     command.run(&matches)
+}
+
+mod standby {
+    //! Replaces the product's PostgreSQL mode.
+
+    use millpond_server::config::Database;
+    use millpond_server::{Settings, StopSignals};
+
+    pub(crate) fn serve_shared(
+        _: &Settings,
+        _: &Database,
+        _: StopSignals,
+    ) -> impl Future<Output = anyhow::Result<()>> {
+        std::future::ready(Err(anyhow::anyhow!("this build supports only SQLite")))
+    }
 }
 
 mod wiring {

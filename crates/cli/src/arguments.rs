@@ -2,6 +2,7 @@
 
 use clap::{Parser, Subcommand};
 
+use crate::commands::Common;
 use crate::commands::alert::AlertCommand;
 use crate::commands::app::AppCommand;
 use crate::commands::backup::Backup;
@@ -131,6 +132,8 @@ pub(crate) enum Command {
     Send(Send),
     /// Run the server on SQLite or PostgreSQL
     Serve(Serve),
+    /// List the servers that share a PostgreSQL schema
+    Servers(Common),
     /// Show or rotate the secret that signs push requests
     #[command(subcommand)]
     SigningSecret(SigningSecretCommand),

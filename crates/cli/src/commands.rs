@@ -33,6 +33,7 @@ pub(crate) mod restore;
 pub(crate) mod rollback;
 pub(crate) mod schedule;
 pub(crate) mod send;
+pub(crate) mod servers;
 pub(crate) mod settle;
 pub(crate) mod signing_secret;
 pub(crate) mod stats;

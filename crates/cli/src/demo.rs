@@ -88,7 +88,8 @@ async fn work(server: &Listening, clock: &DemoClock) -> anyhow::Result<()> {
     tell(&format!("Running {} minutes of sample work on a fast clock...", HISTORY.as_secs() / 60));
     let mut workload = Workload::create(server, clock).await.context("cannot set up the sample workload")?;
     workload.catch_up().await.context("the sample workload failed")?;
-    announce(server).context("cannot write to stdout to announce the listen address")?;
+    announce(&server.url, &server.location)
+        .context("cannot write to stdout to announce the listen address")?;
     INSTRUCTIONS.replace("{url}", &server.url).lines().for_each(tell);
     workload.run().await;
     Ok(())

@@ -117,6 +117,7 @@ millpond send --topic orders '{"order": 7}'
 millpond serve --data-dir ./data
 millpond serve --listen 0.0.0.0:8400 --admin-key-file admin.key --tls-cert cert.pem --tls-key key.pem
 millpond serve --database-url postgres://millpond@127.0.0.1/shop
+millpond servers
 millpond signing-secret show
 millpond signing-secret rotate --grace 12h
 millpond stats mail --since 1d --bucket 1h --percentiles 50,99.9

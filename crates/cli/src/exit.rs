@@ -218,6 +218,7 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
         ErrorCode::TriggerOverlaps => "use another group, or topics that do not overlap",
         ErrorCode::VersionNotFound => LIST_VERSIONS,
         ErrorCode::QueueOpsCap => "wait until 00:00 UTC, or raise the cap with `millpond app cap COUNT`",
+        ErrorCode::DurabilityLost => "restore the database's synchronous standbys; see `millpond servers`",
         ErrorCode::StorageFull => "free some disk space; acks and leases still work",
         _ => "",
     }

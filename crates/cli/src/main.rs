@@ -17,6 +17,8 @@ mod progress;
 mod records;
 mod serve;
 mod serve_arguments;
+mod services;
+mod standby;
 mod unused_options;
 mod value;
 mod wiring;
@@ -29,10 +31,10 @@ use millpond_server::SettingsError;
 
 use arguments::{Arguments, Command};
 use commands::offline::CHECK_DATABASE;
-use commands::{npm, run, run_to_end};
+use commands::{npm, run, run_to_end, servers};
 use exit::Exit;
-use serve::DatabaseFailed;
 use serve_arguments::ArgumentError;
+use services::DatabaseFailed;
 
 fn main() -> ExitCode {
     let matches = examples::add_to(Arguments::command()).get_matches();
@@ -73,6 +75,7 @@ fn main() -> ExitCode {
         Command::Rollback(command) => run(command.run()),
         Command::Schedule(command) => run(command.run()),
         Command::Send(command) => run_to_end(command.run()),
+        Command::Servers(common) => run(servers::list(&common)),
         Command::SigningSecret(command) => run(command.run()),
         Command::Stats(command) => run(command.run()),
         Command::Subscription(command) => run(command.run()),

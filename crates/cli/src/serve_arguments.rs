@@ -6,7 +6,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, ValueEnum};
 use millpond_server::config::{
     ALLOWED_DEFAULT, DEFAULT_DATA_DIR, DEFAULT_ENVIRONMENT, DEFAULT_LISTEN, DEFAULT_SCHEMA, Database, PUSHES,
-    Secret,
+    Secret, Sharing,
 };
 use millpond_server::{AUDIT_TARGET, CONNECTIONS, DATA_BYTES, METRICS_QUEUES, QUEUES, Quotas, RawSettings};
 use tracing_subscriber::EnvFilter;
@@ -34,6 +34,14 @@ pub(crate) struct ServeArguments {
 
     #[command(flatten)]
     pub(crate) database: DatabaseArguments,
+
+    /// URL at which other servers on the same PostgreSQL schema reach this one [default: the listen address]
+    #[arg(long, env = "MILLPOND_ADVERTISE", value_name = "URL")]
+    advertise: Option<String>,
+
+    /// Refuse sends while fewer synchronous PostgreSQL standbys would confirm them
+    #[arg(long, env = "MILLPOND_REQUIRE_SYNC", default_value_t = 0, value_name = "COUNT")]
+    require_sync: u32,
 
     /// Additional Host header value to accept, for example behind a proxy; can be repeated
     #[arg(long, env = "MILLPOND_ALLOW_HOST", value_delimiter = ',', value_name = "HOST[:PORT]")]
@@ -126,7 +134,7 @@ pub(crate) struct DatabaseArguments {
     #[arg(long, env = "MILLPOND_DATABASE_URL", value_name = "URL", hide_env_values = true)]
     pub(crate) database_url: Option<String>,
 
-    /// PostgreSQL schema, created if missing by serve and import; only one server can use it at a time
+    /// PostgreSQL schema, created if missing by serve and import; further servers on it stand by
     #[arg(long, env = "MILLPOND_DATABASE_SCHEMA", default_value = DEFAULT_SCHEMA, value_name = "NAME")]
     database_schema: String,
 }
@@ -209,6 +217,7 @@ impl ServeArguments {
             data_dir: self.data_dir,
             backup_dir: self.backup_dir,
             database: self.database.database(),
+            sharing: Sharing { advertise: self.advertise, require_sync: self.require_sync },
             allow_hosts: self.allow_host,
             default_environment: self.default_environment,
             assume_restart: self.assume_restart,

@@ -9,7 +9,7 @@ use millpond_server::Settings;
 use millpond_server::config::Database;
 use millpond_store::{Backup, Snapshots, StoreError, StoreErrorKind, StoreFactory};
 use millpond_store_postgres::{
-    PostgresFactory, PostgresSettings, PostgresSnapshots, database_of, with_password,
+    Member, PostgresFactory, PostgresSettings, PostgresSnapshots, database_of, with_password,
 };
 use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
 
@@ -21,12 +21,56 @@ pub(crate) struct Opened {
     pub(crate) location: String,
 }
 
+impl Opened {
+    fn of_database(factory: PostgresFactory, location: String) -> Self {
+        let clock = DatabaseClock { own: SystemClock::default(), factory: factory.clone() };
+        Self { factory: Arc::new(factory), clock: Arc::new(clock), location }
+    }
+}
+
+/// A PostgreSQL schema that other servers may use too.
+#[derive(Clone)]
+pub(crate) struct SharedDatabase {
+    pub(crate) member: Arc<Member>,
+    pub(crate) location: String,
+}
+
+impl SharedDatabase {
+    pub(crate) fn new(database: &Database, settings: &Settings) -> Result<Self, StoreError> {
+        let member = Member::new(&address(database)?, postgres_settings(database, settings.assume_restart))?;
+        if settings.sharing.require_sync > 0 {
+            member.check_replication_is_visible()?;
+        }
+        Ok(Self { member: Arc::new(member), location: location(database)? })
+    }
+
+    /// Opens the store, or returns `None` if another server is active.
+    pub(crate) fn acquire(&self) -> Result<Option<Opened>, StoreError> {
+        Ok(self.member.acquire()?.map(|factory| Opened::of_database(factory, self.location.clone())))
+    }
+
+    /// Gives up the ownership lease, if this server has it.
+    pub(crate) async fn release(&self) {
+        let member = Arc::clone(&self.member);
+        // A panic has been reported already.
+        drop(tokio::task::spawn_blocking(move || member.release()).await);
+    }
+}
+
+fn location(database: &Database) -> Result<String, StoreError> {
+    Ok(format!("schema {} of database {}", database.schema, database_of(&database.url)?))
+}
+
+fn postgres_settings(database: &Database, assume_restart: bool) -> PostgresSettings {
+    PostgresSettings { schema: database.schema.clone(), assume_restart, ..PostgresSettings::default() }
+}
+
 pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
     if let Some(database) = &settings.database {
-        let factory = open_database(database, settings.assume_restart)?;
-        let clock = DatabaseClock { own: SystemClock::default(), factory: factory.clone() };
-        let location = format!("schema {} of database {}", database.schema, database_of(&database.url)?);
-        return Ok(Opened { factory: Arc::new(factory), clock: Arc::new(clock), location });
+        return Ok(Opened::of_database(
+            open_database(database, settings.assume_restart)?,
+            location(database)?,
+        ));
     }
     let sqlite = SqliteSettings { assume_restart: settings.assume_restart, ..SqliteSettings::default() };
     let factory = Arc::new(SqliteFactory::open(&settings.data_dir, sqlite)?);
@@ -39,9 +83,7 @@ pub(crate) fn open_database(
     database: &Database,
     assume_restart: bool,
 ) -> Result<PostgresFactory, StoreError> {
-    let settings =
-        PostgresSettings { schema: database.schema.clone(), assume_restart, ..PostgresSettings::default() };
-    PostgresFactory::open(&address(database)?, settings)
+    PostgresFactory::open(&address(database)?, postgres_settings(database, assume_restart))
 }
 
 /// How to connect, with the password that libpq's users keep out of connection strings: in `PGPASSWORD`, or in the password file.
@@ -90,8 +132,7 @@ pub(crate) fn open_backup(path: &Path) -> Result<SqliteBackup, StoreError> {
 
 /// What can be exported of a schema of a database, which a server may serve.
 pub(crate) fn snapshots_of_database(database: &Database) -> Result<Box<dyn Snapshots>, StoreError> {
-    let settings = PostgresSettings { schema: database.schema.clone(), ..PostgresSettings::default() };
-    Ok(Box::new(PostgresSnapshots::open(&address(database)?, settings)?))
+    Ok(Box::new(PostgresSnapshots::open(&address(database)?, postgres_settings(database, false))?))
 }
 
 /// What can be exported of a backup, or of a data directory that nobody serves.

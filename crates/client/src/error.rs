@@ -195,6 +195,7 @@ error_codes! {
     CrossOrigin "cross_origin",
     DedupLimit "dedup_limit",
     DeploymentNotFound "deployment_not_found",
+    DurabilityLost "durability_lost",
     EnvironmentNotFound "environment_not_found",
     EtagMismatch "etag_mismatch",
     EventConflict "event_conflict",

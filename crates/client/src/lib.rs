@@ -22,7 +22,7 @@
 //!
 //! | Module | Contents |
 //! | --- | --- |
-//! | [`client`], [`publish`], [`subscriptions`], [`triggers`], [`keys`], [`backups`] | API methods |
+//! | [`client`], [`publish`], [`subscriptions`], [`triggers`], [`keys`], [`servers`], [`backups`] | API methods |
 //! | [`jobs`] | Job queues, jobs, flows and schedules, with their own retry rules |
 //! | [`app`] | The versions, queues and batches of a Workers-style app |
 //! | [`alerts`] | Alerts by email and webhook, and their settings |
@@ -60,6 +60,7 @@ mod queues;
 pub mod request;
 pub mod retry;
 mod security;
+pub mod servers;
 mod settling;
 pub mod source;
 pub mod statistics;

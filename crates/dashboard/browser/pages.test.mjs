@@ -97,6 +97,7 @@ const PAGES = [
   ['subscriptions', '/ui/subscriptions', MARKUP],
   ['pools', '/ui/pools', 'emails'],
   ['keys', '/ui/keys', MARKUP],
+  ['servers', '/ui/servers', 'This server runs alone'],
   ['environments', '/ui/environments', 'acme/shop/empty'],
   ['form', `/ui/actions/send-job?queue=reports&data=${markup}&delay=${markup}&back=/ui/${markup}`, 'Send job'],
   ['form-with-choices', '/ui/actions/create-key', 'Scopes'],

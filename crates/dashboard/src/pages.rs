@@ -23,7 +23,7 @@ const PAGE_SIZE: usize = 50;
 const POOLS_PAGE_SIZE: usize = 20;
 
 pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> {
-    if visit.needs_environment() && !matches!(segments, ["environments" | "keys"]) {
+    if visit.needs_environment() && !matches!(segments, ["environments" | "keys" | "servers"]) {
         return Ok(Redirect::to("/ui/environments").into_response());
     }
     let api = &visit.api;
@@ -34,6 +34,7 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
         ["subscriptions"] => ("subscriptions", api.get(&paged(visit, "subscriptions")).await?),
         ["schedules"] => ("schedules", api.payloads(&paged(visit, "jobSchedules"), None).await?),
         ["keys"] => ("keys", api.get(&paged(visit, "/v1/keys")).await?),
+        ["servers"] => ("servers", api.get("/v1/servers").await?),
         ["environments"] if visit.has_scope("admin") => {
             ("environments", api.get(&paged(visit, "/v1/environments")).await?)
         }

@@ -31,7 +31,7 @@ static TEMPLATES: LazyLock<Environment<'static>> = LazyLock::new(|| {
     for (name, source) in templates![
         "action" "activity" "deployments" "environments" "error" "failure_groups" "failures" "failures_all"
         "key_created" "keys" "layout" "message" "messages" "overview" "pools" "resource" "schedules" "settings"
-        "sign_in" "subscriptions" "topic" "topics" "trigger" "ui"
+        "servers" "sign_in" "subscriptions" "topic" "topics" "trigger" "ui"
     ] {
         templates.add_template(name, source).expect("a test parses every template");
     }

@@ -4,12 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Router;
+use millpond_api::ErrorCode;
 use millpond_api::limits::BINARY_BODY_BYTES_MAX;
 use millpond_api::name::EnvironmentName;
 use millpond_core::command::Idempotency;
 use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome};
 use millpond_core::{Command, EventCommand, EventOutcome, Outcome};
 use millpond_engine::{Answer, Engine};
+use millpond_store::Servers;
 
 use crate::access::AccessControl;
 use crate::answers::Answers;
@@ -19,6 +21,7 @@ use crate::connections::Connections;
 use crate::envelope;
 use crate::error::ApiError;
 use crate::extract::Environment;
+use crate::front::Front;
 use crate::guard::AllowedHosts;
 use crate::making::Reporting;
 use crate::metrics::Metrics;
@@ -48,6 +51,10 @@ pub struct App {
     pub(crate) runtime_cache: Option<Arc<RuntimeCache>>,
     /// Whether alerts can have mail recipients.
     pub(crate) sends_mail: bool,
+    /// `None` if the store cannot be shared.
+    pub(crate) servers: Option<Arc<dyn Servers>>,
+    /// The number of synchronous database standbys that a send needs.
+    pub(crate) required_sync: u32,
     pub(crate) shutdown: ShutdownWatch,
     /// Environments of regions, on Vercel's wire.
     pub(crate) vercel_regions: Regions,
@@ -77,6 +84,8 @@ impl App {
             pushes: None,
             runtime_cache: None,
             sends_mail: false,
+            servers: None,
+            required_sync: 0,
             shutdown,
             vercel_regions: Regions::new(),
         }
@@ -144,6 +153,29 @@ impl App {
         self.vercel_regions =
             regions.map(|(region, name)| (region, Arc::new(Environment::new(name)))).collect();
         self
+    }
+
+    /// Makes this the local service of `front`. Sends then need `required_sync` synchronous database standbys.
+    #[must_use]
+    pub fn behind(mut self, front: &Front, required_sync: u32) -> Self {
+        self.observer = Arc::clone(&front.observer);
+        self.metrics.http = Arc::clone(&front.observer.http);
+        self.bodies = Bodies::new(Arc::clone(&front.observer.http));
+        (self.servers, self.required_sync) = (Some(Arc::clone(&front.servers)), required_sync);
+        self
+    }
+
+    /// Refuses a send that too few database standbys would confirm.
+    pub(crate) fn check_durability(&self) -> Result<(), ApiError> {
+        let required = self.required_sync;
+        let Some(servers) = self.servers.as_ref().filter(|_| required > 0) else { return Ok(()) };
+        let found = match servers.synchronous_standbys() {
+            Some(count) if count >= required => return Ok(()),
+            Some(count) => count.to_string(),
+            None => "unknown".to_owned(),
+        };
+        let detail = format!("the number of synchronous standbys is {found}, and sends require {required}");
+        Err(ApiError::retryable(ErrorCode::DurabilityLost, detail))
     }
 
     /// Returns a connection limiter that admits at most `most` connections at once.

@@ -1,6 +1,7 @@
 //! Server configuration: unvalidated input ([`RawSettings`]) and its validated form ([`Settings`]).
 
 mod access;
+mod sharing;
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -19,6 +20,7 @@ use crate::metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 use crate::runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
 pub(crate) use access::read_text;
 pub use access::{Access, RawAccess, RawOidc, Secret};
+pub use sharing::Sharing;
 
 /// Schema of a database that holds the data, unless told.
 pub const DEFAULT_SCHEMA: &str = "millpond";
@@ -52,6 +54,8 @@ pub struct RawSettings {
     pub backup_dir: Option<PathBuf>,
     /// The database that holds the data; none: the directory does.
     pub database: Option<Database>,
+    /// How the database is shared with other servers.
+    pub sharing: Sharing,
     /// Further names under which the server may be asked.
     pub allow_hosts: Vec<String>,
     /// The environment that `/v1/queues` stands for.
@@ -134,6 +138,7 @@ impl Default for RawSettings {
             data_dir: PathBuf::from(DEFAULT_DATA_DIR),
             backup_dir: None,
             database: None,
+            sharing: Sharing::default(),
             allow_hosts: Vec::new(),
             default_environment: DEFAULT_ENVIRONMENT.to_owned(),
             assume_restart: false,
@@ -184,6 +189,8 @@ pub struct Settings {
     pub backup_dir: PathBuf,
     /// The database that holds the data; none: the directory does.
     pub database: Option<Database>,
+    /// How the database is shared with other servers.
+    pub sharing: Sharing,
     /// Further names under which the server may be asked, in lower case.
     pub allow_hosts: Vec<String>,
     /// The environment that `/v1/queues` stands for.
@@ -218,6 +225,14 @@ pub enum SettingsError {
     /// A setting for authentication or TLS, with a complete message.
     #[error("{0}")]
     Access(String),
+    /// Not a URL that other servers can use.
+    #[error(
+        "advertise is {0:?}, expected only http:// or https://, a reachable host and a port, like http://10.0.0.5:8400"
+    )]
+    Advertise(String),
+    /// A setting that has no effect on SQLite.
+    #[error("{0} needs PostgreSQL: pass --database-url")]
+    NeedsDatabase(&'static str),
     /// A host that could not stand in a `Host` header.
     #[error("allow-host is {0:?}, expected a host name or address, with or without a port")]
     AllowHost(String),
@@ -287,6 +302,7 @@ impl RawSettings {
             listen,
             backup_dir: self.backup_dir.unwrap_or_else(|| self.data_dir.join(BACKUPS)),
             data_dir: self.data_dir,
+            sharing: self.sharing.check(self.database.is_some())?,
             database: self.database,
             allow_hosts,
             default_environment,

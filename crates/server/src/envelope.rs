@@ -13,7 +13,7 @@ use axum::http::header::{
     ACCEPT_ENCODING, ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use http_body::Body as _;
 use millpond_api::{ErrorCode, problem};
@@ -25,10 +25,10 @@ use crate::content_coding::{self, Coding};
 use crate::error::ApiError;
 use crate::extract::{ResourcePath, Target};
 use crate::operations::{Handler, Operation};
-use crate::request::{Observed, PHASES, Phases, REQUEST_ID};
+use crate::request::{Observed, Observer, PHASES, Phases, REQUEST_ID};
 use crate::router::{Protocol, ROUTER, Routed};
 use crate::vercel::{Call, Refusal, Refused};
-use crate::{guard, preconditions, sylphx};
+use crate::{front, guard, preconditions, sylphx};
 
 /// Serves one request.
 pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Response {
@@ -65,6 +65,10 @@ async fn dispatch(
     let is_public =
         routed.operation.as_ref().is_ok_and(|operation| operation.permission == Permission::Public);
     let checks_host = !app.access.is_enforced() || app.hosts.is_restricted() && !is_public;
+    // A front removes the header from the requests that are meant for it.
+    if parts.headers.contains_key(front::FORWARDED_TO) {
+        return Err(front::misdirected());
+    }
     guard::check(checks_host.then_some(&app.hosts), parts)?;
     let caller =
         if is_public { app.access.anonymous() } else { app.access.authenticate(app, &parts.headers).await? };
@@ -104,6 +108,9 @@ async fn run(
     body: Body,
 ) -> Result<Response, ApiError> {
     preconditions::check(operation, &parts.headers)?;
+    if operation.permission == Permission::Sends {
+        app.check_durability()?;
+    }
     let body = content_coding::decode(&parts.headers, body)?;
     match operation.handler {
         Handler::Plain(handler) => handler(app, &target, parts, body).await,
@@ -113,6 +120,14 @@ async fn run(
             Err(refusal) => refusal.into_response(),
         }),
     }
+}
+
+/// Writes the response to a request that was refused before it entered the pipeline.
+pub(crate) fn refuse(observer: &Arc<Observer>, method: &Method, path: &str, error: ApiError) -> Response {
+    let routed = ROUTER.route(method, path);
+    let (mut parts, ()) = Request::new(()).into_parts();
+    parts.method = method.clone();
+    finish(&mut Observed::begin(observer, &parts, routed.label), routed.protocol, error.into_response(), None)
 }
 
 fn finish(

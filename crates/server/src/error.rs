@@ -69,9 +69,13 @@ impl ApiError {
 
     /// Something that cannot be: a bug, or damaged data. The client learns no more than that.
     pub(crate) fn internal(cause: impl Into<String>) -> Self {
-        let mut error = Self::new(ErrorCode::Internal, "internal error; see the server log");
-        error.cause = Some(cause.into());
-        error
+        Self::new(ErrorCode::Internal, "internal error; see the server log").with_cause(cause.into())
+    }
+
+    /// Adds a cause, which goes only to the log.
+    pub(crate) fn with_cause(mut self, cause: String) -> Self {
+        self.cause = Some(cause);
+        self
     }
 
     /// Leases of a call that applies as a whole; the first few of their messages are named.

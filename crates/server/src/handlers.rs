@@ -21,6 +21,7 @@ pub(crate) mod openapi;
 pub(crate) mod overview;
 pub(crate) mod queues;
 pub(crate) mod send;
+pub(crate) mod servers;
 pub(crate) mod settle;
 pub(crate) mod signing_secret;
 pub(crate) mod statistics;

@@ -8,6 +8,7 @@
 //! | `operations`, `router`, [`openapi`] | the table of operations, and what derives from it |
 //! | `envelope`, `guard`, `request` | the request pipeline, host and origin checks, request ids and logs |
 //! | `access` | authentication, authorization, rate limits and the audit log |
+//! | `front` | forwarding from a standby to the active server |
 //! | `app` | state shared by handlers |
 //! | `handlers`, `vercel`, `sylphx` | handlers of the native and Vercel APIs, and the Sylphx adapter |
 //! | `extract`, `convert`, `idempotency` | request parsing, conversion to core types, idempotency keys |
@@ -34,6 +35,7 @@ mod delivery;
 mod envelope;
 mod error;
 mod extract;
+mod front;
 mod guard;
 mod handlers;
 mod idempotency;
@@ -65,6 +67,7 @@ pub use config::{DATA_BYTES, QUEUES, Quotas, RawSettings, Settings, SettingsErro
 pub use connection::{HEAD_READ_MAX, serve_connection};
 pub use connections::{CONNECTIONS, CONNECTIONS_MAX, Connections};
 pub use error::ApiError;
+pub use front::Front;
 pub use guard::AllowedHosts;
 pub use metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 pub use pushes::{Changed, PushOutcome, PushRecord, PushStatistics, Pushes, TargetRefusal, Verified};

@@ -6,8 +6,8 @@
 //!
 //! Invariant: usage never exceeds `bytes_max`, and a value of the maximum size always fits.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use millpond_api::limits::{
@@ -50,6 +50,8 @@ pub(crate) struct RuntimeCache {
     bytes_max: u64,
     hits: AtomicU64,
     misses: AtomicU64,
+    /// The hold on the ownership lease in which the values were stored.
+    hold: Mutex<u64>,
 }
 
 /// A value, and when it goes.
@@ -100,7 +102,15 @@ impl RuntimeCache {
         let values =
             Cache::with_options(options, Weights, DefaultHashBuilder::default(), DefaultLifecycle::default());
         let (hits, misses) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self { values, bytes_max: count(bytes), hits, misses }
+        Self { values, bytes_max: count(bytes), hits, misses, hold: Mutex::default() }
+    }
+
+    /// Empties the cache if it was filled in another hold, since another server may have invalidated its values.
+    pub(crate) fn use_in(&self, hold: u64) {
+        let mut own = self.hold.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *own, hold) != hold {
+            self.values.clear();
+        }
     }
 
     /// The value under a key, unless its time is over.

@@ -16,6 +16,7 @@ const TRANSIENT = new Set([
   'unreachable',
   'connection_lost',
   'unexpected_response',
+  'durability_lost',
   'outcome_unknown',
   'rate_limited',
   'request_timeout',

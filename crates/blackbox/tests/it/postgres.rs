@@ -14,9 +14,12 @@ mod notifications;
 mod orders;
 mod outages;
 mod pooler;
+mod required_sync;
 mod roles;
+mod rotation;
 mod sends;
 mod settling;
+mod standbys;
 mod takeover;
 mod timelines;
 

@@ -100,7 +100,7 @@ async fn only_health_checks_work_without_a_valid_key() {
     let expired = server.key("*", &[Scope::Admin], Some(1)).await;
     for (operation, path) in routes() {
         for key in [None, Some("mpk_unknown"), Some("a.b.c"), Some(&revoked), Some(&expired)] {
-            let expected = if path == "/healthz" { 200 } else { 401 };
+            let expected = if path == "/healthz" || path == "/readyz" { 200 } else { 401 };
             assert_eq!(
                 server.call(operation, &path, key).await.0,
                 expected,

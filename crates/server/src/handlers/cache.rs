@@ -83,7 +83,13 @@ fn cache_of(app: &App) -> Result<&Arc<RuntimeCache>, ApiError> {
     // There is one cache, and it belongs to the default environment.
     crate::access::caller().require_within(&app.default_environment.text)?;
     let off = "the runtime cache is off; enable it with millpond serve --runtime-cache BYTES";
-    app.runtime_cache.as_ref().ok_or_else(|| ApiError::new(ErrorCode::NotFound, off))
+    let cache = app.runtime_cache.as_ref().ok_or_else(|| ApiError::new(ErrorCode::NotFound, off))?;
+    if let Some(servers) = &app.servers {
+        let lost =
+            || ApiError::retryable(ErrorCode::StorageUnavailable, "the server is not active".to_owned());
+        cache.use_in(servers.hold().ok_or_else(lost)?);
+    }
+    Ok(cache)
 }
 
 fn of_key<'a>(app: &'a App, target: &Target<'_>, uri: &Uri) -> Result<(&'a RuntimeCache, String), ApiError> {

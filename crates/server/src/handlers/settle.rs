@@ -125,6 +125,7 @@ pub(crate) async fn together(
     let request = SettleRequest::parse(path.kind, &body)?;
     if !request.sends.is_empty() {
         caller().require(Scope::Publish, "a settle with sends")?;
+        app.check_durability()?;
     }
     let queue = reader(path, request.group.as_deref())?;
     let leases: Vec<LeaseId> = request.leases().cloned().collect();

@@ -154,6 +154,9 @@ impl Entry {
         if permission != Permission::Public {
             codes.extend(errors::ACCESS);
         }
+        if permission == Permission::Sends {
+            codes.extend(errors::SENDS);
+        }
         if !parameters.is_empty() {
             codes.extend(errors::PATH);
         }

@@ -20,6 +20,9 @@ pub(super) const ENGINE: &[ErrorCode] = &[
     StorageUnavailable,
 ];
 
+/// Storing new messages.
+pub(super) const SENDS: &[ErrorCode] = &[DurabilityLost];
+
 /// Paths with parameters: an id may be invalid, or may change which route matches.
 pub(super) const PATH: &[ErrorCode] = &[InvalidField, NotFound];
 

@@ -18,7 +18,7 @@ const QUEUES: &str = "job queues";
 const ONE: &str = "jobQueues/{job_queue}";
 
 const QUEUE_ERRORS: &[ErrorCode] = &[QueueNotFound, UnsuitedResource];
-const SEND_ERRORS: &[ErrorCode] = &[ByteLimit, MessageLimit, MissingField, StorageFull];
+const SEND_ERRORS: &[ErrorCode] = &[ByteLimit, DurabilityLost, MessageLimit, MissingField, StorageFull];
 
 pub(super) fn all() -> Vec<Operation> {
     let sections = [job_queues, sending, working, controlling, searching, scheduling, history];

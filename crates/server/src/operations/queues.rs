@@ -204,6 +204,7 @@ fn settlement() -> Vec<Operation> {
         )
         .named(MESSAGES, "queues.settle", "Ack, nack, extend and send in one commit")
         .description(ATOMIC)
+        .codes(&[DurabilityLost])
         .keyed()
         .body("SettleInput")
         .returns("Settled")

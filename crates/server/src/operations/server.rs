@@ -6,7 +6,7 @@ use serde_json::json;
 use super::Mount::{Root, Server};
 use super::{GET, Operation, POST};
 use crate::access::Permission::*;
-use crate::handlers::{backups, health, metrics, openapi};
+use crate::handlers::{backups, health, metrics, openapi, servers};
 use crate::openapi::{JSON, errors};
 
 const SERVER: &str = "server";
@@ -18,6 +18,16 @@ pub(super) fn all() -> Vec<Operation> {
             .description("Succeeds until the server starts shutting down. It does not check the store.")
             .returns("Health")
             .codes(&[ShuttingDown]),
+        Operation::new(GET, Root, "readyz", "ready", Public, handler!(health::ready))
+            .named(SERVER, "ready", "Check readiness")
+            .description("Also fails while a PostgreSQL server can neither handle nor forward requests.")
+            .returns("Health")
+            .codes(&[ShuttingDown, StorageUnavailable]),
+        Operation::new(GET, Server, "servers", "list_servers", AdministersServer, handler!(servers::list))
+            .named(SERVER, "servers.list", "List servers")
+            .description("Lists the servers that share a PostgreSQL schema, oldest first. Empty on SQLite.")
+            .returns("ServerList")
+            .codes(errors::QUERY),
         Operation::new(GET, Root, "metrics", "metrics", Reads, handler!(metrics::get))
             .named(SERVER, "metrics", "Scrape metrics")
             .description("Prometheus text format. docs/reference/metrics.md lists every metric.")

@@ -309,6 +309,7 @@ fn settlement() -> Vec<Operation> {
         )
         .named(MESSAGES, "topics.settle", "Ack, nack, extend and send in one commit")
         .description(ATOMIC)
+        .codes(&[DurabilityLost])
         .keyed()
         .body("GroupSettleInput")
         .returns("GroupSettled")

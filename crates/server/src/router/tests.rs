@@ -43,6 +43,8 @@ fn labels_are_snake_case_alphabetical_and_distinct() {
 /// Method, path with `Q` for the queues, `T` for the topics and `E` for all of an environment, and verb.
 const PATHS: &[(&str, &str, &str)] = &[
     ("GET", "/healthz", "health"),
+    ("GET", "/readyz", "ready"),
+    ("GET", "/v1/servers", "list_servers"),
     ("GET", "/metrics", "metrics"),
     ("GET", "/openapi.json", "openapi"),
     ("POST", "/v1/orgs/o/projects/p/envs", "create_environment"),

@@ -10,7 +10,7 @@ import { binaryPath } from '../binary.js'
 /** The server drains for at most 10 s and then closes its store. */
 const STOP_TIMEOUT_MS = 20_000
 /** Variables for a separate server, which conflict with an attached one. */
-const NOT_INHERITED = /^MILLPOND_(LISTEN|DATA_DIR|DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST)/
+const NOT_INHERITED = /^MILLPOND_(LISTEN|DATA_DIR|DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC)/
 
 /** `served`: another process's server listens on the socket, and this one has exited. */
 export type Status = { status: 'listening' | 'served' } | { status: 'failed'; message: string }

@@ -7,7 +7,7 @@ use millpond_test_postgres::{Cluster, Loss, Relay};
 use millpond_test_wait::eventually;
 use serde_json::json;
 
-use super::takeover::tell_nothing;
+use super::takeover::{start_unreachable, tell_nothing};
 use super::{LONG, QUEUE, World, number, send, take, until};
 
 /// Where somebody stands: does the work there.
@@ -32,7 +32,7 @@ pub(super) fn take_over(
     let held = held.expect("it is taken");
     cut(true);
     // It waits until the first one's row is old.
-    let second = launch.start();
+    let second = start_unreachable(launch, first);
     let mut other = second.client();
     let mut sent = Vec::new();
     far(&mut || {

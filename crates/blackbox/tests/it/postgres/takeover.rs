@@ -4,7 +4,7 @@ use std::thread::JoinHandle;
 
 use millpond_blackbox::client::{CallError, Client, Counts, Lease, event};
 use millpond_blackbox::http::{Connection, Request};
-use millpond_blackbox::server::Server;
+use millpond_blackbox::server::{Launch, Server};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -25,7 +25,7 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     unread.send(&Request { body: b"{\"max_messages\": 10}", ..lease_call() }).expect("it is written");
 
     // It waits until the first one's row is old.
-    let second = world.launch.start();
+    let second = start_unreachable(&world.launch, &first);
     let mut other = second.client();
     assert!(other.ack(QUEUE, std::slice::from_ref(&held.lease)).expect("an answer").is_empty());
     let ready = take(&mut other, LONG);
@@ -50,6 +50,11 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     let new = take(&mut client, LONG);
     assert_eq!([new.lease.message_id], *sent);
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts { leased: 1, ..Counts::default() });
+}
+
+/// Starts a server to which `first` cannot forward, so that any answer from `first` would come from its memory.
+pub(super) fn start_unreachable(launch: &Launch, first: &Server) -> Server {
+    launch.clone().argument(&format!("--advertise=http://{}", first.address())).start()
 }
 
 /// A lease call that waits; the status that it gets.

@@ -83,6 +83,7 @@ pub(crate) async fn update(
     let update = job_input::update(&request::UPDATE.parse(&body)?)?;
     if update.upsert || update.data.is_some() {
         caller().require(Scope::Publish, "an upsert or a new payload")?;
+        app.check_durability()?;
     }
     let (updated, sent) =
         match submit(app, target, JobCommand::Update(queue_of(target)?, Box::new(update))).await? {

@@ -108,6 +108,7 @@ pub(crate) async fn commit(
     let steps: Vec<_> = steps.collect::<Result<_, _>>()?;
     if steps.iter().any(|step| matches!(step, JobStep::Send(..))) {
         caller().require(Scope::Publish, "a commit with sends")?;
+        app.check_durability()?;
     }
     match submit(app, target, JobCommand::Commit(steps)).await? {
         JobOutcome::Committed(counts) => Ok(json(Object::default().put("affected_counts", counts).end())),

@@ -1,0 +1,144 @@
+//! Starts what an active server runs on its store: the engine, access control, pushes and alerts.
+
+use std::fmt::{self, Display};
+use std::sync::Arc;
+
+use anyhow::{Context as _, anyhow};
+use millpond_engine::clock::Clock;
+use millpond_engine::{Engine, EngineSettings};
+use millpond_push::alerter::Alerter;
+use millpond_push::{PushSettings, Pusher};
+use millpond_server::{
+    AccessControl, AllowedHosts, App, DRAIN_MAX, OidcSettings, Settings, SettingsError, Shutdown,
+};
+use millpond_store::StoreError;
+
+use crate::wiring::Opened;
+
+/// A running engine that delivers nothing yet.
+pub(crate) struct Prepared {
+    engine: Engine,
+    pub(crate) access: AccessControl,
+}
+
+/// The engine and the tasks that deliver its pushes and alerts.
+pub(crate) struct Services {
+    pub(crate) engine: Engine,
+    pusher: Pusher,
+    _alerter: Alerter,
+}
+
+impl Prepared {
+    /// Starts the engine, creates the environments that the settings name, and loads the keys. `clock` replaces the
+    /// store's.
+    pub(crate) async fn new(
+        settings: &Settings,
+        store: Opened,
+        clock: Option<Arc<dyn Clock>>,
+    ) -> anyhow::Result<Self> {
+        let engine_settings = settings.quotas.lay_over(EngineSettings::default());
+        let engine = Engine::start_with_clock(engine_settings, store.factory, clock.unwrap_or(store.clock));
+        let of_regions = settings.vercel_regions.iter().map(|(_, name)| name);
+        let of_tokens = settings.access.oidc.as_ref().and_then(OidcSettings::fixed_environment);
+        for name in std::iter::once(&settings.default_environment).chain(of_regions).chain(&of_tokens) {
+            let name = name.to_string();
+            engine
+                .create_environment(&name)
+                .await
+                .with_context(|| format!("cannot create {name} in {}", store.location))?;
+        }
+        Ok(Self { access: load_access(&engine, settings).await?, engine })
+    }
+
+    /// Starts pushes and alerts, and returns the state of the HTTP service.
+    pub(crate) fn start(self, settings: &Settings, shutdown: &Shutdown) -> anyhow::Result<(Services, App)> {
+        let Self { engine, access } = self;
+        let push = push_settings(settings)?;
+        let alerter = Alerter::start(engine.clone(), push.call.clone(), settings.mailer.clone());
+        let hosts = AllowedHosts::new(settings.listen, settings.allow_hosts.clone());
+        let pusher = Pusher::start(engine.clone(), push);
+        let mut served =
+            App::new(engine.clone(), hosts, settings.default_environment.clone(), shutdown.watch())
+                .with_access(access)
+                .with_pushes(Arc::new(pusher.clone()))
+                .with_mail(settings.mailer.is_some())
+                .with_backups(settings.backup_dir.clone())
+                .with_metrics_queues(settings.metrics_queues)
+                .with_data_bytes(settings.max_data_bytes)
+                .with_vercel_regions(settings.vercel_regions.clone());
+        if let Some(bytes) = settings.runtime_cache {
+            served = served.with_runtime_cache(bytes);
+        }
+        Ok((Services { engine, pusher, _alerter: alerter }, served))
+    }
+}
+
+impl Services {
+    /// Starts no more pushes and waits for those in progress, whose handlers may still need the server to settle.
+    pub(crate) async fn stop_pushing(&self) {
+        self.pusher.stop(DRAIN_MAX).await;
+    }
+}
+
+/// Loads the keys, and refuses to face a network without any.
+async fn load_access(engine: &Engine, settings: &Settings) -> anyhow::Result<AccessControl> {
+    let admin_key = settings.access.admin_key.as_ref().map(|key| key.0.as_str());
+    let access = AccessControl::load(engine, admin_key, settings.access.oidc.clone()).await;
+    let access = access.context("cannot read the access keys")?;
+    if !settings.listen.ip().is_loopback() {
+        if !access.is_enforced() {
+            engine.shut_down().await;
+            return Err(SettingsError::NotLoopback(settings.listen).into());
+        }
+        if settings.access.tls.is_none() {
+            tracing::warn!(
+                "access keys travel unencrypted: pass --tls-cert and --tls-key, or terminate TLS in a proxy"
+            );
+        }
+    }
+    Ok(access)
+}
+
+/// Describes a failure to open the store.
+pub(crate) fn cannot_serve(settings: &Settings, error: StoreError) -> anyhow::Error {
+    let what = match &settings.database {
+        Some(database) => format!("cannot serve {database}"),
+        None => format!("cannot serve {}", settings.data_dir.display()),
+    };
+    // The store's own messages already name a remedy.
+    let is_databases = settings.database.is_some() && error.source.is_some();
+    let error = told(error);
+    if is_databases { error.context(DatabaseFailed(what)) } else { error.context(what) }
+}
+
+/// A database that was to be served answered with an error.
+#[derive(Debug)]
+pub(crate) struct DatabaseFailed(String);
+
+impl Display for DatabaseFailed {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+/// Without its kind, which tells programs what to do and people nothing.
+fn told(error: StoreError) -> anyhow::Error {
+    match error.source {
+        Some(source) => anyhow!(source).context(error.context),
+        None => anyhow!(error.context),
+    }
+}
+
+fn push_settings(settings: &Settings) -> anyhow::Result<PushSettings> {
+    let mut push = PushSettings::default();
+    push.call.allowed = settings.push_allow.clone();
+    push.calls = Some(settings.push_concurrency);
+    let regions = settings.vercel_regions.iter();
+    push.regions = regions.map(|(region, name)| (name.to_string(), region.clone())).collect();
+    if let Some(pem) = settings.access.trust.private_pem() {
+        push.call
+            .trust(pem.as_bytes())
+            .map_err(|fault| SettingsError::Access(format!("ca-file is invalid: {fault:?}")))?;
+    }
+    Ok(push)
+}

@@ -1,0 +1,162 @@
+//! Sends a request to another server and streams the response back.
+//!
+//! Dropping the call closes its connection, so the other server sees a client's disconnect and revokes any leases.
+
+use std::error::Error;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::header::{CONNECTION, EXPECT, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue};
+use axum::response::Response;
+use bytes::Bytes;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+
+use crate::connection::HEAD_READ_MAX;
+use crate::tls::Trust;
+
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+/// Detects a machine that was lost in the middle of a response.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) struct Forwarder {
+    client: Client<HttpsConnector<HttpConnector>, LentBody>,
+}
+
+pub(super) enum Failure {
+    /// No connection was made, so the request can be sent elsewhere.
+    Unsent(Box<Request>, String),
+    /// The request may have taken effect.
+    Unanswered(String),
+}
+
+impl Forwarder {
+    pub(super) fn new(trust: &Trust) -> Self {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        tcp.set_keepalive(Some(KEEPALIVE_AFTER));
+        tcp.set_connect_timeout(Some(CONNECT_MAX));
+        let connector = HttpsConnectorBuilder::new().with_tls_config(trust.client_config()).https_or_http();
+        // Idle connections close here first, so that a request never meets one that the other server is closing.
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(HEAD_READ_MAX / 2)
+            .build(connector.enable_http1().wrap_connector(tcp));
+        Self { client }
+    }
+
+    /// Forwards `request` to the server at `url`, unless `give_up` ends before the response begins.
+    pub(super) async fn forward(
+        &self,
+        request: Request,
+        url: &str,
+        give_up: impl Future<Output = &'static str>,
+    ) -> Result<Response, Failure> {
+        let (parts, body) = request.into_parts();
+        let (lent, slot) = LentBody::new(body);
+        let result = match outgoing(&parts, url, lent) {
+            Ok(outgoing) => tokio::select! {
+                biased;
+                result = self.client.request(outgoing) => result.map_err(|error| (error.is_connect(), causes(&error))),
+                why = give_up => Err((false, why.to_owned())),
+            },
+            Err(error) => Err((true, causes(&error))),
+        };
+        match result {
+            Ok(mut response) => {
+                remove_hop_by_hop(response.headers_mut());
+                Ok(response.map(Body::new))
+            }
+            Err((is_unsent, cause)) => Err(match take(&slot).filter(|_| is_unsent) {
+                Some(body) => Failure::Unsent(Box::new(Request::from_parts(parts, body)), cause),
+                None => Failure::Unanswered(cause),
+            }),
+        }
+    }
+}
+
+/// Keeps the host that the client named, which the active server checks.
+fn outgoing(parts: &Parts, url: &str, body: LentBody) -> Result<Request<LentBody>, axum::http::Error> {
+    let target = parts.uri.path_and_query().map(|target| target.as_str());
+    let target = target.filter(|target| target.starts_with('/')).unwrap_or("/*");
+    let mut request = Request::builder().method(&parts.method).uri(format!("{url}{target}")).body(body)?;
+    let headers = request.headers_mut();
+    headers.clone_from(&parts.headers);
+    remove_hop_by_hop(headers);
+    if let Some(authority) = parts.uri.authority() {
+        headers.insert(HOST, HeaderValue::from_str(authority.as_str())?);
+    }
+    Ok(request)
+}
+
+/// Removes the headers that describe a single connection. Those that `Connection` lists stay, so that a client cannot
+/// use it to remove the headers of the forwarding server.
+fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    for name in [CONNECTION, EXPECT, TE, TRAILER, TRANSFER_ENCODING, UPGRADE] {
+        headers.remove(name);
+    }
+    headers.remove("keep-alive");
+}
+
+fn causes(error: &(dyn Error + 'static)) -> String {
+    let chain = std::iter::successors(Some(error), |&error| error.source());
+    chain.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+type Slot = Arc<Mutex<Option<Body>>>;
+
+fn take(slot: &Slot) -> Option<Body> {
+    slot.lock().unwrap_or_else(PoisonError::into_inner).take()
+}
+
+/// A request body that stays in its slot until it is first read, so that an unsent request can be restored.
+struct LentBody {
+    slot: Slot,
+    taken: Option<Body>,
+    size: SizeHint,
+}
+
+impl LentBody {
+    fn new(body: Body) -> (Self, Slot) {
+        let size = body.size_hint();
+        let slot = Arc::new(Mutex::new(Some(body)));
+        (Self { slot: Arc::clone(&slot), taken: None, size }, slot)
+    }
+}
+
+impl HttpBody for LentBody {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        if self.taken.is_none() {
+            self.taken = take(&self.slot);
+        }
+        match &mut self.taken {
+            Some(body) => Pin::new(body).poll_frame(context),
+            // An error rather than an end, or an abandoned request could arrive with an empty body.
+            None => Poll::Ready(Some(Err(axum::Error::new("the request was abandoned")))),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.taken.as_ref().map_or(self.size.exact() == Some(0), HttpBody::is_end_stream)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.taken.as_ref().map_or(self.size, HttpBody::size_hint)
+    }
+}
