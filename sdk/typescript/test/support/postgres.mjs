@@ -13,7 +13,7 @@ import { eventually } from './wait.mjs'
 
 const DEBIAN = '/usr/lib/postgresql'
 
-function program(name) {
+export function program(name) {
   const [newest] = existsSync(DEBIAN) ? readdirSync(DEBIAN).sort((a, b) => b - a) : []
   const directory = process.env.MILLPOND_TEST_POSTGRES_BIN ?? (newest && join(DEBIAN, newest, 'bin'))
   return directory ? join(directory, name) : name
