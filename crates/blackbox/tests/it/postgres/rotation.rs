@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use millpond_blackbox::binary;
 use millpond_blackbox::client::{CallError, Client, Counts, event};
@@ -76,7 +76,6 @@ impl Load {
                 Ok(()) => self.pulse.beat(),
                 Err(error) => {
                     assert_will_pass(&error);
-                    std::thread::sleep(Duration::from_millis(10));
                     client = connect();
                 }
             }
