@@ -126,6 +126,7 @@ describe('the packed SDK', () => {
     const examples = [...page.matchAll(/```ts\n(.*?)```/gs)].map(([, code]) => code)
     const rest = `
       declare function render(month: string, signal: AbortSignal): Promise<number>
+      declare function transcode(file: string): Promise<void>
       // @ts-expect-error The data has the wrong type.
       await reports.send({ month: 11 })`
     writeFileSync(join(project, 'reference.ts'), examples.join('') + rest)
