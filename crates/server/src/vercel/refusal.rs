@@ -82,7 +82,7 @@ impl Refusal {
 
 fn status_of(code: ErrorCode) -> u16 {
     match code {
-        ErrorCode::ShuttingDown | ErrorCode::StorageFull => 429,
+        ErrorCode::DurabilityLost | ErrorCode::ShuttingDown | ErrorCode::StorageFull => 429,
         // The credential names an environment that nobody has created, which no retry will change.
         ErrorCode::EnvironmentNotFound
             if CALLER.try_with(|caller| caller.environment.is_some()).unwrap_or(false) =>
@@ -178,6 +178,7 @@ mod tests {
             (ErrorCode::OutcomeUnknown, 500),
             (ErrorCode::StorageCorrupt, 500),
             (ErrorCode::StorageUnavailable, 500),
+            (ErrorCode::DurabilityLost, 429),
             (ErrorCode::MessageLimit, 429),
             (ErrorCode::ServerOverloaded, 429),
             (ErrorCode::ShuttingDown, 429),
