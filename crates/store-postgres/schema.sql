@@ -29,6 +29,12 @@ create table millpond.server (
     process             text not null, -- tells on the same machine whether it still runs
     started_at          timestamp with time zone not null,
     seen_at             timestamp with time zone not null,
+    url                 text,
+    version             text,
+    term                bigint,
+    yielded_to          bigint[] not null default '{}'::bigint[],
+    open_environments   integer not null default 0,
+    restored_timeline   bigint,
     PRIMARY KEY (id)
 ) with (fillfactor=10);
 
@@ -303,16 +309,6 @@ create table millpond.deleted_environment (
     number              integer not null,
     PRIMARY KEY (number)
 );
-
-create table millpond.member (
-    id                  uuid not null, -- equals server.id while the member is active
-    name                text not null,
-    url                 text not null,
-    version             text not null,
-    started_at          timestamp with time zone not null,
-    seen_at             timestamp with time zone not null,
-    PRIMARY KEY (id)
-) with (fillfactor=10);
 
 CREATE OR REPLACE FUNCTION millpond.allow_sql_settle(queue text, options jsonb DEFAULT '{}'::jsonb)
  RETURNS void
@@ -2184,10 +2180,9 @@ comment on table millpond.environment is 'One row an environment: its name, and 
 comment on table millpond.head is 'One row an environment: its fence, which every commit moves, and what the owner needs at its next opening.';
 comment on table millpond.intake_reach is 'Of an environment: transactions of which something in the intake may not have been taken in. Brought up to date now and then.';
 comment on table millpond.low_water is 'Nothing that is of use sorts before these keys. Raised now and then, lowered in the commit that writes a row before one.';
-comment on table millpond.member is 'The active server and the standby servers, with the addresses that requests are forwarded to. Each renews its row every second.';
 comment on table millpond.migration is 'Steps of the schema that were applied, in order. There is no way back.';
 comment on table millpond.record is 'Subscriptions, fan-outs, job queues and schedules, which the server loads in full, and job entries (keys under job/), which it reads by range.';
-comment on table millpond.server is 'The server that serves this schema. It renews its row each second; five seconds without that and another may take its place.';
+comment on table millpond.server is 'The servers of this schema. Each renews its row every second, and loses its environments after five seconds without a renewal.';
 comment on view millpond.batches is 'The running and the last 100 ended batches of each queue that an app consumes.';
 comment on view millpond.dead_letters is 'Messages that are out of attempts, and why.';
 comment on view millpond.deliveries is 'How far each queue or group is with each message. Of a topic''s messages only those that a group has taken and not yet settled are here for that group.';

@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::http::{Connection, Request};
 use crate::store::Store;
 
-const READY: &str = "listening on http://";
+const READY: &str = "listening on ";
 /// What it says besides, in the same breath.
 const PLACE: &str = "serving the data in ";
 
@@ -119,8 +119,8 @@ impl Launch {
         let mut stdout = BufReader::new(child.stdout.take().expect("stdout is a pipe"));
         let mut line = String::new();
         stdout.read_line(&mut line).expect("stdout can be read");
-        let Some(address) = line.trim_end().strip_prefix(READY).and_then(|address| address.parse().ok())
-        else {
+        let url = line.trim_end().strip_prefix(READY);
+        let Some(address) = url.and_then(|url| url.split_once("://")?.1.parse().ok()) else {
             let status = child.wait().expect("it can be waited for");
             let log = log.join().expect("stderr can be read");
             panic!("the server said {line:?} and not that it is ready, {status}: {log}");

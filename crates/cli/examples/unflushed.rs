@@ -33,7 +33,7 @@ fn main() -> anyhow::Result<()> {
     command.run(&matches)
 }
 
-mod standby {
+mod serve_shared {
     //! Replaces the product's PostgreSQL mode.
 
     use millpond_server::config::Database;

@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 use crate::attached::{Attachment, Status, report_failure};
 use crate::serve_arguments::ServeArguments;
 use crate::services::{Prepared, cannot_serve};
-use crate::{descriptors, log, standby, wiring};
+use crate::{descriptors, log, serve_shared, wiring};
 
 pub(crate) const CANNOT_ANNOUNCE: &str = "cannot write to stdout to announce the listen address";
 
@@ -57,7 +57,7 @@ impl Serve {
         if !attached {
             let settings = settings.resolve()?;
             return match &settings.database {
-                Some(database) => runtime.block_on(standby::serve_shared(&settings, database, signals)),
+                Some(database) => runtime.block_on(serve_shared::serve_shared(&settings, database, signals)),
                 None => runtime.block_on(serve_until_stopped(settings, signals, None)),
             };
         }

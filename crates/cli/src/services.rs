@@ -1,4 +1,4 @@
-//! Starts what an active server runs on its store: the engine, access control, pushes and alerts.
+//! Starts what a server runs on its store: the engine, access control, pushes and alerts.
 
 use std::fmt::{self, Display};
 use std::sync::Arc;

@@ -44,9 +44,9 @@ impl SharedDatabase {
         Ok(Self { member: Arc::new(member), location: location(database)? })
     }
 
-    /// Opens the store, or returns `None` if another server is active.
-    pub(crate) fn acquire(&self) -> Result<Option<Opened>, StoreError> {
-        Ok(self.member.acquire()?.map(|factory| Opened::of_database(factory, self.location.clone())))
+    /// Opens the store as the server at `url`, or returns `None` if other processes have to stop first.
+    pub(crate) fn join(&self, url: &str) -> Result<Option<Opened>, StoreError> {
+        Ok(self.member.join(url)?.map(|factory| Opened::of_database(factory, self.location.clone())))
     }
 
     /// Gives up the ownership lease, if this server has it.

@@ -120,6 +120,10 @@ impl Client {
         self.fetch::<Value>(Call::get("/healthz")).await.map(drop)
     }
 
+    pub(crate) fn environment_name(&self) -> Option<&str> {
+        self.shared.environment.as_deref()
+    }
+
     /// Path of the queues of the client's environment.
     pub(crate) fn queues_path(&self) -> String {
         self.collection_path("queues")

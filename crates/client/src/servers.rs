@@ -15,6 +15,11 @@ use crate::wire;
 pub struct ServerList {
     /// Oldest first. Empty if the server cannot share its store, as with SQLite.
     pub servers: Vec<Server>,
+    /// The environment that `owner_id` refers to.
+    pub environment: String,
+    /// The ID of the environment's owner, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner_id: Option<String>,
     /// The number of database standbys that confirm each commit, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub synchronous_standbys: Option<u32>,
@@ -34,8 +39,10 @@ pub struct Server {
     pub url: String,
     /// Its version of Millpond.
     pub version: String,
-    /// `active` or `standby`.
-    pub role: String,
+    /// `active`, `joining` while it waits for its environments, or `overdue` after a missed heartbeat.
+    pub state: String,
+    /// The number of environments that it has in memory.
+    pub open_environments: u32,
     /// When it started.
     #[serde(with = "wire::time")]
     pub start_time: SystemTime,
@@ -45,11 +52,11 @@ pub struct Server {
 }
 
 impl Client {
-    /// Lists the running servers.
+    /// Lists the running servers, and names the owner of the client's environment.
     ///
     /// # Errors
     /// `credential_scope` without the `admin` scope on the whole server.
     pub async fn list_servers(&self) -> Result<ServerList, Error> {
-        self.fetch(Call::get("/v1/servers")).await
+        self.fetch(Call::get("/v1/servers").query_option("environment", self.environment_name())).await
     }
 }

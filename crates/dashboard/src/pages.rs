@@ -34,7 +34,10 @@ pub(crate) async fn route(visit: &Visit, segments: &[&str]) -> Result<Response> 
         ["subscriptions"] => ("subscriptions", api.get(&paged(visit, "subscriptions")).await?),
         ["schedules"] => ("schedules", api.payloads(&paged(visit, "jobSchedules"), None).await?),
         ["keys"] => ("keys", api.get(&paged(visit, "/v1/keys")).await?),
-        ["servers"] => ("servers", api.get("/v1/servers").await?),
+        ["servers"] => {
+            let name = api.base.strip_prefix("/v1/").unwrap_or_default();
+            ("servers", api.get(&crate::api::with_query("/v1/servers", &[("environment", name)])).await?)
+        }
         ["environments"] if visit.has_scope("admin") => {
             ("environments", api.get(&paged(visit, "/v1/environments")).await?)
         }

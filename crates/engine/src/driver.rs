@@ -115,6 +115,9 @@ impl Shared {
         if slot.is_deleted() {
             return Err(EngineError::EnvironmentNotFound(environment.to_owned()));
         }
+        if slot.is_leaving() || !self.factory.owns(environment) {
+            return Err(not_owned());
+        }
         let (sender, receiver) = oneshot::channel();
         let bytes = request.bytes();
         let taken = slot.push(Mail { request, sender, bytes }, &self.settings);
@@ -126,12 +129,15 @@ impl Shared {
         answer.unwrap_or(Err(EngineError::ShuttingDown))
     }
 
-    /// External commands wait in an environment. Waits for nothing: the store may be in the middle of something.
+    /// External commands wait in an environment, or it has passed to another server. Never blocks, since the store
+    /// may be in the middle of an operation.
     fn wake(&self, environment: &str) {
         let slot = lock(&self.slots).get(environment).cloned();
-        match slot {
-            Some(slot) => slot.wake(),
-            None => self.timer.look_at(environment),
+        match (slot, self.factory.owns(environment)) {
+            (Some(slot), true) => slot.wake(),
+            (None, true) => self.timer.look_at(environment),
+            (Some(slot), false) => slot.leave(),
+            (None, false) => {}
         }
     }
 
@@ -232,6 +238,10 @@ pub(crate) fn unavailable(error: &StoreError) -> EngineError {
         StoreErrorKind::Full => EngineError::Full,
         _ => EngineError::Unavailable(error.to_string()),
     }
+}
+
+fn not_owned() -> EngineError {
+    EngineError::Unavailable("the environment is passing to another server".to_owned())
 }
 
 /// Gives a command up when its caller leaves.

@@ -298,6 +298,13 @@ impl Engine {
         self.shared.clock.read().monotonic
     }
 
+    /// Returns whether this engine serves the environment. It is `false` only where several servers divide a store's
+    /// environments among them.
+    #[must_use]
+    pub fn owns(&self, environment: &str) -> bool {
+        self.shared.factory.owns(environment)
+    }
+
     /// Returns the names of the open environments, in no particular order.
     #[must_use]
     pub fn environments_open(&self) -> Vec<Box<str>> {
@@ -308,7 +315,10 @@ impl Engine {
     /// particular order.
     #[must_use]
     pub fn environments_remembered(&self) -> Vec<Box<str>> {
-        self.shared.closed.names()
+        let (own, passed): (Vec<_>, Vec<_>) =
+            self.shared.closed.names().into_iter().partition(|name| self.owns(name));
+        passed.iter().for_each(|name| self.shared.closed.forget(name));
+        own
     }
 
     /// Returns durable statistics for a page of an environment's queues, after waiting for commits in flight.

@@ -164,6 +164,8 @@ impl Delivery {
                 Some(Outcome::LeaseHeld(Some(until))) => end = until.max(now.plus(LOOK_AGAIN)),
                 // A handler that has settled its message may have something left to do.
                 Some(Outcome::LeaseHeld(None)) if now < end => {}
+                // The handler settles with the environment's new owner.
+                None if now < end && !self.shared.engine.owns(self.environment()) => {}
                 // Its time is over, or its group is gone.
                 _ => return Call::GivenUp,
             }

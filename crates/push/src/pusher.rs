@@ -213,7 +213,7 @@ impl Shared {
         *self.stopped.borrow()
     }
 
-    /// Gives the engine a command until it is carried out; `None`: the server stops, or the environment is gone.
+    /// Gives the engine a command until it is carried out; `None`: the server stops, or the environment is gone or has passed to another server.
     pub(crate) async fn insist(&self, environment: &str, command: Command) -> Option<Outcome> {
         self.insist_reporting(environment, command, Vec::new()).await
     }
@@ -231,6 +231,7 @@ impl Shared {
             match self.engine.submit_reporting(environment, command.clone(), errors.clone()).await {
                 Ok(answer) => return Some(answer.outcome),
                 Err(EngineError::ShuttingDown | EngineError::EnvironmentNotFound(_)) => return None,
+                Err(_) if !self.engine.owns(environment) => return None,
                 Err(error) => tracing::debug!(environment, %error, "command failed; retrying"),
             }
             tokio::select! {
@@ -278,9 +279,13 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
     }
     let pushed = shared.pushed(environment);
     let _turn = pushed.turn.lock().await;
+    if !shared.known(environment).is_some_and(|current| Arc::ptr_eq(&current, &pushed)) {
+        // The task that had the turn removed it.
+        return Box::pin(look(shared, environment)).await;
+    }
     let Some(Outcome::Triggers(views)) = shared.insist(environment, Command::ListTriggers).await else {
         if !shared.is_stopped() {
-            // The environment was deleted. Its secret must not sign or verify for a new one of the same name.
+            // The environment was deleted or has another owner. Its secret may be different when it is next seen.
             shared.environments().remove(environment);
             let feeds: Vec<_> = pushed.feeds().drain().map(|(_, feed)| feed).collect();
             for feed in feeds {

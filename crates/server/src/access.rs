@@ -18,18 +18,22 @@ mod permission;
 mod rate;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
 use millpond_api::ErrorCode;
 use millpond_api::access::{Parent, Scope};
+use millpond_api::name::EnvironmentName;
 use millpond_engine::{Engine, EngineError};
 use millpond_push::token;
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
+use tokio::time::{Instant, sleep};
 
 use crate::app::App;
 use crate::error::ApiError;
+use crate::extract::Environment;
 pub use audit::AUDIT_TARGET;
 pub(crate) use audit::Audit;
 pub(crate) use caller::{CALLER, Caller, Kind, caller};
@@ -41,6 +45,7 @@ pub(crate) use permission::Permission;
 type SecretHash = [u8; 32];
 
 const PUSH_CALLERS_MAX: usize = 1_000;
+const TRIGGERS_FOUND_WITHIN: Duration = Duration::from_secs(2);
 
 /// The credentials that a server accepts.
 pub struct AccessControl {
@@ -106,13 +111,38 @@ impl AccessControl {
         let Some(token) = bearer(headers) else {
             return Err(invalid("this server requires an access key: send `Authorization: Bearer KEY`"));
         };
-        let caller = match self.find_key(keyring, token).await? {
-            Some(caller) => caller,
-            // Boxed, so that requests with a key do not pay for the size of this future.
-            None => Box::pin(self.verify_token(app, keyring, token)).await?,
+        let caller = match self.identify(app, keyring, token).await? {
+            Identified::Caller(caller) => caller,
+            Identified::Push(environment) => Box::pin(push_caller(app, &environment, token)).await?,
         };
         caller.admit(&app.engine)?;
         Ok(caller)
+    }
+
+    /// Returns the environment whose owner should serve a request, or `None` if its credential is invalid. `resolve`
+    /// finds it for a known caller. The request does not count against a rate limit.
+    pub(crate) async fn locate(
+        &self,
+        app: &App,
+        headers: &HeaderMap,
+        resolve: impl FnOnce(&Caller) -> Option<Arc<Environment>>,
+    ) -> Option<Arc<Environment>> {
+        let Some(keyring) = &self.keyring else { return resolve(&self.anonymous) };
+        match self.identify(app, keyring, bearer(headers)?).await.ok()? {
+            Identified::Caller(caller) => caller.check(&app.engine).ok().and_then(|()| resolve(&caller)),
+            // Only the owner has the secret that verifies the claim.
+            Identified::Push(name) => {
+                Some(Arc::new(Environment::new(EnvironmentName::parse("env", &name).ok()?)))
+            }
+        }
+    }
+
+    async fn identify(&self, app: &App, keyring: &Arc<Keyring>, token: &str) -> Result<Identified, ApiError> {
+        match self.find_key(keyring, token).await? {
+            Some(caller) => Ok(Identified::Caller(caller)),
+            // Boxed, so that requests with a key do not pay for the size of this future.
+            None => Box::pin(self.identify_other(app, keyring, token)).await,
+        }
     }
 
     async fn find_key(&self, keyring: &Arc<Keyring>, secret: &str) -> Result<Option<Arc<Caller>>, ApiError> {
@@ -124,21 +154,25 @@ impl AccessControl {
         }
     }
 
-    async fn verify_token(
+    async fn identify_other(
         &self,
         app: &App,
         keyring: &Arc<Keyring>,
         token: &str,
-    ) -> Result<Arc<Caller>, ApiError> {
-        let unknown = || invalid("the access key is unknown");
-        let Some(signature) = token.splitn(3, '.').nth(2) else { return Err(unknown()) };
+    ) -> Result<Identified, ApiError> {
         // Vercel's clients insist that VERCEL_OIDC_TOKEN looks like a JWT, so a key may stand in for the signature.
-        if let Some(caller) = self.find_key(keyring, signature).await? {
-            return Ok(caller);
+        let signature = token.splitn(3, '.').nth(2);
+        let secret = signature.unwrap_or(token);
+        if app.servers().is_some_and(|servers| !servers.is_alone()) {
+            keyring.await_new(secret).await?;
+        }
+        if let Some(caller) = self.find_key(keyring, secret).await? {
+            return Ok(Identified::Caller(caller));
         }
         match (token::claimed_environment(token), &self.oidc) {
-            (Some(environment), _) => push_caller(app, &environment, token).await,
-            (None, Some(oidc)) => oidc.verify(token, &app.engine).await,
+            _ if signature.is_none() => Err(invalid("the access key is unknown")),
+            (Some(environment), _) => Ok(Identified::Push(environment)),
+            (None, Some(oidc)) => oidc.verify(token, &app.engine).await.map(Identified::Caller),
             (None, None) => {
                 Err(invalid("the token is not an access key, and this server has no OIDC issuer"))
             }
@@ -146,16 +180,26 @@ impl AccessControl {
     }
 }
 
+enum Identified {
+    Caller(Arc<Caller>),
+    /// An unverified push token, with the environment that it claims.
+    Push(String),
+}
+
 /// Verifies the token that accompanies a push.
 async fn push_caller(app: &App, environment: &str, token: &str) -> Result<Arc<Caller>, ApiError> {
     // One message for every cause: the claimed environment is unverified, and must not be probed for.
     let refused = || invalid("the push token has expired or was not signed by this server");
     let is_configured = app.configured_environments().any(|own| own.text == environment);
-    let pushes = app
-        .pushes
-        .as_ref()
-        .filter(|pushes| is_configured || pushes.knows(environment))
-        .ok_or_else(refused)?;
+    let pushes = app.pushes.as_ref().ok_or_else(refused)?;
+    // After a handover the new owner needs a moment to open the environment and find its triggers.
+    let deadline = Instant::now() + if app.peers.is_some() { TRIGGERS_FOUND_WITHIN } else { Duration::ZERO };
+    while !is_configured && !pushes.knows(environment) {
+        if Instant::now() >= deadline {
+            return Err(refused());
+        }
+        sleep(TRIGGERS_FOUND_WITHIN / 40).await;
+    }
     let claims = pushes.verify(environment, token).await.map_err(|_| refused())?;
     let parent = Parent::parse("env", &claims.environment).map_err(|_| refused())?;
     let new = || {

@@ -25,6 +25,7 @@ use crate::front::Front;
 use crate::guard::AllowedHosts;
 use crate::making::Reporting;
 use crate::metrics::Metrics;
+use crate::peers::Peers;
 use crate::pushes::Pushes;
 use crate::request::{Observer, Phases};
 use crate::runtime_cache::RuntimeCache;
@@ -52,7 +53,7 @@ pub struct App {
     /// Whether alerts can have mail recipients.
     pub(crate) sends_mail: bool,
     /// `None` if the store cannot be shared.
-    pub(crate) servers: Option<Arc<dyn Servers>>,
+    pub(crate) peers: Option<Arc<Peers>>,
     /// The number of synchronous database standbys that a send needs.
     pub(crate) required_sync: u32,
     pub(crate) shutdown: ShutdownWatch,
@@ -84,7 +85,7 @@ impl App {
             pushes: None,
             runtime_cache: None,
             sends_mail: false,
-            servers: None,
+            peers: None,
             required_sync: 0,
             shutdown,
             vercel_regions: Regions::new(),
@@ -158,17 +159,22 @@ impl App {
     /// Makes this the local service of `front`. Sends then need `required_sync` synchronous database standbys.
     #[must_use]
     pub fn behind(mut self, front: &Front, required_sync: u32) -> Self {
-        self.observer = Arc::clone(&front.observer);
-        self.metrics.http = Arc::clone(&front.observer.http);
-        self.bodies = Bodies::new(Arc::clone(&front.observer.http));
-        (self.servers, self.required_sync) = (Some(Arc::clone(&front.servers)), required_sync);
+        self.observer = Arc::clone(&front.peers.observer);
+        self.metrics.http = Arc::clone(&front.peers.observer.http);
+        self.bodies = Bodies::new(Arc::clone(&front.peers.observer.http));
+        (self.peers, self.required_sync) = (Some(Arc::clone(&front.peers)), required_sync);
         self
+    }
+
+    /// Returns the servers that share the store, if it can be shared.
+    pub(crate) fn servers(&self) -> Option<&dyn Servers> {
+        self.peers.as_ref().map(|peers| &*peers.servers)
     }
 
     /// Refuses a send that too few database standbys would confirm.
     pub(crate) fn check_durability(&self) -> Result<(), ApiError> {
         let required = self.required_sync;
-        let Some(servers) = self.servers.as_ref().filter(|_| required > 0) else { return Ok(()) };
+        let Some(servers) = self.servers().filter(|_| required > 0) else { return Ok(()) };
         let found = match servers.synchronous_standbys() {
             Some(count) if count >= required => return Ok(()),
             Some(count) => count.to_string(),

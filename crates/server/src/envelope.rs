@@ -13,7 +13,7 @@ use axum::http::header::{
     ACCEPT_ENCODING, ALLOW, CONTENT_RANGE, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use http_body::Body as _;
 use millpond_api::{ErrorCode, problem};
@@ -25,13 +25,20 @@ use crate::content_coding::{self, Coding};
 use crate::error::ApiError;
 use crate::extract::{ResourcePath, Target};
 use crate::operations::{Handler, Operation};
+use crate::peers::Served;
 use crate::request::{Observed, Observer, PHASES, Phases, REQUEST_ID};
 use crate::router::{Protocol, ROUTER, Routed};
 use crate::vercel::{Call, Refusal, Refused};
-use crate::{front, guard, preconditions, sylphx};
+use crate::{guard, peers, preconditions, sylphx};
 
 /// Serves one request.
-pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Response {
+pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> Response {
+    if let Some(peers) = app.peers.as_ref().filter(|peers| !peers.servers.is_alone()) {
+        match Box::pin(peers.route(&app, request)).await {
+            Served::Here(returned) => request = returned,
+            Served::Elsewhere(response) => return response,
+        }
+    }
     let (parts, body) = request.into_parts();
     let routed = ROUTER.route(&parts.method, parts.uri.path());
     let protocol = routed.protocol;
@@ -66,8 +73,8 @@ async fn dispatch(
         routed.operation.as_ref().is_ok_and(|operation| operation.permission == Permission::Public);
     let checks_host = !app.access.is_enforced() || app.hosts.is_restricted() && !is_public;
     // A front removes the header from the requests that are meant for it.
-    if parts.headers.contains_key(front::FORWARDED_TO) {
-        return Err(front::misdirected());
+    if parts.headers.contains_key(peers::FORWARDED_TO) {
+        return Err(peers::misdirected());
     }
     guard::check(checks_host.then_some(&app.hosts), parts)?;
     let caller =
@@ -122,12 +129,18 @@ async fn run(
     }
 }
 
+/// Copies what [`refuse`] needs of a request.
+pub(crate) fn head_of(request: &Request) -> Parts {
+    let (mut head, ()) = Request::new(()).into_parts();
+    (head.method, head.uri) = (request.method().clone(), request.uri().clone());
+    head.headers.extend(request.headers().get(REQUEST_ID).map(|id| (REQUEST_ID, id.clone())));
+    head
+}
+
 /// Writes the response to a request that was refused before it entered the pipeline.
-pub(crate) fn refuse(observer: &Arc<Observer>, method: &Method, path: &str, error: ApiError) -> Response {
-    let routed = ROUTER.route(method, path);
-    let (mut parts, ()) = Request::new(()).into_parts();
-    parts.method = method.clone();
-    finish(&mut Observed::begin(observer, &parts, routed.label), routed.protocol, error.into_response(), None)
+pub(crate) fn refuse(observer: &Arc<Observer>, head: &Parts, error: ApiError) -> Response {
+    let routed = ROUTER.route(&head.method, head.uri.path());
+    finish(&mut Observed::begin(observer, head, routed.label), routed.protocol, error.into_response(), None)
 }
 
 fn finish(

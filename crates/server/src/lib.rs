@@ -8,7 +8,7 @@
 //! | `operations`, `router`, [`openapi`] | the table of operations, and what derives from it |
 //! | `envelope`, `guard`, `request` | the request pipeline, host and origin checks, request ids and logs |
 //! | `access` | authentication, authorization, rate limits and the audit log |
-//! | `front` | forwarding from a standby to the active server |
+//! | `front`, `peers` | forwarding among the servers that share a store |
 //! | `app` | state shared by handlers |
 //! | `handlers`, `vercel`, `sylphx` | handlers of the native and Vercel APIs, and the Sylphx adapter |
 //! | `extract`, `convert`, `idempotency` | request parsing, conversion to core types, idempotency keys |
@@ -45,6 +45,7 @@ mod making;
 mod metrics;
 pub mod openapi;
 mod operations;
+mod peers;
 mod pieces;
 mod preconditions;
 mod pushes;

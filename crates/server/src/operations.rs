@@ -18,6 +18,7 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::extract::{ResourcePath, Target};
 use crate::openapi::Entry;
+use crate::router::Parameters;
 use crate::vercel::{Call, PushToken, Refusal};
 
 /// Wraps an `async fn` in a [`Handler`], boxing its future so that all rows have one type.
@@ -99,6 +100,20 @@ impl Operation {
         handler: Handler,
     ) -> Self {
         Self { method, mount, path, label, permission, handler, entry: Entry::default() }
+    }
+
+    /// Returns whether only the owner of an environment can serve this.
+    pub(crate) fn is_owned(&self, parameters: &Parameters<'_>) -> bool {
+        match self.mount {
+            Mount::Environment | Mount::Vercel => true,
+            Mount::Project => parameters.get("env").is_some(),
+            Mount::Server | Mount::Root => self.uses_cache(),
+        }
+    }
+
+    /// The runtime cache belongs to the default environment, whatever the caller's is.
+    pub(crate) fn uses_cache(&self) -> bool {
+        self.mount == Mount::Server && self.path.starts_with("cache/")
     }
 }
 

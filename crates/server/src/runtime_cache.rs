@@ -50,8 +50,8 @@ pub(crate) struct RuntimeCache {
     bytes_max: u64,
     hits: AtomicU64,
     misses: AtomicU64,
-    /// The hold on the ownership lease in which the values were stored.
-    hold: Mutex<u64>,
+    /// The generation of the ownership in which the values were stored.
+    generation: Mutex<u64>,
 }
 
 /// A value, and when it goes.
@@ -102,13 +102,13 @@ impl RuntimeCache {
         let values =
             Cache::with_options(options, Weights, DefaultHashBuilder::default(), DefaultLifecycle::default());
         let (hits, misses) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self { values, bytes_max: count(bytes), hits, misses, hold: Mutex::default() }
+        Self { values, bytes_max: count(bytes), hits, misses, generation: Mutex::default() }
     }
 
-    /// Empties the cache if it was filled in another hold, since another server may have invalidated its values.
-    pub(crate) fn use_in(&self, hold: u64) {
-        let mut own = self.hold.lock().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *own, hold) != hold {
+    /// Empties the cache if it was filled in another generation, since another server may have invalidated its values.
+    pub(crate) fn use_in(&self, generation: u64) {
+        let mut own = self.generation.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *own, generation) != generation {
             self.values.clear();
         }
     }

@@ -1,29 +1,31 @@
 //! Opens a schema and takes ownership of its environments.
 
+mod take_over;
+
 use std::collections::HashMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use millpond_core::id::{CommitSequence, LeaseGeneration};
-use millpond_core::row::{EnvironmentRow, SecretRow};
 use millpond_store::{
-    AccessKey, Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats, Wake,
+    AccessKey, Backup, Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreStats, Wake,
 };
-use tokio_postgres::Row;
 
 use crate::connection::Target;
-use crate::lineage::{Identity, Seen, Stored, judge};
+use crate::lineage::{Identity, Seen};
+use crate::member::SharedRoster;
+use crate::ownership::Ownership;
 use crate::pool::Pool;
-use crate::presence::{self, Presence};
-use crate::row::{self, QUEUE_COLUMNS, get, newest_counters, unsigned};
+use crate::presence::{self, Busy, Presence};
+use crate::row::{self, get, unsigned};
 use crate::session::Session;
 use crate::settings::PostgresSettings;
 use crate::store::PostgresStore;
 use crate::upkeep::Upkeep;
 use crate::watcher::Watcher;
 use crate::{deletion, pooling, schema, text};
+use take_over::{read_all, take_over};
 
 /// A [`StoreFactory`] backed by one PostgreSQL schema. Clones share the same state.
 #[derive(Clone, Debug)]
@@ -36,6 +38,8 @@ pub struct PostgresFactory {
 pub(crate) struct FactoryState {
     pub(crate) pool: Arc<Pool>,
     pub(crate) presence: Arc<Presence>,
+    ownership: Ownership,
+    wake: OnceLock<Waker>,
     open: Mutex<HashMap<String, usize>>,
     full_at: Mutex<Option<Instant>>,
     measured: Mutex<Option<(Instant, u64)>>,
@@ -44,6 +48,14 @@ pub(crate) struct FactoryState {
     watching: Mutex<Option<JoinHandle<()>>>,
     pub(crate) upkeep: Arc<Upkeep>,
     vacuuming: Option<JoinHandle<()>>,
+}
+
+struct Waker(Wake);
+
+impl std::fmt::Debug for Waker {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Waker")
+    }
 }
 
 /// One open store, until it is dropped.
@@ -59,32 +71,41 @@ const FULL_FOR: Duration = Duration::from_secs(5);
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 impl PostgresFactory {
-    /// Connects, creates the schema if it is missing, acquires its ownership lease and migrates it.
+    /// Connects, creates the schema if it is missing, acquires an exclusive ownership lease and migrates it.
     ///
     /// # Errors
     /// `Unavailable` if the database is unreachable or read-only, or another server owns the schema;
     /// `Corrupt` if PostgreSQL is too old or the schema is from a newer version of Millpond.
     pub fn open(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
-        Self::open_as(url, settings, presence::new_id())
+        Ok(Self::open_as(url, settings, presence::new_id(), None)??)
     }
 
+    /// With `sharing`, the advertised URL and the roster, the lease is shared as soon as the schema is migrated.
     pub(crate) fn open_as(
         url: &str,
         settings: PostgresSettings,
         server_id: String,
-    ) -> Result<Self, StoreError> {
+        sharing: Option<(&str, Arc<SharedRoster>)>,
+    ) -> Result<Result<Self, Busy>, StoreError> {
         let target = Target::parse(url)?;
         check_schema_name(&settings.schema)?;
         let pool = Arc::new(Pool::new(target, settings, server_id));
         pooling::check_own_connections(&pool)?;
         let session = pool.take()?;
         schema::prepare(&session, &pool.settings().schema)?;
-        let presence = Presence::take(&pool)?;
+        let (advertised, roster) = sharing.unzip();
+        let is_behind = schema::is_behind(&session, &pool.settings().schema)?;
+        let presence = match Presence::take(&pool, advertised.filter(|_| !is_behind))? {
+            Ok(presence) => presence,
+            Err(busy) => return Ok(Err(busy)),
+        };
         let renewing = Some(presence.renew(Arc::clone(&pool))?);
         // From here on, dropping the state releases the lease.
         let mut shared = FactoryState {
             pool,
+            ownership: Ownership { presence: Arc::clone(&presence), roster },
             presence,
+            wake: OnceLock::new(),
             open: Mutex::default(),
             full_at: Mutex::default(),
             measured: Mutex::default(),
@@ -96,12 +117,15 @@ impl PostgresFactory {
         };
         schema::migrate(&session, &shared.pool.settings().schema)?;
         shared.pool.give(session);
-        shared.vacuuming = Some(shared.upkeep.start(Arc::clone(&shared.pool), Arc::clone(&shared.presence))?);
-        Ok(Self { shared: Arc::new(shared) })
+        if let Some(url) = advertised {
+            shared.presence.share(&shared.pool, url)?;
+        }
+        shared.vacuuming = Some(shared.upkeep.start(Arc::clone(&shared.pool), shared.ownership.clone())?);
+        Ok(Ok(Self { shared: Arc::new(shared) }))
     }
 
-    pub(crate) fn presence(&self) -> Arc<Presence> {
-        Arc::clone(&self.shared.presence)
+    pub(crate) fn state(&self) -> &FactoryState {
+        &self.shared
     }
 
     /// Returns how far the database's clock is ahead of the local one, in milliseconds; negative if it is
@@ -121,12 +145,18 @@ impl PostgresFactory {
     fn try_open(&self, session: &mut Session, name: &str) -> Result<(Box<dyn Store>, Opened), StoreError> {
         let shared = &self.shared;
         let hold = shared.presence.hold().ok_or_else(not_held)?;
-        self.create(session, name)?;
+        if shared.ownership.roster.is_none() {
+            self.create(session, name)?;
+        }
         let identity = Identity::of(session)?;
         if !shared.presence.is_in(&identity) {
             return Err(not_held());
         }
+        // Registered before the check, so that a handover either sees the store or prevents it.
         let open = OpenStore::new(shared, name);
+        if !shared.ownership.owns(name) {
+            return Err(not_held());
+        }
         let taken = take_over(session, name, &identity, shared)?;
         let opened = read_all(session, &taken)?;
         let seen = Seen { epoch: taken.epoch, commit: taken.commit };
@@ -160,7 +190,7 @@ impl StoreFactory for PostgresFactory {
     }
 
     fn delete_environment(&self, environment: &str) -> Result<bool, StoreError> {
-        self.shared.check_held()?;
+        let _open = self.shared.check_owned(environment)?;
         let deleted = self.shared.pool.with(|session| deletion::delete(session, environment));
         self.shared.upkeep.note_deletion();
         deleted.inspect(|_| self.shared.presence.memory.forget(environment))
@@ -205,12 +235,17 @@ impl StoreFactory for PostgresFactory {
         self.shared.presence.hold()
     }
 
+    fn owns(&self, environment: &str) -> bool {
+        self.shared.ownership.owns(environment)
+    }
+
     fn watch(&self, wake: Wake) {
         let mut watching = lock(&self.shared.watching);
         if watching.is_some() {
             tracing::error!("the SQL intake watcher is already running");
             return;
         }
+        self.shared.wake.get_or_init(|| Waker(Arc::clone(&wake)));
         match self.shared.start_watching(wake) {
             Ok(thread) => *watching = Some(thread),
             Err(error) => tracing::error!(%error, "cannot poll the SQL intake"),
@@ -219,21 +254,21 @@ impl StoreFactory for PostgresFactory {
 
     fn due_environments(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError> {
         let open = self.shared.open().clone();
-        let most = i64::try_from(limit.saturating_add(open.len())).unwrap_or(i64::MAX);
+        let mut most = i64::try_from(limit.saturating_add(open.len())).unwrap_or(i64::MAX);
         let sql = "select name from environment where next_due <= $1 order by next_due, name limit $2";
-        let rows = self
-            .shared
-            .pool
-            .with(|session| session.query(sql, &[&now, &most], "listing due environments"))?;
-        let mut due = Vec::new();
-        for row in &rows {
-            let name = String::from(row::text(row, 0)?);
-            if !open.contains_key(&name) {
-                due.push(name);
+        // The rows include the environments of other servers, so the limit grows until there are enough.
+        loop {
+            let list = |session: &mut Session| session.query(sql, &[&now, &most], "listing due environments");
+            let rows = self.shared.pool.with(list)?;
+            let names = rows.iter().map(|row| row::text(row, 0).map(String::from));
+            let mut due = names.collect::<Result<Vec<_>, _>>()?;
+            due.retain(|name| !open.contains_key(name) && self.owns(name));
+            if due.len() >= limit || i64::try_from(rows.len()).is_ok_and(|count| count < most) {
+                due.truncate(limit);
+                return Ok(due);
             }
+            most = most.saturating_mul(8);
         }
-        due.truncate(limit);
-        Ok(due)
     }
 }
 
@@ -241,6 +276,26 @@ impl FactoryState {
     /// Checks that this server holds the ownership lease and may therefore serve reads.
     pub(crate) fn check_held(&self) -> Result<(), StoreError> {
         self.presence.hold().map(drop).ok_or_else(not_held)
+    }
+
+    /// Checks that this server owns the environment, and delays a handover until the result is dropped.
+    fn check_owned(self: &Arc<Self>, environment: &str) -> Result<OpenStore, StoreError> {
+        let open = OpenStore::new(self, environment);
+        self.check_held()?;
+        self.ownership.owns(environment).then_some(open).ok_or_else(not_held)
+    }
+
+    /// Asks the engine to close the environments that this server no longer owns. Returns the number of open
+    /// environments, and whether all of them are owned.
+    pub(crate) fn close_unowned(&self) -> (usize, bool) {
+        let open = self.open();
+        let count = open.len();
+        let unowned: Vec<_> = open.keys().filter(|name| !self.ownership.owns(name)).cloned().collect();
+        drop(open);
+        if let Some(Waker(wake)) = self.wake.get() {
+            unowned.iter().for_each(|name| wake(name));
+        }
+        (count, unowned.is_empty())
     }
 
     pub(crate) fn note_full(&self) {
@@ -266,8 +321,7 @@ impl FactoryState {
             session.query(sql, &[&self.pool.settings().schema], "listening")
         })?;
         let digest: String = rows.first().map_or_else(|| Ok(String::new()), |row| get(row, 0))?;
-        let (pool, server) = (Arc::clone(&self.pool), self.presence.id().to_owned());
-        self.watcher.start(pool, server, format!("millpond_{digest}"), wake)
+        self.watcher.start(Arc::clone(&self.pool), self.ownership.clone(), format!("millpond_{digest}"), wake)
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, usize>> {
@@ -328,125 +382,4 @@ fn check_schema_name(name: &str) -> Result<(), StoreError> {
     }
     let what = format!("invalid schema {name:?}: expected 1 to 63 bytes and not a system schema");
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
-}
-
-/// What taking an environment over found.
-struct Taken {
-    number: i32,
-    epoch: i64,
-    commit: CommitSequence,
-    environment: EnvironmentRow,
-    lineage: Lineage,
-}
-
-/// Raises the epoch in a transaction of its own, which fences whoever was the owner, and settles the lineage.
-fn take_over(
-    session: &Session,
-    name: &str,
-    identity: &Identity,
-    shared: &FactoryState,
-) -> Result<Taken, StoreError> {
-    let result = take_over_in_transaction(session, name, identity, shared);
-    if result.is_err() {
-        // The error that counts is the one that led here.
-        let _: Result<(), StoreError> = session.batch("rollback", "taking ownership of an environment");
-    }
-    result
-}
-
-fn take_over_in_transaction(
-    session: &Session,
-    name: &str,
-    identity: &Identity,
-    shared: &FactoryState,
-) -> Result<Taken, StoreError> {
-    let context = "taking ownership of an environment";
-    session.batch("begin", context)?;
-    let sql = "select number, system, timeline, database from environment where name = $1 for no key update";
-    let rows = session.query(sql, &[&text::stored(name)], context)?;
-    let gone = || StoreError::new(StoreErrorKind::Corrupt, "a newly created environment is missing");
-    let known = rows.first().ok_or_else(gone)?;
-    let number: i32 = get(known, 0)?;
-    // Waits for a commit that is under way.
-    let sql = "select epoch, commit_seq, incarnation, stamp, next_sequence, next_queue, dedup_count, leases_void_below \
-               from head where environment = $1 order by commit_seq desc limit 1 for update";
-    let rows = session.query(sql, &[&number], context)?;
-    let head = rows.first().ok_or_else(gone)?;
-    let (stored, mut environment) = stored(known, head)?;
-    let seen = shared.presence.memory.of(name);
-    let judged = judge(&stored, identity, seen, shared.presence.lived_lately());
-    // A copy that lacks no commit is a restart to a server that lives on, and is elsewhere all the same.
-    if judged == Lineage::Restored || !stored.identity.is_same_database(identity) {
-        // Numbers of transactions may be of where it came from: the keys of leases ended now.
-        let sql = "update settlement set ended_by = pg_current_xact_id() where environment = $1 and ended_by is not null";
-        session.query(sql, &[&number], context)?;
-        session.query("delete from intake_reach where environment = $1", &[&number], context)?;
-    }
-    let lineage = match judged {
-        Lineage::Restored if shared.pool.settings().assume_restart => Lineage::Restarted,
-        judged => judged,
-    };
-    if lineage == Lineage::Restored {
-        // Along with the lineage: an owner that dies before its first commit leaves its successor the same.
-        environment.leases_void_below = LeaseGeneration::HIGHEST;
-    }
-    let epoch = stored.epoch + 1;
-    let sql = "update head set epoch = $2, leases_void_below = $3, transaction = pg_current_xact_id() \
-               where environment = $1 and commit_seq = $4";
-    let void_below = environment.leases_void_below.0.cast_signed();
-    session.query(sql, &[&number, &epoch, &void_below, &stored.commit.0.cast_signed()], context)?;
-    let sql =
-        "update environment set system = $2, timeline = $3, database = $4, next_due = $5 where number = $1";
-    let Identity { system, timeline, database } = identity;
-    session.query(sql, &[&number, system, timeline, database, &i64::MIN], context)?;
-    session.take_warning();
-    session.batch("commit", context)?;
-    if session.take_warning() {
-        let what = "the database warned that a failover may lose the data being read";
-        return Err(StoreError::new(StoreErrorKind::Unavailable, what));
-    }
-    Ok(Taken { number, epoch, commit: stored.commit, environment, lineage })
-}
-
-fn stored(known: &Row, head: &Row) -> Result<(Stored, EnvironmentRow), StoreError> {
-    let identity = Identity { system: get(known, 1)?, timeline: get(known, 2)?, database: get(known, 3)? };
-    let stored = Stored { identity, epoch: get(head, 0)?, commit: CommitSequence(unsigned(head, 1)?) };
-    Ok((stored, row::environment(head, 2)?))
-}
-
-/// What an owner begins with. It alone writes these rows, so they are read one kind after the other.
-fn read_all(session: &Session, taken: &Taken) -> Result<Opened, StoreError> {
-    let context = "reading an environment";
-    let read = |sql: &str| session.query(sql, &[&taken.number], context);
-    let counters = newest_counters!();
-    let sql = format!(
-        "select {QUEUE_COLUMNS} from queue q left join {counters} where q.environment = $1 order by q.number"
-    );
-    let queues = read(&sql)?.iter().map(row::queue_with_counters).collect::<Result<_, _>>()?;
-    let sql = "select log, place, live from segment where environment = $1 order by log, place";
-    let segments = read(sql)?.iter().map(row::segment).collect::<Result<_, _>>()?;
-    let sql = "select cursor, first, last from run where environment = $1 order by cursor, first";
-    let runs = read(sql)?.iter().map(row::run).collect::<Result<_, _>>()?;
-    let sql = "select id, number, uid, created_at, deployment, topic, consumer, target, spec from trigger \
-               where environment = $1";
-    let mut triggers = read(sql)?.iter().map(row::trigger).collect::<Result<Vec<_>, _>>()?;
-    // As it is stored a text may sort otherwise than as it was given.
-    triggers.sort_unstable_by(|one, other| one.id.cmp(&other.id));
-    let sql = "select queue, kind, priority_descending, retried, order_at, sequence from low_water \
-               where environment = $1";
-    let mut low_water = read(sql)?.iter().map(row::low_water).collect::<Result<Vec<_>, _>>()?;
-    low_water.sort_unstable_by_key(|mark| mark.order);
-    let sql = "select current, previous, previous_until, since from secret where environment = $1";
-    let secret = read(sql)?.first().map_or_else(|| Ok(SecretRow::default()), row::secret)?;
-    Ok(Opened {
-        commit: taken.commit,
-        environment: taken.environment.clone(),
-        queues,
-        segments,
-        runs,
-        triggers,
-        secret,
-        low_water,
-        lineage: taken.lineage,
-    })
 }

@@ -30,6 +30,7 @@ mod job_ranges;
 mod keyed;
 mod lineage;
 mod member;
+mod ownership;
 mod password;
 #[cfg(test)]
 mod plans;

@@ -1,31 +1,29 @@
-//! One of several servers on a schema: its heartbeat, its view of the others, and its attempts to become active.
+//! One of several servers on a schema. Each holds a shared ownership lease and owns a share of the environments.
 //!
-//! Invariant: watching takes no lock that the active server needs, so a frozen standby cannot stall it. A
-//! standby competes for the ownership lease only once the holder has missed a renewal.
+//! A server that joins owns nothing until every other server has yielded its share or has been removed. A server
+//! that leaves has stopped serving before its row is removed. So an environment never has two owners.
+//!
+//! A server cannot join while a process holds an exclusive lease. To migrate the schema it needs one itself, so it
+//! also waits for servers of earlier versions to stop.
 
 mod replication;
-mod survey;
+mod roster;
+mod watch;
 
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
 
-use millpond_store::{Active, Outage, ServerEntry, Servers, StoreError, StoreErrorKind};
+use millpond_store::{Owner, ServerEntry, Servers, Standing, StoreError, StoreErrorKind};
 
 use crate::connection::Target;
-use crate::factory::PostgresFactory;
+use crate::factory::{FactoryState, PostgresFactory};
 use crate::pool::Pool;
-use crate::presence::{self, ANSWER_WITHIN, HELD_FOR, Presence, RENEW_EVERY};
-use crate::session::Session;
+use crate::presence::{self, ANSWER_WITHIN};
 use crate::settings::PostgresSettings;
-use survey::Survey;
+pub(crate) use roster::SharedRoster;
 
-/// How often a standby reads the ownership lease, which bounds the delay of a handover.
-const WATCH_EVERY: Duration = Duration::from_millis(100);
-
-/// A server's membership of a schema. Dropping it releases the ownership lease and removes the server from the
-/// list, so the engine must have shut down by then.
+/// A server's membership of a schema. Dropping it releases the ownership lease, so the engine must have shut down by
+/// then.
 #[derive(Debug)]
 pub struct Member {
     shared: Arc<Shared>,
@@ -37,16 +35,13 @@ pub struct Member {
 struct Shared {
     pool: Pool,
     database_url: String,
-    /// Set from a successful [`Member::acquire`] until [`Member::release`].
-    presence: RwLock<Option<Arc<Presence>>>,
-    view: RwLock<View>,
-}
-
-#[derive(Debug, Default)]
-struct View {
-    survey: Survey,
-    /// When the survey was sent.
-    read_at: Option<Instant>,
+    roster: Arc<SharedRoster>,
+    /// Set by a successful [`Member::join`].
+    factory: OnceLock<PostgresFactory>,
+    /// Held while the roster is refreshed, so that an older one never replaces a newer one.
+    refreshing: Mutex<()>,
+    synchronous_standbys: Mutex<Option<u32>>,
+    needs_migration: Mutex<bool>,
 }
 
 impl Member {
@@ -58,66 +53,49 @@ impl Member {
         let shared = Shared {
             pool: Pool::new(Target::parse(database_url)?, settings, presence::new_id()),
             database_url: database_url.to_owned(),
-            presence: RwLock::default(),
-            view: RwLock::default(),
+            roster: Arc::default(),
+            factory: OnceLock::new(),
+            refreshing: Mutex::default(),
+            synchronous_standbys: Mutex::default(),
+            needs_migration: Mutex::default(),
         };
         Ok(Self { shared: Arc::new(shared), watching: OnceLock::new() })
     }
 
-    /// Opens the schema as its active server, or returns `None` if another server is active. Blocks for up to seven
-    /// seconds. The factory reacquires a lost lease by itself, until [`Member::release`].
+    /// Joins the schema as the server at `url`, or returns `None` if it has to wait for other processes to stop.
+    /// Blocks for up to seven seconds. Either way, the member watches the other servers from then on. The factory
+    /// reacquires a lost lease by itself, until [`Member::release`].
     ///
     /// # Errors
-    /// Those of [`PostgresFactory::open`].
-    pub fn acquire(&self) -> Result<Option<PostgresFactory>, StoreError> {
-        let Shared { pool, database_url, presence, .. } = &*self.shared;
-        match PostgresFactory::open_as(database_url, pool.settings().clone(), pool.server_id().to_owned()) {
-            Ok(factory) => {
-                *presence.write().unwrap_or_else(PoisonError::into_inner) = Some(factory.presence());
-                Ok(Some(factory))
+    /// Those of [`PostgresFactory::open`], or the servers cannot reach each other's loopback addresses.
+    pub fn join(&self, url: &str) -> Result<Option<PostgresFactory>, StoreError> {
+        let Shared { pool, database_url, roster, factory, .. } = &*self.shared;
+        if factory.get().is_none() {
+            let (settings, id) = (pool.settings().clone(), pool.server_id().to_owned());
+            match PostgresFactory::open_as(database_url, settings, id, Some((url, Arc::clone(roster))))? {
+                Ok(opened) => drop(factory.set(opened)),
+                Err(busy) if busy.is_unreachable => return Err(busy.into()),
+                Err(_) => {}
             }
-            Err(error) if presence::is_busy(&error) => Ok(None),
-            Err(error) => Err(error),
         }
+        self.shared.refresh(&pool.connect_for(ANSWER_WITHIN)?, true)?;
+        self.start_watching()?;
+        Ok(factory.get().cloned())
     }
 
-    /// Returns whether the ownership lease is free or overdue, so that [`Member::acquire`] is worth calling.
+    /// Returns whether nothing seems to be in the way of [`Member::join`] any more.
     #[must_use]
-    pub fn may_acquire(&self) -> bool {
-        self.is_current() && self.shared.view().survey.is_overdue
+    pub fn may_join(&self) -> bool {
+        let roster = self.shared.roster.read();
+        let peers = roster.peers.iter().map(|peer| &peer.row).filter(|_| *lock(&self.shared.needs_migration));
+        roster.is_current() && !roster.exclusive.iter().chain(peers).any(|row| row.is_alive())
     }
 
-    /// Returns whether this server has lost the ownership lease to a process that is renewing it.
-    #[must_use]
-    pub fn is_replaced(&self) -> bool {
-        let is_taken = |survey: &Survey| !survey.is_overdue && survey.active != Active::Own;
-        self.hold().is_none() && self.is_current() && is_taken(&self.shared.view().survey)
-    }
-
-    /// Gives up the ownership lease. The factory from [`Member::acquire`] serves nothing afterwards. Blocks.
+    /// Gives up the ownership lease for good. Blocks.
     pub fn release(&self) {
-        let presence = self.shared.presence.write().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(presence) = presence {
-            presence.release();
+        if let Some(factory) = self.shared.joined() {
+            factory.presence.release();
         }
-    }
-
-    /// Lists this server at `url` and starts watching the others.
-    ///
-    /// # Errors
-    /// The database cannot be reached.
-    pub fn join(&self, url: &str) -> Result<(), StoreError> {
-        let session = self.shared.pool.connect_for(ANSWER_WITHIN)?;
-        self.shared.refresh(&session, Some(url))?;
-        let (stop, stopped) = mpsc::channel();
-        let (shared, url) = (Arc::clone(&self.shared), url.to_owned());
-        let thread = std::thread::Builder::new().name("millpond-member".to_owned());
-        let thread = thread.spawn(move || shared.watch(session, &url, &stopped)).map_err(|error| {
-            StoreError::new(StoreErrorKind::Unavailable, "starting a thread").with_source(error)
-        })?;
-        // A second call's thread ends with its sender.
-        drop(self.watching.set((stop, thread)));
-        Ok(())
     }
 
     /// Checks that the role can see the state of the database's standbys.
@@ -127,6 +105,18 @@ impl Member {
     pub fn check_replication_is_visible(&self) -> Result<(), StoreError> {
         replication::check_visible(&self.shared.pool.connect()?)
     }
+
+    fn start_watching(&self) -> Result<(), StoreError> {
+        if self.watching.get().is_none() {
+            let ((stop, stopped), shared) = (mpsc::channel(), Arc::clone(&self.shared));
+            let thread = std::thread::Builder::new().name("millpond-member".to_owned());
+            let thread = thread.spawn(move || shared.watch(&stopped)).map_err(|error| {
+                StoreError::new(StoreErrorKind::Unavailable, "starting a thread").with_source(error)
+            })?;
+            drop(self.watching.set((stop, thread)));
+        }
+        Ok(())
+    }
 }
 
 impl Servers for Member {
@@ -134,25 +124,52 @@ impl Servers for Member {
         self.shared.pool.server_id()
     }
 
-    fn hold(&self) -> Option<u64> {
-        self.shared.hold()
+    fn standing(&self) -> Standing {
+        let roster = self.shared.roster.read();
+        match &roster.exclusive {
+            _ if self.shared.hold().is_some() => Standing::Ready,
+            _ if !roster.is_current() => Standing::CutOff,
+            Some(holder) => Standing::Excluded(holder.name.clone()),
+            None if self.shared.joined().is_some() => Standing::Lapsed,
+            None => Standing::Ready,
+        }
     }
 
-    fn active(&self) -> Active {
-        let active = self.shared.view().survey.active.clone();
-        if active == Active::Own && self.shared.presence().is_none() { Active::Vacant } else { active }
+    fn owner(&self, environment: &str) -> Owner {
+        let term = self.shared.term();
+        let roster = self.shared.roster.read();
+        match roster.owner(environment) {
+            Some(peer) if peer.row.id != self.own_id() => Owner::Other {
+                id: peer.row.id.clone(),
+                url: peer.url.clone(),
+                is_overdue: peer.row.is_overdue || !peer.is_confirmed,
+            },
+            Some(_) if term.is_some() && roster.settled == term => Owner::Own,
+            _ => Owner::Pending,
+        }
     }
 
-    fn is_current(&self) -> bool {
-        self.shared.view().read_at.is_some_and(|read_at| read_at.elapsed() < HELD_FOR)
+    fn is_alone(&self) -> bool {
+        let roster = self.shared.roster.read();
+        !roster.has_peers() && roster.settled.is_some() && roster.settled == self.shared.term()
+    }
+
+    fn generation(&self) -> Option<u64> {
+        Some(self.shared.hold()? + self.shared.roster.read().changes)
+    }
+
+    fn is_running(&self, id: &str) -> Option<bool> {
+        let roster = self.shared.roster.read();
+        roster.is_current().then(|| roster.find(id).is_some())
     }
 
     fn list(&self) -> Vec<ServerEntry> {
-        self.shared.view().survey.running.clone()
+        self.shared.roster.read().entries()
     }
 
     fn synchronous_standbys(&self) -> Option<u32> {
-        self.is_current().then(|| self.shared.view().survey.synchronous_standbys).flatten()
+        let is_current = self.shared.roster.read().is_current();
+        lock(&self.shared.synchronous_standbys).filter(|_| is_current)
     }
 }
 
@@ -168,54 +185,19 @@ impl Drop for Member {
 }
 
 impl Shared {
-    fn view(&self) -> RwLockReadGuard<'_, View> {
-        self.view.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn presence(&self) -> RwLockReadGuard<'_, Option<Arc<Presence>>> {
-        self.presence.read().unwrap_or_else(PoisonError::into_inner)
+    fn joined(&self) -> Option<&FactoryState> {
+        self.factory.get().map(PostgresFactory::state)
     }
 
     fn hold(&self) -> Option<u64> {
-        self.presence().as_ref()?.hold()
+        self.joined()?.presence.hold()
     }
 
-    fn watch(&self, session: Session, url: &str, stopped: &mpsc::Receiver<()>) {
-        let (begun, mut outage) = (Instant::now(), Outage::default());
-        let (mut session, mut renewed_at, mut pause) = (Some(session), begun, WATCH_EVERY);
-        while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
-            let renewal = (renewed_at.elapsed() >= RENEW_EVERY).then_some(url);
-            if renewal.is_some() {
-                renewed_at = Instant::now();
-            }
-            let connected = session.take().map_or_else(|| self.pool.connect_for(ANSWER_WITHIN), Ok);
-            match connected.and_then(|connected| self.refresh(&connected, renewal).map(|()| connected)) {
-                Ok(connected) => {
-                    session = Some(connected);
-                    pause = if self.hold().is_some() { RENEW_EVERY } else { WATCH_EVERY };
-                    let _: Option<Duration> = outage.over(begun.elapsed());
-                }
-                Err(error) => {
-                    pause = RENEW_EVERY;
-                    // The active server reports the outage through its ownership lease.
-                    if let Some(lasted) = outage.failed(begun.elapsed()).filter(|_| self.presence().is_none())
-                    {
-                        tracing::warn!(%error, ?lasted, "cannot read the list of servers");
-                    }
-                }
-            }
-        }
-        if let Some(session) = session {
-            // A row that stays behind expires.
-            drop(survey::leave(&session, self.pool.server_id()));
-        }
+    fn term(&self) -> Option<i64> {
+        Some(self.joined()?.presence.term())
     }
+}
 
-    /// Reads the view again. With a URL, renews this server's row first.
-    fn refresh(&self, session: &Session, url: Option<&str>) -> Result<(), StoreError> {
-        let read_at = Some(Instant::now());
-        let survey = Survey::take(session, self.pool.server_id(), url)?;
-        *self.view.write().unwrap_or_else(PoisonError::into_inner) = View { survey, read_at };
-        Ok(())
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

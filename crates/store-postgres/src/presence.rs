@@ -1,7 +1,10 @@
-//! The ownership lease, which lets one server at a time serve a schema. Fencing stops a replaced server's
-//! writes; the lease also stops it from serving stale reads.
+//! The ownership lease: a server's row in `server`. Fencing stops a replaced server's writes; the lease also stops
+//! it from serving stale reads.
 //!
-//! The owner renews its row every second. The lease is free once the row is five seconds old by the
+//! A lease is exclusive unless its row has a URL. Shared leases coexist, and `member` divides the environments among
+//! them.
+//!
+//! A server renews its row every second. The lease is free once the row is five seconds old by the
 //! database's clock, is marked as stopped, or names a process on this machine that has exited. A server that
 //! has not renewed for four seconds, timed from before it sent the renewal, stops serving until it reacquires
 //! the lease. It then reopens its environments.
@@ -13,12 +16,14 @@
 //! A server also reopens its environments if its own row is older than it left it, or if it finds a different
 //! database, a different timeline or missing commits. Its in-memory state is then out of date.
 
+mod acquire;
 mod clock;
-mod holder;
 mod memory;
+mod rows;
 
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -26,12 +31,13 @@ use millpond_store::{Outage, StoreError, StoreErrorKind};
 
 use crate::lineage::Identity;
 use crate::pool::Pool;
+use crate::presence::acquire::Asked;
+pub(crate) use crate::presence::acquire::Busy;
 use crate::presence::clock::{CLOCK_SAMPLES_FIRST, ClockSamples};
-pub(crate) use crate::presence::holder::Holder;
 use crate::presence::memory::Memory;
+pub(crate) use crate::presence::rows::ServerRow;
 use crate::row::get;
 use crate::session::Session;
-use crate::{process, schema};
 
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
 /// After a renewal that failed.
@@ -40,21 +46,20 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 pub(crate) const HELD_FOR: Duration = Duration::from_secs(4);
 /// A renewal that is not answered within this time is sent again, on a new connection: an old one may be dead and not know it.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
-/// A row that nobody renews for so long is free.
-const FREE_AFTER: Duration = Duration::from_secs(5);
 /// How long a server that starts waits for a row to get old.
 const PATIENCE: Duration = Duration::from_secs(7);
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
 /// What the column `process` says of a server that stopped in order.
 const STOPPED: &str = "stopped";
 
-const BUSY: &str = "another server,";
-const TAKEN_OVER: &str = "has taken over";
-
 /// The shared state of the ownership lease.
 #[derive(Debug)]
 pub(crate) struct Presence {
     id: String,
+    /// Set once the lease is shared.
+    url: OnceLock<String>,
+    /// Identifies the current acquisition to other servers. It is random, so a failover cannot repeat it.
+    term: AtomicI64,
     begun: Instant,
     /// Nanoseconds since `begun` until which the ownership lease is held.
     held_until: AtomicU64,
@@ -67,25 +72,21 @@ pub(crate) struct Presence {
     /// Which database has the row, and when the row was renewed last: microseconds by the database's clock.
     renewed: Mutex<(Identity, i64)>,
     pub(crate) memory: Memory,
-    /// Somebody else's row, and since when it is seen as it is.
-    watched: Mutex<Option<(String, Instant)>>,
+    /// For each other server, its last renewal and when this server first saw that.
+    watched: Mutex<HashMap<String, (String, Instant)>>,
     ended: Mutex<bool>,
     end: Condvar,
     /// Locked while the renewal thread runs.
     renewing: Mutex<()>,
 }
 
-/// The result of an attempt to acquire the ownership lease.
-enum Asked {
-    Taken { lived_lately: bool, identity: Identity, seen_at: i64, replaced: Vec<String> },
-    Busy { name: String, seen_at: String, age: f64 },
-}
-
 impl Presence {
-    /// Acquires the ownership lease, waiting for an abandoned one to expire.
-    pub(crate) fn take(pool: &Pool) -> Result<Arc<Self>, StoreError> {
+    /// Acquires the ownership lease, waiting for abandoned ones to expire. With a URL, the lease is shared.
+    pub(crate) fn take(pool: &Pool, url: Option<&str>) -> Result<Result<Arc<Self>, Busy>, StoreError> {
         let presence = Self {
             id: pool.server_id().to_owned(),
+            url: url.map(str::to_owned).map(OnceLock::from).unwrap_or_default(),
+            term: AtomicI64::new(0),
             begun: Instant::now(),
             held_until: AtomicU64::new(0),
             hold: AtomicU64::new(0),
@@ -98,38 +99,29 @@ impl Presence {
             end: Condvar::new(),
             renewing: Mutex::default(),
         };
-        let mut first_seen: Option<String> = None;
-        loop {
-            match presence.ask(pool)? {
-                Asked::Taken { identity, .. } => {
-                    if !identity.has_control_data() {
-                        tracing::warn!("{NO_CONTROL_DATA}");
-                    }
-                    let mut clock = ClockSamples::default();
-                    for _ in 0..CLOCK_SAMPLES_FIRST {
-                        let offset = pool.with(|session| clock.add(session))?;
-                        presence.clock_offset.store(offset, Ordering::Relaxed);
-                    }
-                    return Ok(Arc::new(presence));
-                }
-                Asked::Busy { name, seen_at, age } => {
-                    let is_renewed = first_seen.as_ref().is_some_and(|first| *first != seen_at);
-                    if is_renewed || presence.begun.elapsed() > PATIENCE {
-                        let what = format!(
-                            "{BUSY} {name}, serves this schema (last seen {age:.1} s ago). Stop it, or use another schema"
-                        );
-                        return Err(StoreError::new(StoreErrorKind::Unavailable, what));
-                    }
-                    if first_seen.replace(seen_at).is_none() {
-                        tracing::info!(
-                            server = name,
-                            "waiting for the previous server's ownership lease to expire"
-                        );
-                    }
-                    std::thread::sleep(PATIENCE_STEP);
-                }
+        let mut first_seen = HashMap::new();
+        while let Asked::Busy(busy) = presence.ask(pool)? {
+            if first_seen.is_empty() {
+                tracing::info!(
+                    server = busy.name,
+                    "waiting for the previous server's ownership lease to expire"
+                );
             }
+            let first = first_seen.entry(busy.id.clone()).or_insert_with(|| busy.seen_at.clone());
+            if *first != busy.seen_at || presence.begun.elapsed() > PATIENCE {
+                return Ok(Err(busy));
+            }
+            std::thread::sleep(PATIENCE_STEP);
         }
+        if !lock(&presence.renewed).0.has_control_data() {
+            tracing::warn!("{NO_CONTROL_DATA}");
+        }
+        let mut clock = ClockSamples::default();
+        for _ in 0..CLOCK_SAMPLES_FIRST {
+            let offset = pool.with(|session| clock.add(session))?;
+            presence.clock_offset.store(offset, Ordering::Relaxed);
+        }
+        Ok(Ok(Arc::new(presence)))
     }
 
     /// Renews the ownership lease until [`Presence::stop`].
@@ -158,6 +150,10 @@ impl Presence {
         let hold = self.hold.load(Ordering::Acquire);
         let until = Duration::from_nanos(self.held_until.load(Ordering::Acquire));
         (self.begun.elapsed() < until).then_some(hold)
+    }
+
+    pub(crate) fn term(&self) -> i64 {
+        self.term.load(Ordering::Acquire)
     }
 
     /// Whether a server was here within a minute before this one.
@@ -203,15 +199,14 @@ impl Presence {
             match result {
                 Ok(connected) => {
                     session = Some(connected);
-                    wait = RENEW_EVERY;
-                    if let Some(lasted) = outage.over(self.begun.elapsed()) {
+                    wait = if self.hold().is_some() { RENEW_EVERY } else { RETRY_AFTER };
+                    if let Some(lasted) = self.hold().and_then(|_| outage.over(self.begun.elapsed())) {
                         tracing::info!(?lasted, "ownership lease reacquired");
                     }
                 }
                 Err(error) => {
                     pool.forget_free();
                     if self.hold().is_none()
-                        && !error.context.ends_with(TAKEN_OVER)
                         && let Some(lasted) = outage.failed(self.begun.elapsed())
                     {
                         tracing::warn!(%error, ?lasted, "ownership lease not held");
@@ -241,17 +236,15 @@ impl Presence {
         }
         // Another server holds or held the lease, so in-memory state may be stale.
         if self.held_until.swap(0, Ordering::AcqRel) != 0 {
-            tracing::error!("another server took the ownership lease; standing by");
+            tracing::error!("the ownership lease expired, and another server took over");
         }
-        // Without locks, so that a server that stands by cannot delay the holder's renewals.
-        if let Some(holder) = Holder::read(session)?.filter(|holder| !holder.is_overdue) {
-            return Err(taken_over(&holder.name));
+        // Without locks, so that a waiting server cannot delay the holder's renewals.
+        let is_shared = self.url.get().is_some();
+        let blocks = |row: &ServerRow| row.is_alive() && !(is_shared && row.url.is_some());
+        if !ServerRow::read_all(session)?.iter().any(blocks) {
+            self.ask(pool)?;
         }
-        schema::check_supported(session, &pool.settings().schema)?;
-        match self.ask(pool)? {
-            Asked::Taken { .. } => Ok(()),
-            Asked::Busy { name, .. } => Err(taken_over(&name)),
-        }
+        Ok(())
     }
 
     /// Compares the row with what was left there. `before` and `now` are when it was renewed, in microseconds.
@@ -291,71 +284,6 @@ impl Presence {
         let until = sent.saturating_add(HELD_FOR).as_nanos();
         self.held_until.store(u64::try_from(until).unwrap_or(u64::MAX), Ordering::Release);
     }
-
-    /// Takes the ownership lease if it is free.
-    fn ask(&self, pool: &Pool) -> Result<Asked, StoreError> {
-        let sent = self.begun.elapsed();
-        let asked = pool.with(|session| {
-            let result = self.ask_in_transaction(session);
-            if result.is_err() {
-                // The error that counts is the one that led here.
-                let _: Result<(), StoreError> = session.batch("rollback", "acquiring the ownership lease");
-            }
-            result
-        })?;
-        if let Asked::Taken { lived_lately, identity, seen_at, replaced } = &asked {
-            for server in replaced {
-                if let Err(error) = pool.end_stalled_transactions(server) {
-                    tracing::warn!(%error, "cannot end the previous server's transactions");
-                }
-            }
-            *lock(&self.renewed) = (identity.clone(), *seen_at);
-            self.lived_lately.store(*lived_lately, Ordering::Release);
-            self.hold.fetch_add(1, Ordering::AcqRel);
-            self.note_renewed(sent);
-        }
-        Ok(asked)
-    }
-
-    fn ask_in_transaction(&self, session: &Session) -> Result<Asked, StoreError> {
-        let context = "acquiring the ownership lease";
-        let identity = Identity::of(session)?;
-        let others = if identity.has_control_data() { OTHERS } else { OTHERS_NEVER_OLD };
-        session.batch("begin; lock table server in exclusive mode", context)?;
-        let mut youngest = f64::INFINITY;
-        for row in session.query(others, &[&self.id], context)? {
-            let (process, seen_at): (String, String) = (get(&row, 1)?, get(&row, 2)?);
-            let (age, is_old): (f64, bool) = (get(&row, 3)?, get(&row, 4)?);
-            youngest = youngest.min(age);
-            let is_free = process == STOPPED || is_old || process::is_gone(&process);
-            if !is_free && !self.has_watched(&seen_at) {
-                session.batch("rollback", context)?;
-                return Ok(Asked::Busy { name: get(&row, 0)?, seen_at, age });
-            }
-        }
-        let sql = "insert into server values ($1::text::uuid, $2, $3, clock_timestamp(), clock_timestamp()) \
-                   on conflict (id) do update set seen_at = excluded.seen_at, process = excluded.process \
-                   returning (extract(epoch from seen_at) * 1000000)::bigint";
-        let rows = session.query(sql, &[&self.id, &process::name(), &process::this()], context)?;
-        let seen_at = rows.first().map_or(Ok(0), |row| get(row, 0))?;
-        let sql = "delete from server where id <> $1::text::uuid returning id::text";
-        let replaced = session.query(sql, &[&self.id], context)?;
-        let replaced = replaced.iter().map(|row| get(row, 0)).collect::<Result<_, _>>()?;
-        session.batch("commit", context)?;
-        Ok(Asked::Taken { lived_lately: youngest * 1e6 < LATELY_MICROS as f64, identity, seen_at, replaced })
-    }
-
-    /// Whether a row has stayed as it is for long enough while this server looked on.
-    fn has_watched(&self, seen_at: &str) -> bool {
-        let mut watched = lock(&self.watched);
-        match &*watched {
-            Some((before, since)) if before == seen_at => since.elapsed() > FREE_AFTER,
-            _ => {
-                *watched = Some((seen_at.to_owned(), Instant::now()));
-                false
-            }
-        }
-    }
 }
 
 /// What a new connection leads to.
@@ -365,18 +293,6 @@ struct Found {
     lacks: bool,
 }
 
-/// All other rows, and whether one is old. That cannot be told where the database was started, promoted or, as only a new
-/// timeline shows for a while, is promoted just now: somebody may have renewed the row where the database was before.
-const OTHERS: &str = "select name, process, seen_at::text, extract(epoch from clock_timestamp() - seen_at)::float8, \
-     clock_timestamp() - greatest(seen_at, pg_postmaster_start_time(), c.checkpoint_time) > interval '5 seconds' \
-     and c.timeline_id = ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int \
-     from server, pg_control_checkpoint() c where id <> $1::text::uuid order by seen_at desc";
-
-/// The same without control data. A promotion cannot be ruled out, so a row has to be watched.
-const OTHERS_NEVER_OLD: &str = "select name, process, seen_at::text, \
-     extract(epoch from clock_timestamp() - seen_at)::float8, false \
-     from server where id <> $1::text::uuid order by seen_at desc";
-
 const NO_CONTROL_DATA: &str = "cannot run pg_control_system, pg_control_checkpoint, pg_current_wal_insert_lsn or \
      pg_walfile_name: a database restart or failover while this server is stopped will count as a restore, \
      which invalidates leases";
@@ -384,17 +300,8 @@ const NO_CONTROL_DATA: &str = "cannot run pg_control_system, pg_control_checkpoi
 /// A server that was there within this time counts as having been there lately.
 const LATELY_MICROS: i64 = 60_000_000;
 
-fn taken_over(name: &str) -> StoreError {
-    StoreError::new(StoreErrorKind::Unavailable, format!("{name} {TAKEN_OVER}"))
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Returns whether [`Presence::take`] failed because another server holds the ownership lease.
-pub(crate) fn is_busy(error: &StoreError) -> bool {
-    error.context.starts_with(BUSY)
 }
 
 /// Returns a random server ID.

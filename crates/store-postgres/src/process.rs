@@ -27,6 +27,11 @@ pub(crate) fn is_gone(described: &str) -> bool {
         && (state_of(number).is_some_and(|(lives, running)| !lives || running != start) || is_unknown(number))
 }
 
+/// Returns whether a process that [`this`] described is known to be on another machine or in another container.
+pub(crate) fn is_elsewhere(described: &str) -> bool {
+    parts(&this()).zip(parts(described)).is_some_and(|(own, other)| own.0 != other.0)
+}
+
 /// No process has the number. That its file cannot be read says nothing: some systems show each user only his own.
 fn is_unknown(number: u32) -> bool {
     let number = i32::try_from(number).ok().and_then(rustix::process::Pid::from_raw);

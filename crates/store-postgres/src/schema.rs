@@ -21,7 +21,7 @@ const STEPS: &[Step] = &[
     Step { name: "batches", sql: include_str!("../migrations/0006_batches.sql") },
     Step { name: "work_pools", sql: include_str!("../migrations/0007_work_pools.sql") },
     Step { name: "checksums", sql: include_str!("../migrations/0008_checksums.sql") },
-    Step { name: "members", sql: include_str!("../migrations/0009_members.sql") },
+    Step { name: "sharing", sql: include_str!("../migrations/0009_sharing.sql") },
 ];
 
 /// The oldest PostgreSQL that will do, and the newest that tests run on: numbers as `server_version_num` has them.
@@ -43,7 +43,12 @@ pub(crate) fn check_supported(session: &Session, schema: &str) -> Result<(), Sto
     check_not_later(schema, applied(session, schema)?, known())
 }
 
-/// Applies the missing migrations. For an existing schema, the caller must hold the ownership lease.
+/// Returns whether migrations are missing.
+pub(crate) fn is_behind(session: &Session, schema: &str) -> Result<bool, StoreError> {
+    Ok(applied(session, schema)? < known())
+}
+
+/// Applies the missing migrations. For an existing schema, the caller must be its only server.
 pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError> {
     let known = known();
     loop {

@@ -8,6 +8,8 @@
 //! An open transaction keeps vacuum from reclaiming newer dead tuples, so a vacuum is not repeated until the
 //! oldest transaction has changed.
 //!
+//! Among several servers, each vacuums after its own writes and skips a table that another is vacuuming.
+//!
 //! Truncating a table locks it, so those vacuums leave files at their size. After many removals, the first second without
 //! a commit is used for one that returns the empty end of each large table to the file system.
 
@@ -20,8 +22,8 @@ use std::time::{Duration, Instant};
 use millpond_core::{ChangeSet, DeliveryChange};
 use millpond_store::{StoreError, StoreErrorKind};
 
+use crate::ownership::Ownership;
 use crate::pool::Pool;
-use crate::presence::Presence;
 use crate::row::{get, text};
 use crate::session::{Session, quoted};
 
@@ -93,13 +95,13 @@ impl Upkeep {
     pub(crate) fn start(
         self: &Arc<Self>,
         pool: Arc<Pool>,
-        presence: Arc<Presence>,
+        ownership: Ownership,
     ) -> Result<JoinHandle<()>, StoreError> {
         let upkeep = Arc::clone(self);
         let thread = std::thread::Builder::new().name("millpond-upkeep".to_owned());
         let failed =
             |error| StoreError::new(StoreErrorKind::Unavailable, "starting a thread").with_source(error);
-        thread.spawn(move || upkeep.run(&pool, &presence)).map_err(failed)
+        thread.spawn(move || upkeep.run(&pool, &ownership)).map_err(failed)
     }
 
     /// Ends it, and a vacuum that is under way.
@@ -123,22 +125,24 @@ impl Upkeep {
         self.removed.fetch_add(u64::from(u32::MAX), Ordering::Relaxed);
     }
 
-    fn run(&self, pool: &Pool, presence: &Presence) {
+    fn run(&self, pool: &Pool, ownership: &Ownership) {
         let mut last = HashMap::new();
         let mut wait = ASK_EVERY;
         while !self.wait(wait) {
             wait = ASK_EVERY;
-            if presence.hold().is_some()
-                && !self.deletions_done.swap(true, Ordering::AcqRel)
+            if ownership.presence.hold().is_none() {
+                continue;
+            }
+            // Another server does not report its deletions, so with peers the leader checks every time.
+            let (leads, is_alone) = (ownership.leads(), !ownership.has_peers());
+            if !self.deletions_done.swap(leads && is_alone, Ordering::AcqRel)
+                && leads
                 && let Err(error) =
                     pool.with(|session| crate::deletion::remove_rows(session, || *self.lock_ended()))
             {
                 tracing::warn!(%error, "cannot remove the rows of a deleted environment; retrying in a minute");
                 self.note_deletion();
                 wait = RETRY_AFTER;
-            }
-            if presence.hold().is_none() {
-                continue;
             }
             let is_due = |count: &AtomicU64| {
                 let is_due = count.load(Ordering::Relaxed) >= pool.settings().vacuum_after / 2;

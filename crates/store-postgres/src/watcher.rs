@@ -22,6 +22,7 @@ use tokio_postgres::types::ToSql;
 use crate::error::before_commit;
 use crate::external::{HORIZON, Horizon};
 use crate::lineage::Identity;
+use crate::ownership::Ownership;
 use crate::pool::Pool;
 use crate::row::{get, text};
 use crate::session::Session;
@@ -51,7 +52,7 @@ impl Watcher {
     pub(crate) fn start(
         self: &Arc<Self>,
         pool: Arc<Pool>,
-        server: String,
+        ownership: Ownership,
         channel: String,
         wake: Wake,
     ) -> Result<JoinHandle<()>, StoreError> {
@@ -60,7 +61,7 @@ impl Watcher {
         let failed =
             |error| StoreError::new(StoreErrorKind::Unavailable, "starting a thread").with_source(error);
         let (begun, outage) = (Instant::now(), Outage::default());
-        let run = Run { watcher, pool, server, channel, wake, begun, outage };
+        let run = Run { watcher, pool, ownership, channel, wake, begun, outage };
         thread.spawn(move || run.run()).map_err(failed)
     }
 
@@ -80,7 +81,7 @@ impl Watcher {
 struct Run {
     watcher: Arc<Watcher>,
     pool: Arc<Pool>,
-    server: String,
+    ownership: Ownership,
     channel: String,
     wake: Wake,
     begun: Instant,
@@ -126,7 +127,9 @@ impl Run {
                 may_wait = self.remind(session, &may_wait)?;
                 reminded = Instant::now();
             }
-            sweep.step(session)?;
+            if sweep.goes_on() || self.ownership.leads() {
+                sweep.step(session)?;
+            }
             if has_found && asleep {
                 self.set_asleep(session, false)?;
             } else if in_vain == LOOKS_BEFORE_SLEEP && !asleep {
@@ -149,13 +152,10 @@ impl Run {
     fn set_asleep(&self, session: &Session, asleep: bool) -> Result<(), StoreError> {
         let sql = "insert into watcher values ($1::text::uuid, $2) \
                    on conflict (server) do update set asleep = excluded.asleep";
-        session.query(sql, &[&self.server, &asleep], "updating the notification flag")?;
+        session.query(sql, &[&self.ownership.presence.id(), &asleep], "updating the notification flag")?;
         if !asleep {
-            session.query(
-                "delete from watcher where server <> $1::text::uuid",
-                &[&self.server],
-                "listening",
-            )?;
+            let sql = "delete from watcher where server not in (select id from server)";
+            session.query(sql, &[], "listening")?;
         }
         self.watcher.asleep.store(asleep, Ordering::Relaxed);
         Ok(())

@@ -63,7 +63,7 @@ pub use backup::{BackedUp, Backup, CopyProgress};
 pub use error::{StoreError, StoreErrorKind};
 pub use memory::{BesideError, MemoryBeside, MemoryDisk, MemoryDump, MemoryStore};
 pub use outage::Outage;
-pub use servers::{Active, ServerEntry, Servers};
+pub use servers::{Owner, ServerEntry, Servers, Standing};
 pub use snapshot::{PAGE_BYTES, PAGE_ROWS, RowCounts, RowKind, Snapshot, SnapshotHead, Snapshots, StoredRow};
 
 /// The state loaded when an environment is opened.
@@ -267,7 +267,8 @@ pub const EXTERNAL_REST_BYTES: usize = 32 << 20;
 /// A storage backend. It opens environments and records when closed ones have work due.
 pub trait StoreFactory: Send + Sync {
     /// Takes ownership of an environment and fences its previous owner. A missing environment is created;
-    /// check [`StoreFactory::has_environment`] first to avoid that.
+    /// check [`StoreFactory::has_environment`] first to avoid that. A store that several servers share
+    /// returns an error instead, since another server may have deleted it.
     ///
     /// The environment is marked as due immediately until the next [`StoreFactory::set_next_due`], so that it
     /// is reopened promptly if this owner crashes.
@@ -336,15 +337,21 @@ pub trait StoreFactory: Send + Sync {
         Some(0)
     }
 
+    /// Returns whether this process may open the environment, from memory. It is `false` only where several servers
+    /// divide a store's environments among them.
+    fn owns(&self, _environment: &str) -> bool {
+        true
+    }
+
     /// Registers `wake`, replacing any earlier callback. It is called for each environment, open or closed,
     /// that has pending external commands: immediately for existing ones, and after each commit that adds
-    /// more.
+    /// more. It is also called for an open environment that this process no longer [owns](StoreFactory::owns).
     fn watch(&self, wake: Wake) {
         drop(wake);
     }
 
-    /// Returns up to `limit` environments that are due at or before `now` (Unix milliseconds) and are not
-    /// open in this factory, earliest first.
+    /// Returns up to `limit` environments that are due at or before `now` (Unix milliseconds), are owned
+    /// by this process and are not open in this factory, earliest first.
     ///
     /// # Errors
     /// `Unavailable`.

@@ -1,19 +1,25 @@
-//! The servers that share a store. One of them, the active server, holds the ownership lease; the others stand by.
+//! The servers that share a store. Each environment is owned by one of them.
 
-/// One server's view of the others. Every method answers from memory, so it can be called for each request.
+/// One server's view of all of them. Every method answers from memory, so it can be called for each request.
 pub trait Servers: Send + Sync {
     /// Returns this server's ID.
     fn own_id(&self) -> &str;
 
-    /// Returns the number of this server's hold on the ownership lease, if it holds it now. See
-    /// [`StoreFactory::hold`](crate::StoreFactory::hold).
-    fn hold(&self) -> Option<u64>;
+    /// Returns this server's state.
+    fn standing(&self) -> Standing;
 
-    /// Returns who had the ownership lease when the store was last read.
-    fn active(&self) -> Active;
+    /// Returns the owner of an environment, whether or not the environment exists.
+    fn owner(&self, environment: &str) -> Owner;
 
-    /// Returns whether the store was read within the last few seconds.
-    fn is_current(&self) -> bool;
+    /// Returns whether this server owns every environment.
+    fn is_alone(&self) -> bool;
+
+    /// Returns a number that changes whenever this server may have lost an environment, or `None` without the
+    /// ownership lease.
+    fn generation(&self) -> Option<u64>;
+
+    /// Returns whether the server with this ID is still running, or `None` if the store cannot be read.
+    fn is_running(&self, id: &str) -> Option<bool>;
 
     /// Returns the running servers, oldest first.
     fn list(&self) -> Vec<ServerEntry>;
@@ -22,28 +28,36 @@ pub trait Servers: Send + Sync {
     fn synchronous_standbys(&self) -> Option<u32>;
 }
 
-/// The holder of the ownership lease.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum Active {
-    /// Nobody, or this server while it is still taking over.
-    #[default]
-    Vacant,
+/// The state of this server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// It serves its environments, or can forward requests to servers that do.
+    Ready,
+    /// It cannot read the store.
+    CutOff,
+    /// It can read the store but has not renewed its ownership lease.
+    Lapsed,
+    /// The store is held by a process without an address, such as an import, an embedded engine or a server of
+    /// release 0.1.0. The text is its host and process ID.
+    Excluded(String),
+}
+
+/// The owner of an environment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Owner {
     /// This server.
     Own,
-    /// A server that accepts forwarded requests.
+    /// Another server.
     Other {
         /// Its ID.
         id: String,
         /// Where it can be reached.
         url: String,
-        /// It has missed a renewal, so it may have crashed.
+        /// It has missed a renewal or has not been seen to make one, so it may not be serving this store.
         is_overdue: bool,
     },
-    /// A process without an address, such as an import, an embedded engine or a server of release 0.1.0.
-    Unlisted {
-        /// Its host and process ID.
-        name: String,
-    },
+    /// No server, or this one once the others have handed over.
+    Pending,
 }
 
 /// A running server.
@@ -57,6 +71,12 @@ pub struct ServerEntry {
     pub url: String,
     /// Its version of Millpond.
     pub version: String,
+    /// It is waiting for other servers to hand over its environments.
+    pub is_joining: bool,
+    /// It has missed a renewal.
+    pub is_overdue: bool,
+    /// The number of environments that it has in memory.
+    pub open_environments: u32,
     /// When it started, in Unix milliseconds.
     pub started_at_ms: i64,
     /// Its last heartbeat, in Unix milliseconds.

@@ -15,7 +15,17 @@ fn server() -> Value {
         ("process", about(string(), "The host name and process id.")),
         ("url", about(string(), "Where the other servers reach it.")),
         ("version", string()),
-        ("role", words(["active", "standby"])),
+        (
+            "state",
+            about(
+                words(["active", "joining", "overdue"]),
+                "`joining` waits for its environments, and `overdue` has missed a heartbeat.",
+            ),
+        ),
+        (
+            "open_environments",
+            about(integer(0..=u32::MAX), "The number of environments that it has in memory."),
+        ),
         ("start_time", time()),
         ("heartbeat_time", time()),
     ])
@@ -25,8 +35,11 @@ fn list() -> Value {
     let count = || integer(0..=u32::MAX);
     let always = vec![
         ("servers", json!({ "type": "array", "items": component("Server") })),
+        ("environment", about(json!({ "type": "string" }), "The environment that `owner_id` refers to.")),
         ("required_synchronous_standbys", about(count(), "The value of `--require-sync`.")),
     ];
     let standbys = "The number of database standbys that confirm each commit. Absent if it is unknown.";
-    answer_with(always, vec![("synchronous_standbys", about(count(), standbys))])
+    let owner =
+        about(json!({ "type": "string" }), "The id of the environment's owner. Absent if it has none.");
+    answer_with(always, vec![("owner_id", owner), ("synchronous_standbys", about(count(), standbys))])
 }

@@ -6,7 +6,9 @@ mod crowded;
 mod cut_off;
 mod expiry;
 mod failovers;
+mod forwarding;
 mod full;
+mod group;
 mod ledger;
 mod long;
 mod low_water;
@@ -19,7 +21,7 @@ mod roles;
 mod rotation;
 mod sends;
 mod settling;
-mod standbys;
+mod sharing;
 mod takeover;
 mod timelines;
 

@@ -17,17 +17,18 @@ fn describe(list: &ServerList) -> String {
     if list.servers.is_empty() {
         return "this server runs alone; only `millpond serve --database-url` shares its store".to_owned();
     }
-    let mut table = Table::new(&["URL", "ROLE", "VERSION", "PROCESS", "HEARTBEAT"]);
+    let mut table = Table::new(&["URL", "STATE", "OPEN ENVIRONMENTS", "VERSION", "PROCESS", "HEARTBEAT"]);
     for server in &list.servers {
-        let heartbeat = when(server.heartbeat_time);
-        table.row(
-            [&server.url, &server.role, &server.version, &server.process, &heartbeat].map(String::clone),
-        );
+        let (open, heartbeat) = (server.open_environments.to_string(), when(server.heartbeat_time));
+        let cells = [&server.url, &server.state, &open, &server.version, &server.process, &heartbeat];
+        table.row(cells.map(String::clone));
     }
+    let owner = list.servers.iter().find(|server| Some(&server.server_id) == list.owner_id.as_ref());
+    let (environment, owner) = (&list.environment, owner.map_or("none yet", |server| &server.url));
     let standbys = list.synchronous_standbys.map_or("unknown".to_owned(), |count| count.to_string());
     let required = list.required_synchronous_standbys;
     format!(
-        "{}\n\nsynchronous database standbys: {standbys} (sends require {required})",
+        "{}\n\nowner of {environment}: {owner}\nsynchronous database standbys: {standbys} (sends require {required})",
         table.render().trim_end()
     )
 }

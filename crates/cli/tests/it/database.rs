@@ -45,7 +45,7 @@ fn an_environment_moves_from_a_directory_to_a_database_and_back() {
     let server = Server::start_by(millpond().args(["serve", "--listen", "127.0.0.1:0"]).args(there));
     let leased = server.json("lease", &["mail", "--max", "2", "--wait", "20s", "--min", "2"]);
     assert_eq!(leased.len(), 2, "{leased:?}");
-    assert_eq!(server.json("servers", &[])[0]["servers"][0]["role"], "active");
+    assert_eq!(server.json("servers", &[])[0]["servers"][0]["state"], "active");
     assert!(server.run(&["servers"]).done().contains("synchronous database standbys: 0 (sends require 0)"));
     // An export reads beside the server, an import wants its place.
     local_json("export", &[&["--to", &path("two")], &there[..]].concat());

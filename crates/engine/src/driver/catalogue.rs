@@ -109,6 +109,15 @@ impl Shared {
         Ok(())
     }
 
+    /// Forgets that an environment exists, after another server has deleted it.
+    pub(super) fn forget_deleted(&self, environment: &str) {
+        let mut known = lock(&self.catalogue.known);
+        known.deletions += 1;
+        known.names.remove(environment);
+        drop(known);
+        self.closed.forget(environment);
+    }
+
     pub(crate) async fn create_environment(&self, environment: &str) -> Result<bool, EngineError> {
         if self.is_closing() {
             return Err(EngineError::ShuttingDown);

@@ -26,8 +26,8 @@ const REOPEN_WAIT_MAX: Duration = Duration::from_secs(5);
 const PANIC_WAIT: Duration = Duration::from_secs(1);
 
 impl Slot {
-    /// Opens the environment, or notes when to try again.
-    pub(super) fn open_environment(self: &Arc<Self>, shared: &Shared, state: &mut State) {
+    /// Opens the environment, or notes when to try again. Returns `false` if another server has deleted it.
+    pub(super) fn open_environment(self: &Arc<Self>, shared: &Shared, state: &mut State) -> bool {
         let failed = match std::mem::replace(&mut state.phase, Phase::Closed) {
             Phase::Failed(failed) => Some(*failed),
             _ => None,
@@ -77,11 +77,18 @@ impl Slot {
                 }
                 shared.closed.forget(&self.name);
             }
+            Err(error)
+                if error.kind == StoreErrorKind::Corrupt
+                    && shared.factory.has_environment(&self.name).is_ok_and(|exists| !exists) =>
+            {
+                return false;
+            }
             Err(error) => {
                 self.note_failure(shared, state, failed, &error);
                 shared.counters.not_opened();
             }
         }
+        true
     }
 
     fn note_failure(&self, shared: &Shared, state: &mut State, before: Option<Failed>, error: &StoreError) {

@@ -12,8 +12,8 @@ use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
 use crate::driver::slot::{Brought, Caller, Event, Failure, Phase, Response, Slot, State};
-use crate::driver::{Shared, lock};
-use crate::environment::{Action, EnvironmentAnswer, Request, Ticket};
+use crate::driver::{Shared, lock, not_owned};
+use crate::environment::{Action, EnvironmentAnswer, PushNotice, Request, Ticket};
 use crate::receipt::{Pin, Receipt};
 use crate::{Answer, EngineError, JobAnswer};
 
@@ -36,7 +36,7 @@ impl Slot {
             state.callers.insert(ticket, Caller { sender: mail.sender, bytes: mail.bytes });
             commands.push((ticket, mail.request));
         }
-        let woken = inbox.woken && !shared.is_closing() && !self.is_deleted();
+        let woken = inbox.woken && !shared.is_closing() && !self.is_deleted() && !self.is_leaving();
         let wanted = woken || !commands.is_empty() || !inbox.notices.iter().all(is_about_memory);
         self.make_ready(shared, state, wanted);
         let mut actions = Vec::new();
@@ -93,26 +93,31 @@ impl Slot {
 
     /// Opens the environment if there is something to do for it.
     fn make_ready(self: &Arc<Self>, shared: &Shared, state: &mut State, wanted: bool) {
-        if self.is_deleted() && !matches!(state.phase, Phase::Open(_)) {
-            state.phase = Phase::Closed;
-            self.set_failed(false);
-            for ticket in state.callers.keys().copied().collect::<Vec<_>>() {
-                self.reply(
-                    shared,
-                    state,
-                    ticket,
-                    Err(EngineError::EnvironmentNotFound(self.name.to_string())),
-                );
-            }
-            return;
-        }
-        let open = match &state.phase {
-            Phase::Open(_) => false,
+        let is_due = match &state.phase {
+            Phase::Open(_) => return,
             Phase::Closed => wanted,
             Phase::Failed(failed) => shared.clock.read().monotonic >= failed.retry_at,
         };
-        if open {
-            self.open_environment(shared, state);
+        let not_found = || EngineError::EnvironmentNotFound(self.name.to_string());
+        if self.is_deleted() {
+            self.refuse_all(shared, state, &not_found());
+        } else if self.is_leaving() || !shared.factory.owns(&self.name) {
+            self.refuse_all(shared, state, &not_owned());
+        } else if is_due && !self.open_environment(shared, state) {
+            shared.forget_deleted(&self.name);
+            self.refuse_all(shared, state, &not_found());
+        }
+    }
+
+    /// Gives up on an environment that is not open.
+    fn refuse_all(&self, shared: &Shared, state: &mut State, error: &EngineError) {
+        state.phase = Phase::Closed;
+        if self.has_failed() {
+            shared.notify_pushers(&self.name, PushNotice::Triggers);
+        }
+        self.set_failed(false);
+        for ticket in state.callers.keys().copied().collect::<Vec<_>>() {
+            self.reply(shared, state, ticket, Err(error.clone()));
         }
     }
 
@@ -269,19 +274,20 @@ impl Slot {
 
     /// Arms the timer, notes how much mail makes another turn worth it, closes what is to be closed.
     fn finish(self: &Arc<Self>, shared: &Shared, state: &mut State, close_if_idle: Option<u64>) {
-        if !state.closing.is_empty() {
+        let must_close = !state.closing.is_empty() || self.is_leaving();
+        if must_close {
             self.end_waits(shared, state);
         }
         match &state.phase {
             Phase::Open(open) => {
                 let environment = &open.environment;
                 self.enough.store(environment.wants_mail(), Ordering::SeqCst);
-                let close = if state.closing.is_empty() {
+                let close = if must_close {
+                    environment.is_settled()
+                } else {
                     close_if_idle == Some(state.opening)
                         && environment.is_idle()
                         && self.copies.load(Ordering::Acquire) == 0
-                } else {
-                    environment.is_settled()
                 };
                 // Grants whose answer nobody took may just have been brought back, or external commands have come.
                 let brought = lock(&self.inbox);
@@ -307,6 +313,10 @@ impl Slot {
         if matches!(state.phase, Phase::Closed) {
             for closed in state.closing.drain(..) {
                 let _ = closed.send(());
+            }
+            if self.has_left() {
+                shared.closed.forget(&self.name);
+                shared.notify_pushers(&self.name, PushNotice::Triggers);
             }
         }
     }

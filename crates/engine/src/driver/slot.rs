@@ -168,6 +168,8 @@ pub(crate) struct Slot {
     failed: AtomicBool,
     /// The environment is being deleted, or has been. Opening it would create it again.
     deleted: AtomicBool,
+    /// The environment has passed to another server, and takes no commands until it has been closed.
+    leaving: AtomicBool,
     /// Copies that are made of it, or are about to.
     pub(crate) copies: Arc<AtomicUsize>,
     /// Since when its store does not say how much room there is.
@@ -207,6 +209,7 @@ impl Slot {
             open: AtomicBool::new(false),
             failed: AtomicBool::new(false),
             deleted: AtomicBool::new(false),
+            leaving: AtomicBool::new(false),
             copies: Arc::default(),
             unmeasurable: Mutex::default(),
         }
@@ -368,6 +371,22 @@ impl Slot {
 
     pub(crate) fn is_deleted(&self) -> bool {
         self.deleted.load(Ordering::Acquire)
+    }
+
+    /// Closes the environment for another server, once the accepted commands have finished.
+    pub(crate) fn leave(self: &Arc<Self>) {
+        if (self.is_open() || self.has_failed()) && !self.leaving.swap(true, Ordering::AcqRel) {
+            self.queue();
+        }
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.leaving.load(Ordering::Acquire)
+    }
+
+    /// Ends [`Slot::leave`], and returns whether it was in progress.
+    pub(super) fn has_left(&self) -> bool {
+        self.is_leaving() && self.leaving.swap(false, Ordering::AcqRel)
     }
 
     pub(crate) fn set_failed(&self, failed: bool) {

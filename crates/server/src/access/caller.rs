@@ -70,13 +70,19 @@ impl Caller {
 
     /// Checks that the credential is still valid and within its rate limit.
     pub(super) fn admit(&self, engine: &Engine) -> Result<(), ApiError> {
+        self.check(engine)?;
+        self.rate_limit.as_ref().map_or(Ok(()), |limit| limit.take(engine.monotonic()))
+    }
+
+    /// Checks that the credential is still valid.
+    pub(super) fn check(&self, engine: &Engine) -> Result<(), ApiError> {
         if self.is_revoked {
             return Err(invalid(format!("the access key {} was revoked", self.id)));
         }
         if let Some(at) = self.expires_at_ms.filter(|at| *at <= engine.now().as_millis()) {
             return Err(invalid(format!("the credential expired at {}", time::render(at))));
         }
-        self.rate_limit.as_ref().map_or(Ok(()), |limit| limit.take(engine.monotonic()))
+        Ok(())
     }
 
     /// Checks everything that the table of operations requires.

@@ -24,6 +24,7 @@ use crate::error::ApiError;
 const CACHE_MAX: Duration = Duration::from_secs(5);
 /// The age at which a request starts a refresh in the background, so that a busy server never waits for one.
 const REFRESH_AFTER: Duration = Duration::from_secs(3);
+const NEW_KEYS_EVERY: Duration = Duration::from_millis(100);
 /// Lets secret scanners recognize a key.
 const SECRET_PREFIX: &str = "mpk_";
 
@@ -55,7 +56,7 @@ impl Keyring {
     pub(super) async fn find(self: &Arc<Self>, hash: &SecretHash) -> Result<Option<Arc<Caller>>, ApiError> {
         let age = self.age();
         if age >= CACHE_MAX {
-            Box::pin(self.refresh()).await?;
+            Box::pin(self.refresh_unless(|| self.age() < CACHE_MAX)).await?;
         } else if age >= REFRESH_AFTER
             && let Ok(turn) = Arc::clone(&self.turn).try_lock_owned()
         {
@@ -64,6 +65,17 @@ impl Keyring {
             tokio::spawn(async move { drop((keyring.reload().await, turn)) });
         }
         Ok(self.cache().keys.get(hash).map(|(_, caller)| Arc::clone(caller)))
+    }
+
+    /// Reads the keys again if `secret` could be one that another server has just created. Unknown keys share these
+    /// reads and cause at most one per [`NEW_KEYS_EVERY`].
+    pub(super) async fn await_new(&self, secret: &str) -> Result<(), ApiError> {
+        if !secret.starts_with(SECRET_PREFIX) || self.cache().keys.contains_key(&hash(secret)) {
+            return Ok(());
+        }
+        let asked_at = self.engine.monotonic();
+        tokio::time::sleep(NEW_KEYS_EVERY.saturating_sub(self.age())).await;
+        self.refresh_unless(|| self.cache().read_at.is_some_and(|read_at| read_at >= asked_at)).await
     }
 
     /// Returns all keys, ordered by ID.
@@ -122,11 +134,11 @@ impl Keyring {
         Ok(())
     }
 
-    async fn refresh(&self) -> Result<(), ApiError> {
+    async fn refresh_unless(&self, is_fresh: impl Fn() -> bool) -> Result<(), ApiError> {
         // Bounded, or requests would queue up here, each to wait out the store's timeout in turn.
         let refresh = async {
             let _turn = self.turn.lock().await;
-            if self.age() < CACHE_MAX { Ok(()) } else { self.reload().await }
+            if is_fresh() { Ok(()) } else { self.reload().await }
         };
         let late = |_| Err(EngineError::Unavailable("timed out reading the access keys".to_owned()));
         Ok(tokio::time::timeout(2 * CACHE_MAX, refresh).await.unwrap_or_else(late)?)

@@ -38,7 +38,9 @@ fn check_url(text: String) -> Result<String, SettingsError> {
             uri.port_u16().filter(|port| *port != 0).map(|port| format!(":{port}")).unwrap_or_default();
         !["", "0.0.0.0", "[::]"].contains(&host) && origin == format!("{scheme}://{host}{port}")
     });
-    if is_origin { Ok(origin.to_owned()) } else { Err(SettingsError::Advertise(text)) }
+    // The error is printed, so it leaves out a user name and password.
+    let shown = || text.rsplit_once('@').map_or_else(|| text.clone(), |(_, rest)| format!("…@{rest}"));
+    if is_origin { Ok(origin.to_owned()) } else { Err(SettingsError::Advertise(shown())) }
 }
 
 #[cfg(test)]
@@ -60,13 +62,13 @@ mod tests {
             "http://a/v1",
             "http://a?b",
             "http://a#b",
-            "http://u:p@a",
             "http://a:0",
             "http://a:99999",
             "http://0.0.0.0:8400",
         ] {
             assert_eq!(advertise(url).check(true), Err(SettingsError::Advertise(url.to_owned())));
         }
+        assert_eq!(advertise("http://u:p@a").check(true), Err(SettingsError::Advertise("…@a".to_owned())));
     }
 
     #[test]

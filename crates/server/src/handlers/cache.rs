@@ -84,10 +84,10 @@ fn cache_of(app: &App) -> Result<&Arc<RuntimeCache>, ApiError> {
     crate::access::caller().require_within(&app.default_environment.text)?;
     let off = "the runtime cache is off; enable it with millpond serve --runtime-cache BYTES";
     let cache = app.runtime_cache.as_ref().ok_or_else(|| ApiError::new(ErrorCode::NotFound, off))?;
-    if let Some(servers) = &app.servers {
-        let lost =
-            || ApiError::retryable(ErrorCode::StorageUnavailable, "the server is not active".to_owned());
-        cache.use_in(servers.hold().ok_or_else(lost)?);
+    if let Some(servers) = app.servers() {
+        let generation = servers.generation().filter(|_| app.engine.owns(&app.default_environment.text));
+        let lost = || "the server does not own the default environment".to_owned();
+        cache.use_in(generation.ok_or_else(|| ApiError::retryable(ErrorCode::StorageUnavailable, lost()))?);
     }
     Ok(cache)
 }

@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::ErrorCode;
-use millpond_store::{Active, Servers};
+use millpond_store::{Servers, Standing};
 
 use super::json;
 use crate::app::App;
@@ -17,7 +17,7 @@ pub(crate) async fn get(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result
 }
 
 pub(crate) async fn ready(app: &App, _: &Target<'_>, _: &Parts, _: Body) -> Result<Response, ApiError> {
-    readiness(&app.shutdown, app.servers.as_deref())
+    readiness(&app.shutdown, app.servers())
 }
 
 pub(crate) fn liveness(shutdown: &ShutdownWatch) -> Result<Response, ApiError> {
@@ -27,18 +27,17 @@ pub(crate) fn liveness(shutdown: &ShutdownWatch) -> Result<Response, ApiError> {
     Ok(json(r#"{"status":"ok"}"#))
 }
 
-/// A standby stays ready during a handover, because it holds requests until a server is active.
+/// A server stays ready during a handover, because it holds requests until their environment has an owner.
 pub(crate) fn readiness(
     shutdown: &ShutdownWatch,
     servers: Option<&dyn Servers>,
 ) -> Result<Response, ApiError> {
     let alive = liveness(shutdown)?;
-    let Some(servers) = servers.filter(|servers| servers.hold().is_none()) else { return Ok(alive) };
-    let detail = match servers.active() {
-        _ if !servers.is_current() => "the server cannot reach the database",
-        Active::Other { .. } | Active::Vacant => return Ok(alive),
-        Active::Own => "the server cannot renew its ownership lease",
-        Active::Unlisted { .. } => "the store is held by a process that accepts no forwarded requests",
+    let detail = match servers.map_or(Standing::Ready, Servers::standing) {
+        Standing::Ready => return Ok(alive),
+        Standing::CutOff => "the server cannot reach the database",
+        Standing::Lapsed => "the server cannot renew its ownership lease",
+        Standing::Excluded(_) => crate::peers::EXCLUDED,
     };
     Err(ApiError::retryable(ErrorCode::StorageUnavailable, detail.to_owned()))
 }

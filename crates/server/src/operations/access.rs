@@ -95,7 +95,7 @@ fn keys() -> Vec<Operation> {
             handler!(keys::revoke),
         )
         .named(KEYS, "keys.revoke", "Revoke an access key")
-        .description("New requests with the key are refused at once. Requests in flight finish.")
+        .description("New requests with the key are refused at once, and within five seconds by other servers on the same schema. Requests in flight finish.")
         .ignores_key("Not stored: the request is safe to repeat.")
         .optional_body("Empty")
         .returns("Key")

@@ -26,6 +26,11 @@ pub(super) fn all() -> Vec<Operation> {
         Operation::new(GET, Server, "servers", "list_servers", AdministersServer, handler!(servers::list))
             .named(SERVER, "servers.list", "List servers")
             .description("Lists the servers that share a PostgreSQL schema, oldest first. Empty on SQLite.")
+            .query(
+                "environment",
+                json!({ "type": "string" }),
+                "The full name of the environment whose owner to return. Default: the server's default environment.",
+            )
             .returns("ServerList")
             .codes(errors::QUERY),
         Operation::new(GET, Root, "metrics", "metrics", Reads, handler!(metrics::get))

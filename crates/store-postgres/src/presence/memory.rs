@@ -61,6 +61,11 @@ impl Memory {
         Ok(is_news)
     }
 
+    /// Forgets the environments that other servers now own, and could delete.
+    pub(crate) fn retain(&self, is_owned: impl Fn(&str) -> bool) {
+        self.lock().retain(|name, _| is_owned(name));
+    }
+
     pub(crate) fn forget(&self, name: &str) {
         self.lock().remove(name);
     }

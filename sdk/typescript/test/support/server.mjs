@@ -51,12 +51,12 @@ export function clockAhead(seconds) {
  * Starts `millpond serve` on a free loopback port, on PostgreSQL if `databaseUrl` is given and else on SQLite.
  * Returns `{ url, dataDir, pid(), stop(signal), restart(moreEnv) }`; `restart` keeps the port and the data.
  */
-export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
+export async function startServer({ databaseUrl, args = [], env = {}, program = binary } = {}) {
   const dataDir = databaseUrl ? undefined : temporaryDirectory()
   const store = databaseUrl ? ['--database-url', databaseUrl] : ['--data-dir', dataDir]
   let child, exited
   async function start(listen, moreEnv) {
-    child = spawn(binary, ['serve', '--listen', listen, ...store, ...args], {
+    child = spawn(program, ['serve', '--listen', listen, ...store, ...args], {
       env: { ...process.env, ...env, ...moreEnv },
       stdio: ['ignore', 'pipe', 'inherit']
     })
@@ -64,7 +64,7 @@ export async function startServer({ databaseUrl, args = [], env = {} } = {}) {
     await once(child, 'spawn')
     exited = once(child, 'exit')
     for await (const line of createInterface(child.stdout)) return line.replace('listening on ', '')
-    throw new Error(`${binary} exited before it listened`)
+    throw new Error(`${program} exited before it listened`)
   }
   async function stop(signal = 'SIGTERM') {
     child.kill(signal)

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use millpond_blackbox::server::Server;
 
-use super::{LONG, QUEUE, World, number, send, take};
+use super::{LONG, QUEUE, World, group, number, send, take};
 
 const MOVES: usize = 10;
 /// How far a server's time may be from the database's.
@@ -43,4 +43,35 @@ fn servers_whose_clocks_are_off_take_turns_and_leases_end_by_the_databases() {
         let log = server.stop().log;
         assert!(log.contains("clock skew detected"), "{log}");
     }
+}
+
+#[test]
+fn a_lease_keeps_its_end_when_it_passes_between_running_servers_whose_clocks_differ() {
+    let world = World::new();
+    let mut servers = vec![start_off_by(&world, "+30s"), start_off_by(&world, "-30s")];
+    group::settle(&servers);
+    let owner = servers.remove(group::owner(&servers, group::DEFAULT));
+    let mut client = servers[0].client();
+    client.create_queue(QUEUE, serde_json::json!({})).expect("the queue is created");
+    send(&mut client, "long");
+    let held = take(&mut client, LONG).lease;
+    send(&mut client, "short");
+    let mut session = world.session();
+    let due_at = "select min(due_at) from millpond.delivery where state = 2";
+    let before = number(&mut session, NOW);
+    take(&mut client, 3);
+    let earliest_end = before + 3_000 - ERROR_MILLIS_MAX;
+    owner.stop();
+
+    // The new owner ends the short lease, and its stamp on the next one shows when by its own clock.
+    let before = number(&mut session, NOW);
+    assert_eq!(take(&mut client, 600).event["data"], "short");
+    let after = number(&mut session, NOW);
+    assert!(after >= earliest_end, "the lease ended early");
+    let stamp = number(&mut session, due_at) - 600_000;
+    assert!(
+        (before - ERROR_MILLIS_MAX..=after + ERROR_MILLIS_MAX).contains(&stamp),
+        "{before} {stamp} {after}"
+    );
+    assert!(client.ack(QUEUE, &[held]).expect("a response").is_empty(), "the long lease lives on");
 }

@@ -31,11 +31,11 @@ pub(super) fn take_over(
     });
     let held = held.expect("it is taken");
     cut(true);
-    // It waits until the first one's row is old.
     let second = start_unreachable(launch, first);
     let mut other = second.client();
     let mut sent = Vec::new();
     far(&mut || {
+        super::group::settle([&second]);
         assert!(other.ack(QUEUE, std::slice::from_ref(&held)).expect("an answer").is_empty());
         let ready = take(&mut other, LONG);
         assert!(other.ack(QUEUE, &[ready.lease]).expect("an answer").is_empty());

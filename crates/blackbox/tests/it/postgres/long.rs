@@ -96,7 +96,7 @@ fn a_copy_that_is_started_elsewhere_has_a_life_of_its_own() {
     assert_ne!(own.lease.generation, others.lease.generation, "what is leased since is told apart");
     for (server, database) in [(first, &world), (second, &twin)] {
         let log = server.stop().log;
-        assert!(!log.contains("took the ownership lease") && !log.contains("store failed"), "{log}");
+        assert!(!log.contains("took over") && !log.contains("store failed"), "{log}");
         assert_eq!(number(&mut database.session(), "select count(*) from millpond.server"), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! Three servers under load, whose active one is stopped, killed or frozen in turn.
+//! Three servers under load, of which the queue's owner is stopped, killed or frozen in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -15,9 +15,9 @@ use millpond_test_wait::eventually;
 use rustix::process::Signal;
 use serde_json::json;
 
+use super::group::{DEFAULT, owner, settle};
 use super::ledger::assert_will_pass;
 use super::outages::drain;
-use super::standbys::roles;
 use super::{QUEUE, World};
 
 /// Successful calls between two faults.
@@ -26,21 +26,9 @@ const CALLS: u64 = 60;
 /// Starts three servers and creates the queue.
 fn start(world: &World) -> Vec<Server> {
     let servers: Vec<_> = (0..3).map(|_| world.launch.start()).collect();
+    settle(&servers);
     servers[0].client().create_queue(QUEUE, json!({"max_deliveries": 100})).expect("the queue is created");
     servers
-}
-
-/// Asks the server at `via` until one other than `former` is active, and returns its position.
-fn active(servers: &[Server], via: usize, former: Option<usize>) -> usize {
-    let mut found = None;
-    eventually("another server is active", || {
-        let roles = roles(&mut servers[via].client()).inspect_err(assert_will_pass).unwrap_or_default();
-        let is_active =
-            |server: &Server| roles.contains(&(format!("http://{}", server.address()), "active".into()));
-        found = servers.iter().position(is_active);
-        found.is_some() && found != former
-    });
-    found.expect("it was waited for")
 }
 
 /// Ends the load when it is dropped, so that a failed assertion does not leave the test hanging.
@@ -115,14 +103,14 @@ fn no_acknowledged_send_is_lost_and_no_acked_message_returns() {
         }
         for signal in [Signal::KILL, Signal::STOP, Signal::TERM].repeat(2) {
             load.pulse.wait_for(CALLS);
-            let former = active(&servers, 0, None);
+            let former = owner(&servers, DEFAULT);
             if signal != Signal::STOP {
                 // Another test's server could get the port once it is free.
                 load.addresses.lock().expect("no thread panics")[former] =
                     servers[(former + 1) % 3].address();
             }
             servers[former].signal(signal);
-            active(&servers, (former + 1) % 3, Some(former));
+            settle([1, 2].map(|step| &servers[(former + step) % 3]));
             load.pulse.wait_for(CALLS);
             if signal == Signal::STOP {
                 servers[former].signal(Signal::CONT);
@@ -131,6 +119,7 @@ fn no_acknowledged_send_is_lost_and_no_acked_message_returns() {
                 servers[former] = world.launch.start();
                 load.direct_to(&servers);
             }
+            settle([1, 2, 0].map(|step| &servers[(former + step) % 3]));
         }
     });
     let mut client = servers[0].client();
@@ -148,7 +137,7 @@ fn a_client_sees_no_error_and_sends_nothing_twice_during_a_rolling_restart() {
     let mut servers = start(&world);
     let mut sent = BTreeMap::new();
     for _ in 0..3 {
-        let former = active(&servers, 0, None);
+        let former = owner(&servers, DEFAULT);
         let (url, is_over) =
             (format!("http://{}", servers[(former + 1) % 3].address()), AtomicBool::new(false));
         std::thread::scope(|scope| {
@@ -168,7 +157,7 @@ fn a_client_sees_no_error_and_sends_nothing_twice_during_a_rolling_restart() {
             });
             servers.remove(former).stop();
             servers.insert(former, world.launch.start());
-            active(&servers, former, None);
+            settle(&servers);
         });
     }
     assert_eq!(drain(&mut servers[0].client()), sent);

@@ -8,6 +8,7 @@ use millpond_blackbox::server::{Launch, Server};
 use rustix::process::Signal;
 use serde_json::json;
 
+use super::group::settle;
 use super::{LONG, QUEUE, World, send, take, until};
 
 #[test]
@@ -24,8 +25,8 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     let mut unread = Connection::open(first.address()).expect("the kernel answers");
     unread.send(&Request { body: b"{\"max_messages\": 10}", ..lease_call() }).expect("it is written");
 
-    // It waits until the first one's row is old.
     let second = start_unreachable(&world.launch, &first);
+    settle([&second]);
     let mut other = second.client();
     assert!(other.ack(QUEUE, std::slice::from_ref(&held.lease)).expect("an answer").is_empty());
     let ready = take(&mut other, LONG);
@@ -52,7 +53,8 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts { leased: 1, ..Counts::default() });
 }
 
-/// Starts a server to which `first` cannot forward, so that any answer from `first` would come from its memory.
+/// Starts a server to which `first` cannot forward, so that any answer from `first` would come from its memory. Of two
+/// servers with one URL, the one that joined earlier owns everything.
 pub(super) fn start_unreachable(launch: &Launch, first: &Server) -> Server {
     launch.clone().argument(&format!("--advertise=http://{}", first.address())).start()
 }

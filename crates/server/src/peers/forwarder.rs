@@ -12,7 +12,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, EXPECT, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -55,16 +55,17 @@ impl Forwarder {
         Self { client }
     }
 
-    /// Forwards `request` to the server at `url`, unless `give_up` ends before the response begins.
+    /// Forwards `request` to the server at `url` with the headers `marks`, unless `give_up` ends before the response begins.
     pub(super) async fn forward(
         &self,
         request: Request,
         url: &str,
+        marks: Vec<(HeaderName, HeaderValue)>,
         give_up: impl Future<Output = &'static str>,
     ) -> Result<Response, Failure> {
         let (parts, body) = request.into_parts();
         let (lent, slot) = LentBody::new(body);
-        let result = match outgoing(&parts, url, lent) {
+        let result = match outgoing(&parts, url, marks, lent) {
             Ok(outgoing) => tokio::select! {
                 biased;
                 result = self.client.request(outgoing) => result.map_err(|error| (error.is_connect(), causes(&error))),
@@ -85,14 +86,22 @@ impl Forwarder {
     }
 }
 
-/// Keeps the host that the client named, which the active server checks.
-fn outgoing(parts: &Parts, url: &str, body: LentBody) -> Result<Request<LentBody>, axum::http::Error> {
+/// Keeps the host that the client named, which the owner checks.
+fn outgoing(
+    parts: &Parts,
+    url: &str,
+    marks: Vec<(HeaderName, HeaderValue)>,
+    body: LentBody,
+) -> Result<Request<LentBody>, axum::http::Error> {
     let target = parts.uri.path_and_query().map(|target| target.as_str());
     let target = target.filter(|target| target.starts_with('/')).unwrap_or("/*");
     let mut request = Request::builder().method(&parts.method).uri(format!("{url}{target}")).body(body)?;
     let headers = request.headers_mut();
     headers.clone_from(&parts.headers);
     remove_hop_by_hop(headers);
+    for (name, value) in marks {
+        headers.insert(name, value);
+    }
     if let Some(authority) = parts.uri.authority() {
         headers.insert(HOST, HeaderValue::from_str(authority.as_str())?);
     }

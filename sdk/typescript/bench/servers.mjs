@@ -49,27 +49,33 @@ async function createBacklog(messages) {
   return databaseUrl
 }
 
+async function isOwner(server) {
+  const { servers, owner_id } = await (await fetch(`${server.url}/v1/servers`)).json()
+  return servers.some(({ url, server_id }) => url === server.url && server_id === owner_id)
+}
+
+/** Starts two servers, and returns the owner of the default environment first. */
+async function startPair(databaseUrl) {
+  const servers = [await startServer({ databaseUrl }), await startServer({ databaseUrl })]
+  while (!(await post(servers[1], 'queues/q:lease', {})));
+  return (await isOwner(servers[1])) ? servers.toReversed() : servers
+}
+
 /**
- * Returns the milliseconds from the signal until a lease request to the standby succeeds. SIGSTOP stands for the loss
- * of a machine, since a standby notices at once when a process on its own machine exits.
+ * Returns the milliseconds from the signal until the other server has served a lease request as the owner. SIGSTOP
+ * stands for the loss of a machine, since a server notices at once when a process on its own machine exits.
  */
 async function takeover(databaseUrl, signal) {
-  const active = await startServer({ databaseUrl })
-  const standby = await startServer({ databaseUrl })
-  const isActive = async () =>
-    (await (await fetch(`${standby.url}/v1/servers`)).json()).servers?.find(
-      (server) => server.url === standby.url
-    )?.role === 'active'
+  const [owner, other] = await startPair(databaseUrl)
   const began = performance.now()
-  process.kill(active.pid(), signal)
-  while (!(await isActive()) || !(await post(standby, 'queues/q:lease', {})));
+  process.kill(owner.pid(), signal)
+  while (!(await isOwner(other)) || !(await post(other, 'queues/q:lease', {})));
   const took = performance.now() - began
-  await Promise.all([active.stop('SIGKILL'), standby.stop()])
+  await Promise.all([owner.stop('SIGKILL'), other.stop()])
   return took
 }
 
-const databaseUrl = await postgres.createDatabase()
-const servers = [await startServer({ databaseUrl }), await startServer({ databaseUrl })]
+const servers = await startPair(await createBacklog(0))
 const [direct, forwarded] = await rounds(servers.map((server) => () => sendsPerSecond(server)))
 console.log(`sends/s, direct: ${spread(direct)}; forwarded: ${spread(forwarded)}`)
 console.log(`median ratio: ${median(forwarded.map((rate, round) => rate / direct[round])).toFixed(2)}`)

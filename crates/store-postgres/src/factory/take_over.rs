@@ -1,0 +1,133 @@
+//! Fences an environment's previous owner and reads the state that the new one starts from.
+
+use millpond_core::id::{CommitSequence, LeaseGeneration};
+use millpond_core::row::{EnvironmentRow, SecretRow};
+use millpond_store::{Lineage, Opened, StoreError, StoreErrorKind};
+use tokio_postgres::Row;
+
+use super::FactoryState;
+use crate::lineage::{Identity, Stored, judge};
+use crate::row::{self, QUEUE_COLUMNS, get, newest_counters, unsigned};
+use crate::session::Session;
+use crate::text;
+
+/// What taking an environment over found.
+pub(super) struct Taken {
+    pub(super) number: i32,
+    pub(super) epoch: i64,
+    pub(super) commit: CommitSequence,
+    environment: EnvironmentRow,
+    lineage: Lineage,
+}
+
+/// Raises the epoch in a transaction of its own, which fences whoever was the owner, and settles the lineage.
+pub(super) fn take_over(
+    session: &Session,
+    name: &str,
+    identity: &Identity,
+    shared: &FactoryState,
+) -> Result<Taken, StoreError> {
+    let result = take_over_in_transaction(session, name, identity, shared);
+    if result.is_err() {
+        // The error that counts is the one that led here.
+        let _: Result<(), StoreError> = session.batch("rollback", "taking ownership of an environment");
+    }
+    result
+}
+
+fn take_over_in_transaction(
+    session: &Session,
+    name: &str,
+    identity: &Identity,
+    shared: &FactoryState,
+) -> Result<Taken, StoreError> {
+    let context = "taking ownership of an environment";
+    session.batch("begin", context)?;
+    let sql = "select number, system, timeline, database from environment where name = $1 for no key update";
+    let rows = session.query(sql, &[&text::stored(name)], context)?;
+    let gone = || StoreError::new(StoreErrorKind::Corrupt, "the environment is missing");
+    let known = rows.first().ok_or_else(gone)?;
+    let number: i32 = get(known, 0)?;
+    // Waits for a commit that is under way.
+    let sql = "select epoch, commit_seq, incarnation, stamp, next_sequence, next_queue, dedup_count, leases_void_below \
+               from head where environment = $1 order by commit_seq desc limit 1 for update";
+    let rows = session.query(sql, &[&number], context)?;
+    let head = rows.first().ok_or_else(gone)?;
+    let (stored, mut environment) = stored(known, head)?;
+    let seen = shared.presence.memory.of(name);
+    let judged = judge(&stored, identity, seen, shared.presence.lived_lately());
+    // A copy that lacks no commit is a restart to a server that lives on, and is elsewhere all the same.
+    if judged == Lineage::Restored || !stored.identity.is_same_database(identity) {
+        // Numbers of transactions may be of where it came from: the keys of leases ended now.
+        let sql = "update settlement set ended_by = pg_current_xact_id() where environment = $1 and ended_by is not null";
+        session.query(sql, &[&number], context)?;
+        session.query("delete from intake_reach where environment = $1", &[&number], context)?;
+    }
+    let lineage = match judged {
+        Lineage::Restored if shared.pool.settings().assume_restart => Lineage::Restarted,
+        judged => judged,
+    };
+    if lineage == Lineage::Restored {
+        // Along with the lineage: an owner that dies before its first commit leaves its successor the same.
+        environment.leases_void_below = LeaseGeneration::HIGHEST;
+    }
+    let epoch = stored.epoch + 1;
+    let sql = "update head set epoch = $2, leases_void_below = $3, transaction = pg_current_xact_id() \
+               where environment = $1 and commit_seq = $4";
+    let void_below = environment.leases_void_below.0.cast_signed();
+    session.query(sql, &[&number, &epoch, &void_below, &stored.commit.0.cast_signed()], context)?;
+    let sql =
+        "update environment set system = $2, timeline = $3, database = $4, next_due = $5 where number = $1";
+    let Identity { system, timeline, database } = identity;
+    session.query(sql, &[&number, system, timeline, database, &i64::MIN], context)?;
+    session.take_warning();
+    session.batch("commit", context)?;
+    if session.take_warning() {
+        let what = "the database warned that a failover may lose the data being read";
+        return Err(StoreError::new(StoreErrorKind::Unavailable, what));
+    }
+    Ok(Taken { number, epoch, commit: stored.commit, environment, lineage })
+}
+
+fn stored(known: &Row, head: &Row) -> Result<(Stored, EnvironmentRow), StoreError> {
+    let identity = Identity { system: get(known, 1)?, timeline: get(known, 2)?, database: get(known, 3)? };
+    let stored = Stored { identity, epoch: get(head, 0)?, commit: CommitSequence(unsigned(head, 1)?) };
+    Ok((stored, row::environment(head, 2)?))
+}
+
+/// What an owner begins with. It alone writes these rows, so they are read one kind after the other.
+pub(super) fn read_all(session: &Session, taken: &Taken) -> Result<Opened, StoreError> {
+    let context = "reading an environment";
+    let read = |sql: &str| session.query(sql, &[&taken.number], context);
+    let counters = newest_counters!();
+    let sql = format!(
+        "select {QUEUE_COLUMNS} from queue q left join {counters} where q.environment = $1 order by q.number"
+    );
+    let queues = read(&sql)?.iter().map(row::queue_with_counters).collect::<Result<_, _>>()?;
+    let sql = "select log, place, live from segment where environment = $1 order by log, place";
+    let segments = read(sql)?.iter().map(row::segment).collect::<Result<_, _>>()?;
+    let sql = "select cursor, first, last from run where environment = $1 order by cursor, first";
+    let runs = read(sql)?.iter().map(row::run).collect::<Result<_, _>>()?;
+    let sql = "select id, number, uid, created_at, deployment, topic, consumer, target, spec from trigger \
+               where environment = $1";
+    let mut triggers = read(sql)?.iter().map(row::trigger).collect::<Result<Vec<_>, _>>()?;
+    // As it is stored a text may sort otherwise than as it was given.
+    triggers.sort_unstable_by(|one, other| one.id.cmp(&other.id));
+    let sql = "select queue, kind, priority_descending, retried, order_at, sequence from low_water \
+               where environment = $1";
+    let mut low_water = read(sql)?.iter().map(row::low_water).collect::<Result<Vec<_>, _>>()?;
+    low_water.sort_unstable_by_key(|mark| mark.order);
+    let sql = "select current, previous, previous_until, since from secret where environment = $1";
+    let secret = read(sql)?.first().map_or_else(|| Ok(SecretRow::default()), row::secret)?;
+    Ok(Opened {
+        commit: taken.commit,
+        environment: taken.environment.clone(),
+        queues,
+        segments,
+        runs,
+        triggers,
+        secret,
+        low_water,
+        lineage: taken.lineage,
+    })
+}
