@@ -134,7 +134,7 @@ pub(crate) struct DatabaseArguments {
     #[arg(long, env = "MILLPOND_DATABASE_URL", value_name = "URL", hide_env_values = true)]
     pub(crate) database_url: Option<String>,
 
-    /// PostgreSQL schema, created if missing by serve and import; further servers on it stand by
+    /// PostgreSQL schema, created if missing by serve and import; several servers can share it
     #[arg(long, env = "MILLPOND_DATABASE_SCHEMA", default_value = DEFAULT_SCHEMA, value_name = "NAME")]
     database_schema: String,
 }

@@ -43,7 +43,7 @@ pub struct Server {
     pub state: String,
     /// The number of environments that it has in memory.
     pub open_environments: u32,
-    /// When it started.
+    /// When it joined, or last rejoined.
     #[serde(with = "wire::time")]
     pub start_time: SystemTime,
     /// When it last reported to the database.

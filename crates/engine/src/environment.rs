@@ -340,9 +340,13 @@ impl Environment {
     /// Returns whether all accepted commands are applied and durable.
     #[must_use]
     pub fn is_settled(&self) -> bool {
+        self.has_applied_all() && self.commits.is_empty()
+    }
+
+    pub(crate) fn has_applied_all(&self) -> bool {
         let mail = !self.mailbox.is_empty() || !self.chunks.is_empty() || !self.held_back.is_empty();
         let applied = !mail && self.parked.is_empty() && !self.core.has_job_requests();
-        applied && self.intake.nobody_waits() && self.commits.is_empty()
+        applied && self.intake.nobody_waits()
     }
 
     /// Returns whether the environment is quiet and has no uploads or chunked downloads in progress.

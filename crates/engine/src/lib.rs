@@ -315,10 +315,7 @@ impl Engine {
     /// particular order.
     #[must_use]
     pub fn environments_remembered(&self) -> Vec<Box<str>> {
-        let (own, passed): (Vec<_>, Vec<_>) =
-            self.shared.closed.names().into_iter().partition(|name| self.owns(name));
-        passed.iter().for_each(|name| self.shared.closed.forget(name));
-        own
+        self.shared.closed.names()
     }
 
     /// Returns durable statistics for a page of an environment's queues, after waiting for commits in flight.

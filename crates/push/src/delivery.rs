@@ -38,6 +38,8 @@ pub(crate) struct Delivery {
 const RETRY_AFTER_LEAST: Duration = Duration::from_secs(1);
 /// So often it is looked whether what a call is about is there at all.
 const LOOK_AT_LEAST: Duration = Duration::from_secs(30);
+/// How long a call may outlast its last known lease after a handover.
+const UNOWNED_MAX: Duration = Duration::from_mins(15);
 /// Between two looks at where the end of a lease is by now, at least.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -138,7 +140,7 @@ impl Delivery {
         let stopped = self.feed.until_stopped();
         tokio::pin!(stopped);
         let mut is_stopped = false;
-        let mut end = self.grant.lease_until;
+        let (mut end, mut unowned_end) = (self.grant.lease_until, None);
         loop {
             let now = self.shared.engine.now();
             tokio::select! {
@@ -146,7 +148,7 @@ impl Delivery {
                 () = &mut stopped, if !is_stopped => {
                     is_stopped = true;
                     // A trigger that is removed pushes nothing any more to a target that it is only about to reach.
-                    if !is_connected.load(Ordering::SeqCst) {
+                    if !is_connected.load(Ordering::SeqCst) && self.shared.engine.owns(self.environment()) {
                         let error = "the trigger was deleted before a connection was established".to_owned();
                         return Call::Made(Err(CallError::Unreachable { error }));
                     }
@@ -164,8 +166,12 @@ impl Delivery {
                 Some(Outcome::LeaseHeld(Some(until))) => end = until.max(now.plus(LOOK_AGAIN)),
                 // A handler that has settled its message may have something left to do.
                 Some(Outcome::LeaseHeld(None)) if now < end => {}
-                // The handler settles with the environment's new owner.
-                None if now < end && !self.shared.engine.owns(self.environment()) => {}
+                // The handler extends and settles with the environment's new owner.
+                None if !self.shared.engine.owns(self.environment())
+                    && now < *unowned_end.get_or_insert(end.plus(UNOWNED_MAX)) =>
+                {
+                    end = now.plus(LOOK_AT_LEAST);
+                }
                 // Its time is over, or its group is gone.
                 _ => return Call::GivenUp,
             }

@@ -35,6 +35,8 @@ pub const CALLS: usize = 1_024;
 pub const TRIGGER_CALLS: usize = 256;
 /// How long a call that comes with a token waits for the secret.
 const SECRET_PATIENCE: Duration = Duration::from_secs(2);
+/// How long a secret verifies tokens before it is read again. Another server may have owned the environment meanwhile.
+const SECRET_CACHE_MAX: Duration = Duration::from_secs(5);
 /// Topics of one page of a list.
 const TOPICS_PER_PAGE: usize = 1_000;
 
@@ -71,7 +73,8 @@ pub(crate) struct Pushed {
     name: Box<str>,
     /// Held by whoever looks at its triggers.
     turn: tokio::sync::Mutex<()>,
-    secrets: Mutex<Arc<Secrets>>,
+    /// With the monotonic time at which they were read.
+    secrets: Mutex<(Arc<Secrets>, Duration)>,
     feeds: Mutex<HashMap<Uid, Arc<Feed>>>,
 }
 
@@ -81,7 +84,11 @@ impl Pushed {
     }
 
     pub(crate) fn secrets(&self) -> Arc<Secrets> {
-        Arc::clone(&self.secrets.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.learned().0)
+    }
+
+    fn learned(&self) -> std::sync::MutexGuard<'_, (Arc<Secrets>, Duration)> {
+        self.secrets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn feeds(&self) -> std::sync::MutexGuard<'_, HashMap<Uid, Arc<Feed>>> {
@@ -157,10 +164,15 @@ impl Pusher {
     pub async fn verify(&self, environment: &str, token: &str) -> Result<Claims, TokenError> {
         let now = self.shared.engine.now();
         let pushed = self.shared.pushed(environment);
-        if pushed.secrets().is_empty() {
+        let age = self.shared.engine.monotonic().saturating_sub(pushed.learned().1);
+        if pushed.secrets().is_empty() || age >= SECRET_CACHE_MAX {
             // Who comes with a token that may be none does not wait for a store that is away.
             let learned = tokio::time::timeout(SECRET_PATIENCE, learn_secret(&self.shared, &pushed));
-            let _ = learned.await;
+            // Without an environment. One that has passed to another server is removed by its notice.
+            if learned.await == Ok(false) && !self.shared.is_stopped() && pushed.feeds().is_empty() {
+                self.shared.environments().remove(environment);
+                return Err(TokenError::WrongSignature);
+            }
         }
         crate::token::verify(token, &pushed.secrets().in_force(now), now)
     }
@@ -358,15 +370,15 @@ async fn begin(shared: &Arc<Shared>, pushed: &Pushed, feeds: &[Arc<Feed>]) {
     }
 }
 
-/// What pushes are signed with; made if there is nothing yet.
-async fn learn_secret(shared: &Arc<Shared>, pushed: &Pushed) {
+/// What pushes are signed with; made if there is nothing yet. Returns whether it was read.
+async fn learn_secret(shared: &Arc<Shared>, pushed: &Pushed) -> bool {
     let Ok(drawn) = Secret::draw() else {
         tracing::error!("cannot generate a random secret; pushes are not signed");
-        return;
+        return false;
     };
     let set = SetSecret { secret: drawn.reveal().into(), grace: Duration::ZERO, only_if_none: true };
     let outcome = shared.insist(pushed.name(), Command::SetSecret(set)).await;
-    if let Some(Outcome::Secret(row)) = outcome {
-        *pushed.secrets.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Secrets::of(&row));
-    }
+    let Some(Outcome::Secret(row)) = outcome else { return false };
+    *pushed.learned() = (Arc::new(Secrets::of(&row)), shared.engine.monotonic());
+    true
 }

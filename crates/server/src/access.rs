@@ -18,7 +18,6 @@ mod permission;
 mod rate;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::HeaderMap;
 use axum::http::header::AUTHORIZATION;
@@ -27,9 +26,9 @@ use millpond_api::access::{Parent, Scope};
 use millpond_api::name::EnvironmentName;
 use millpond_engine::{Engine, EngineError};
 use millpond_push::token;
+use millpond_store::Servers;
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
-use tokio::time::{Instant, sleep};
 
 use crate::app::App;
 use crate::error::ApiError;
@@ -45,7 +44,6 @@ pub(crate) use permission::Permission;
 type SecretHash = [u8; 32];
 
 const PUSH_CALLERS_MAX: usize = 1_000;
-const TRIGGERS_FOUND_WITHIN: Duration = Duration::from_secs(2);
 
 /// The credentials that a server accepts.
 pub struct AccessControl {
@@ -163,7 +161,7 @@ impl AccessControl {
         // Vercel's clients insist that VERCEL_OIDC_TOKEN looks like a JWT, so a key may stand in for the signature.
         let signature = token.splitn(3, '.').nth(2);
         let secret = signature.unwrap_or(token);
-        if app.servers().is_some_and(|servers| !servers.is_alone()) {
+        if app.servers().is_some() {
             keyring.await_new(secret).await?;
         }
         if let Some(caller) = self.find_key(keyring, secret).await? {
@@ -191,15 +189,12 @@ async fn push_caller(app: &App, environment: &str, token: &str) -> Result<Arc<Ca
     // One message for every cause: the claimed environment is unverified, and must not be probed for.
     let refused = || invalid("the push token has expired or was not signed by this server");
     let is_configured = app.configured_environments().any(|own| own.text == environment);
-    let pushes = app.pushes.as_ref().ok_or_else(refused)?;
-    // After a handover the new owner needs a moment to open the environment and find its triggers.
-    let deadline = Instant::now() + if app.peers.is_some() { TRIGGERS_FOUND_WITHIN } else { Duration::ZERO };
-    while !is_configured && !pushes.knows(environment) {
-        if Instant::now() >= deadline {
-            return Err(refused());
-        }
-        sleep(TRIGGERS_FOUND_WITHIN / 40).await;
-    }
+    // After a handover, the new owner may not have opened the environment and found its triggers yet.
+    let may_be_new = app.servers().is_some_and(Servers::has_changed_lately);
+    let pushes = app.pushes.as_ref();
+    let pushes = pushes
+        .filter(|pushes| is_configured || may_be_new || pushes.knows(environment))
+        .ok_or_else(refused)?;
     let claims = pushes.verify(environment, token).await.map_err(|_| refused())?;
     let parent = Parent::parse("env", &claims.environment).map_err(|_| refused())?;
     let new = || {

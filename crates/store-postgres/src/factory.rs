@@ -213,13 +213,23 @@ impl StoreFactory for PostgresFactory {
     }
 
     fn set_next_due(&self, environment: &str, next_due: Option<i64>) -> Result<(), StoreError> {
+        let (server, term) = (self.shared.presence.id(), self.shared.presence.term());
         self.shared.check_held()?;
-        let sql = "update environment set next_due = $2 where name = $1 returning 1";
+        // A server that was frozen here must not overwrite its successor's time.
+        let sql = "update environment set next_due = $2 where name = $1 and exists (select from server \
+                   where id = $3::text::uuid and coalesce(term, $4) = $4) returning 1";
         let rows = self.shared.pool.with(|session| {
-            session.query(sql, &[&text::stored(environment), &next_due], "saving an environment's due time")
+            session.query(
+                sql,
+                &[&text::stored(environment), &next_due, &server, &term],
+                "saving an environment's due time",
+            )
         })?;
         match rows.is_empty() {
-            true => Err(StoreError::new(StoreErrorKind::Unavailable, "the environment does not exist")),
+            true => Err(StoreError::new(
+                StoreErrorKind::Unavailable,
+                "the environment does not exist or has another owner",
+            )),
             false => Ok(()),
         }
     }

@@ -12,6 +12,7 @@ mod watch;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use millpond_store::{Owner, ServerEntry, Servers, Standing, StoreError, StoreErrorKind};
 
@@ -156,6 +157,10 @@ impl Servers for Member {
 
     fn generation(&self) -> Option<u64> {
         Some(self.shared.hold()? + self.shared.roster.read().changes)
+    }
+
+    fn has_changed_lately(&self) -> bool {
+        self.shared.roster.read().has_changed_within(Duration::from_mins(1))
     }
 
     fn is_running(&self, id: &str) -> Option<bool> {

@@ -238,6 +238,8 @@ impl Presence {
         if self.held_until.swap(0, Ordering::AcqRel) != 0 {
             tracing::error!("the ownership lease expired, and another server took over");
         }
+        // Also if the response to a successful acquisition is lost.
+        self.hold.fetch_add(1, Ordering::AcqRel);
         // Without locks, so that a waiting server cannot delay the holder's renewals.
         let is_shared = self.url.get().is_some();
         let blocks = |row: &ServerRow| row.is_alive() && !(is_shared && row.url.is_some());

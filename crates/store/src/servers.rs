@@ -18,6 +18,9 @@ pub trait Servers: Send + Sync {
     /// ownership lease.
     fn generation(&self) -> Option<u64>;
 
+    /// Returns whether a server has joined or left within the last minute.
+    fn has_changed_lately(&self) -> bool;
+
     /// Returns whether the server with this ID is still running, or `None` if the store cannot be read.
     fn is_running(&self, id: &str) -> Option<bool>;
 
@@ -77,7 +80,7 @@ pub struct ServerEntry {
     pub is_overdue: bool,
     /// The number of environments that it has in memory.
     pub open_environments: u32,
-    /// When it started, in Unix milliseconds.
+    /// When it last joined, in Unix milliseconds.
     pub started_at_ms: i64,
     /// Its last heartbeat, in Unix milliseconds.
     pub seen_at_ms: i64,

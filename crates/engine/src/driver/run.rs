@@ -186,7 +186,9 @@ impl Slot {
             let Phase::Open(open) = &mut state.phase else { return };
             let reading = shared.clock.read();
             let now = open.clock.advance(reading);
-            if !open.environment.has_work(now) {
+            // Due work and the intake could go on for long, and are left to the next owner.
+            let is_done = self.is_leaving() && state.callers.is_empty() && open.environment.has_applied_all();
+            if is_done || !open.environment.has_work(now) {
                 return;
             }
             state.last_work = reading.monotonic;
@@ -315,7 +317,6 @@ impl Slot {
                 let _ = closed.send(());
             }
             if self.has_left() {
-                shared.closed.forget(&self.name);
                 shared.notify_pushers(&self.name, PushNotice::Triggers);
             }
         }

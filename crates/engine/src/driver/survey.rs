@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use millpond_core::id::CommitSequence;
 use millpond_core::{Details, QueueReading};
+use millpond_store::StoreFactory;
 use tokio::sync::oneshot;
 
 use crate::Engine;
@@ -86,6 +87,7 @@ struct Held {
     entries: usize,
     /// Readings in all [`Details`]. They have a limit of their own, so that they never displace queues.
     details: usize,
+    hold: Option<u64>,
 }
 
 /// Entries that an environment takes.
@@ -121,6 +123,16 @@ impl ClosedSurveys {
             held.details -= details.count();
             held.entries -= entries(&queues);
         }
+    }
+
+    /// Forgets the environments that another server may have changed: all of them, if the hold is a new one or none.
+    pub(crate) fn forget_lost(&self, factory: &dyn StoreFactory) {
+        let (hold, mut held) = (factory.hold(), lock(&self.held));
+        let is_same = std::mem::replace(&mut held.hold, hold).is_none_or(|before| Some(before) == hold);
+        let is_lost = |name: &&Box<str>| hold.is_none() || !is_same || !factory.owns(name);
+        let lost: Vec<_> = held.environments.keys().filter(is_lost).cloned().collect();
+        drop(held);
+        lost.iter().for_each(|name| self.forget(name));
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Arc<[QueueReading]>> {

@@ -163,6 +163,7 @@ pub(super) fn look_after_slots(shared: &Arc<Shared>) {
             slot.close_if_idle(*opening);
         }
     }
+    shared.closed.forget_lost(&*shared.factory);
     open_due(shared, now);
 }
 

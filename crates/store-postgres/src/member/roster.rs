@@ -6,7 +6,7 @@
 
 use std::cmp::Reverse;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use millpond_core::mix;
 use millpond_store::ServerEntry;
@@ -37,6 +37,7 @@ pub(crate) struct Roster {
     pub(super) settled: Option<i64>,
     /// Counts the changes of `peers`.
     pub(super) changes: u64,
+    changed_at: Option<Instant>,
     /// When the rows were requested.
     read_at: Option<Instant>,
 }
@@ -66,6 +67,7 @@ impl Roster {
             }
         }
         next.changes = self.changes + u64::from(next.terms() != self.terms());
+        next.changed_at = if next.changes == self.changes { self.changed_at } else { Some(read_at) };
         // It stays settled when another server joins, since that one waits in turn.
         let is_settled = |own: &&Peer| self.settled == Some(own.row.term) || next.all_yielded_to(own);
         next.settled = next.find(own_id).filter(is_settled).map(|own| own.row.term);
@@ -98,6 +100,10 @@ impl Roster {
         self.peers.iter().map(|peer| peer.row.term).collect()
     }
 
+    pub(super) fn has_changed_within(&self, time: Duration) -> bool {
+        self.changed_at.is_some_and(|changed_at| changed_at.elapsed() < time)
+    }
+
     pub(super) fn is_current(&self) -> bool {
         self.read_at.is_some_and(|read_at| read_at.elapsed() < HELD_FOR)
     }
@@ -109,7 +115,7 @@ impl Roster {
             url: url.clone(),
             version: row.version.clone(),
             is_joining: self.peers.iter().take(index).any(|older| !older.row.yielded_to.contains(&row.term)),
-            is_overdue: row.is_overdue,
+            is_overdue: row.is_overdue || !self.is_current(),
             open_environments: row.open_environments.unsigned_abs(),
             started_at_ms: row.started_at_ms,
             seen_at_ms: row.seen_at_ms,

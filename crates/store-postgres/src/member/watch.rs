@@ -27,7 +27,7 @@ impl Shared {
     pub(super) fn watch(&self, stopped: &Receiver<()>) {
         let (begun, mut outage) = (Instant::now(), Outage::default());
         let (mut session, mut pause) = (None, Duration::ZERO);
-        let (mut reported_at, mut changed) = (None::<Instant>, (0, begun));
+        let mut reported_at = None::<Instant>;
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let is_report_due = reported_at.is_none_or(|at| at.elapsed() >= RENEW_EVERY);
             if is_report_due {
@@ -40,12 +40,9 @@ impl Shared {
                     session = Some(connected);
                     let _: Option<Duration> = outage.over(begun.elapsed());
                     let roster = self.roster.read();
-                    if roster.changes != changed.0 {
-                        changed = (roster.changes, Instant::now());
-                    }
                     pause = match roster.settled.is_some() && !roster.has_peers() {
                         true => ALONE_EVERY,
-                        false if changed.1.elapsed() < HANDOVER_FOR => HANDOVER_EVERY,
+                        false if roster.has_changed_within(HANDOVER_FOR) => HANDOVER_EVERY,
                         false => EVERY,
                     };
                 }
@@ -96,6 +93,15 @@ impl Shared {
         let is_own =
             |name: &str| roster.owner(name).is_none_or(|owner| owner.row.id == self.pool.server_id());
         factory.presence.memory.retain(is_own);
+        let own = roster.find(self.pool.server_id());
+        if let Some(own) =
+            own.filter(|own| roster.peers.iter().filter(|peer| peer.url == own.url).count() > 1)
+        {
+            tracing::warn!(
+                url = own.url,
+                "another server advertises the same URL; the later one owns no environments"
+            );
+        }
         if roster.settled.is_some() {
             tracing::info!(servers = roster.peers.len(), "serving this server's share of the environments");
         }
