@@ -27,7 +27,7 @@ export interface AttemptSettings {
   queue: Pick<JobQueue, 'name' | 'touch' | 'release' | 'fail'>
   batcher: JobBatcher
   /** Returns the outcome of each job, or undefined if all succeeded without output. */
-  handle(jobs: ActiveJob[], signal: AbortSignal): Promise<Outcomes | void>
+  handle(jobs: ActiveJob[], context: { signal: AbortSignal }): Promise<Outcomes | void>
   timeoutMs: number
   report(error: unknown): void
 }
@@ -63,7 +63,7 @@ export class Attempt {
     const heartbeat = heartbeatMs < Infinity ? this.#startHeartbeats(heartbeatMs / HEARTBEATS) : undefined
 
     // The handler gets a copy, because it may reorder or empty the array.
-    settings.handle([...jobs], this.#controller.signal).then(
+    settings.handle([...jobs], contextOf(this.#controller)).then(
       (outcomes) => this.#end(outcomes ?? jobs.map(() => ({ status: 'fulfilled', value: undefined }))),
       (reason) => this.#end(rejectAll(reason))
     )
@@ -144,6 +144,15 @@ export class Attempt {
         if (!retryable || this.#abandoned || performance.now() > this.#expires) throw error
         await sleep(SETTLE_RETRY_MS)
       }
+    }
+  }
+}
+
+/** Node creates a controller's signal on first use. That costs more than a short job, and most handlers never use it. */
+function contextOf(controller: AbortController): { signal: AbortSignal } {
+  return {
+    get signal() {
+      return controller.signal
     }
   }
 }

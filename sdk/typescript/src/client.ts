@@ -6,6 +6,7 @@ import { connect, type Connection, type ConnectOptions } from './connection.js'
 import { rethrowWithClientField, toWire } from './convert.js'
 import { refuseUnknown } from './errors.js'
 import { JobQueue, type Session } from './job-queue.js'
+import { MessageBatcher } from './message-batching.js'
 import { Queue } from './queue.js'
 import type * as T from './types.js'
 import type { StopOptions } from './worker.js'
@@ -15,10 +16,12 @@ const OPTIONS = ['url', 'apiKey', 'environment', 'dataDir', 'database', 'databas
 export class Millpond {
   readonly #connection: Connection
   readonly #session: Session
+  readonly #messages: MessageBatcher
 
   private constructor(connection: Connection) {
     this.#connection = connection
     this.#session = { connection, batcher: new JobBatcher(connection), workers: new Set() }
+    this.#messages = new MessageBatcher(connection)
   }
 
   /** Connects to `url`, or to an attached server on `database` or `dataDir`, or else to 127.0.0.1:8400. */
@@ -39,7 +42,7 @@ export class Millpond {
 
   /** Returns a handle to a plain queue. */
   queue<Data = unknown>(name: string): Queue<Data> {
-    return new Queue(this.#connection, name)
+    return new Queue(this.#connection, this.#messages, name)
   }
 
   /** Yields all job queues, ordered by name. */
@@ -80,7 +83,7 @@ export class Millpond {
   /** Stops the workers gracefully, waits for pending sends, and closes the connection. */
   async close(options: StopOptions = {}): Promise<void> {
     await Promise.all([...this.#session.workers].map((worker) => worker.stop(options)))
-    await this.#session.batcher.drain()
+    await Promise.all([this.#session.batcher.drain(), this.#messages.drain()])
     await this.#connection.close()
   }
 }

@@ -203,7 +203,7 @@ class HttpConnection implements Connection {
     const idempotent = options.idempotent ?? (method === 'GET' || idempotencyKey !== undefined)
     const body = options.json ?? (options.body === undefined ? undefined : JSON.stringify(options.body))
     let headers = body === undefined ? this.#headers : this.#jsonHeaders
-    if (idempotencyKey !== undefined) headers = { ...headers, 'idempotency-key': idempotencyKey }
+    if (idempotencyKey !== undefined) headers = { ...headers, 'idempotency-key': keyHeader(idempotencyKey) }
     const request: Request = { method, path: path + queryString(options.query), headers, body }
 
     let deadline: number | undefined
@@ -234,11 +234,18 @@ class HttpConnection implements Connection {
   }
 }
 
+/** Returns the key's UTF-8 bytes as Latin-1 text, which is how headers are written. */
+function keyHeader(key: string): string {
+  if (typeof key !== 'string' || /\p{Cc}/u.test(key))
+    throw invalidField('idempotencyKey', key, 'text without control characters')
+  return Buffer.from(key).toString('latin1')
+}
+
 function closed(uncertain: boolean): MillpondError {
   return new MillpondError('closed', 'the connection is closed', { effect: uncertain ? 'unknown' : 'none' })
 }
 
-function queryString(query: RequestOptions['query']): string {
+export function queryString(query: RequestOptions['query']): string {
   if (!query) return ''
   const pairs = Object.entries(query).flatMap(([name, value]) =>
     value === undefined ? [] : `${name}=${encodeURIComponent(value)}`

@@ -40,7 +40,7 @@ export function toWire<Body = Record<string, unknown>>(options: object): Body {
   const body: Record<string, unknown> = {}
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined) continue
-    const snake = name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+    const snake = /[A-Z]/.test(name) ? name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`) : name
     if (snake.endsWith('_ms') && DURATIONS.has(snake.slice(0, -3))) {
       body[snake.slice(0, -3)] = value === null ? null : duration(name, value)
     } else if (DURATIONS.has(snake)) {
@@ -79,7 +79,8 @@ export function fromWire<T>(body: unknown): T {
   if (Array.isArray(body)) return body.map(fromWire) as T
   if (typeof body !== 'object' || body === null) return body as T
   const result: Record<string, unknown> = {}
-  for (const [key, value] of Object.entries(body as Record<string, unknown>)) {
+  for (const key of Object.keys(body)) {
+    const value = (body as Record<string, unknown>)[key]
     let field = clientFields.get(key)
     if (!field) clientFields.set(key, (field = clientField(key)))
     if (field.kind === 'verbatim' || value === null) result[field.name] = value

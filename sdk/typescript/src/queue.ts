@@ -3,10 +3,12 @@
 import { randomUUID } from 'node:crypto'
 
 import { call, type CallOptions } from './api.js'
-import type { Connection } from './connection.js'
+import type { Connection, RequestOptions } from './connection.js'
+import { rethrowWithClientField, toWire } from './convert.js'
 import { errorText } from './error-text.js'
 import { hasCode } from './errors.js'
 import { retryKey } from './ids.js'
+import type { MessageBatcher, WireLease } from './message-batching.js'
 import { segment } from './paths.js'
 
 export interface QueueOptions {
@@ -27,7 +29,7 @@ export interface QueueOptions {
 }
 
 export interface MessageOptions {
-  /** CloudEvents attributes. Defaults: a random UUID, `millpond-sdk` and `message`. */
+  /** CloudEvents attributes. Defaults: the idempotency key or a random UUID, `millpond-sdk` and `message`. */
   id?: string
   source?: string
   type?: string
@@ -39,7 +41,7 @@ export interface MessageOptions {
   priority?: number
   /** Shortens the message's lifetime. */
   ttlMs?: number
-  /** Makes a repeat of the same call return the first one's message ID. Pass `id` too, so that they match. */
+  /** Makes a repeat of the same call return the first one's message ID. */
   idempotencyKey?: string
 }
 
@@ -92,11 +94,13 @@ type Leased = Pick<Message, 'lease'> | readonly Pick<Message, 'lease'>[]
 export class Queue<Data = unknown> {
   readonly name: string
   readonly #connection: Connection
+  readonly #batcher: MessageBatcher
   readonly #path: string
 
-  constructor(connection: Connection, name: string) {
+  constructor(connection: Connection, batcher: MessageBatcher, name: string) {
     this.name = name
     this.#connection = connection
+    this.#batcher = batcher
     this.#path = `/queues/${segment('queue', name)}`
   }
 
@@ -106,13 +110,21 @@ export class Queue<Data = unknown> {
     await call(this.#connection, 'POST', '/queues', { ...request, idempotencyKey: retryKey() })
   }
 
-  /** Sends a JSON payload of up to 256 KiB and returns its message ID. */
+  /** Sends a JSON payload of up to 256 KiB and returns its message ID. Concurrent sends share requests. */
   async send(data: Data, options: MessageOptions = {}): Promise<string> {
-    const { delayMs, priority, ttlMs, idempotencyKey = retryKey(), ...attributes } = options
-    const { id = randomUUID(), source = 'millpond-sdk', type = 'message' } = attributes
-    const body = { events: [{ ...attributes, id, source, type, data }] }
-    const request = { query: { delayMs, priority, ttlMs }, idempotencyKey, fieldPrefix: /^events\[0\]\./ }
-    return (await this.#post<{ messageIds: [string] }>('send', body, request)).messageIds[0]
+    const { delayMs, priority, ttlMs, idempotencyKey, ...attributes } = options
+    const { id = idempotencyKey ?? randomUUID(), source = 'millpond-sdk', type = 'message' } = attributes
+    const event = { ...attributes, id, source, type, data }
+    const query = { delayMs, priority, ttlMs }
+    const fieldPrefix = /^events\[\d+\]\./
+    if (idempotencyKey !== undefined) {
+      const request = { query, idempotencyKey, fieldPrefix }
+      const sent = this.#post<{ messageIds: [string] }>('send', { events: [event] }, request)
+      return (await this.#batcher.track(sent)).messageIds[0]
+    }
+    return this.#batcher
+      .send(this.#path, toWire<RequestOptions['query']>(query), toWire(event))
+      .catch((error) => rethrowWithClientField(error, fieldPrefix))
   }
 
   async lease({ signal, ...options }: LeaseOptions = {}): Promise<Message<Data>[]> {
@@ -121,8 +133,12 @@ export class Queue<Data = unknown> {
     return (await this.#post<{ messages: Message<Data>[] }>('lease', options, { signal })).messages
   }
 
-  ack(messages: Leased): Promise<Lease[]> {
-    return this.#settle('ack', messages, {})
+  /** Deletes the messages. Concurrent acks of single messages share requests. */
+  async ack(messages: Leased): Promise<Lease[]> {
+    const [first, ...others] = [messages].flat()
+    if (!first?.lease || others.length > 0) return this.#settle('ack', messages, {})
+    const acked = this.#batcher.ack(this.#path, toWire<WireLease>(first.lease))
+    return (await acked.catch(rethrowWithClientField)) ? [] : [first.lease]
   }
 
   /** Fails the attempts. */

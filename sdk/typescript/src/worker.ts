@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { Attempt, type AttemptSettings, type Outcomes } from './attempt.js'
-import { endOfTick } from './batching.js'
+import { endOfTick } from './coalescer.js'
 import { checkInteger, hasCode, invalidField, messageOf, refuseUnknown } from './errors.js'
 import type { JobQueue, Session } from './job-queue.js'
 import type { ActiveJob, JobFilter } from './types.js'
@@ -24,7 +24,7 @@ const OPTIONS = [
 
 export interface HandlerContext {
   /** Aborts with a `MillpondError` whose code is `handler_timeout`, `lease_lost` or `worker_stopped`. */
-  signal: AbortSignal
+  readonly signal: AbortSignal
 }
 
 /** Returning completes the job with that output; throwing fails the attempt and stores the error. */
@@ -88,8 +88,8 @@ export class Worker {
   ) {
     refuseUnknown(options, OPTIONS)
     checkFunction('handler', handler)
-    const worker = new Worker(session, queue, { ...options, batchSize: 1 }, async ([job], signal) => [
-      { status: 'fulfilled', value: await handler(job as ActiveJob<Data>, { signal }) }
+    const worker = new Worker(session, queue, { ...options, batchSize: 1 }, async ([job], context) => [
+      { status: 'fulfilled', value: await handler(job as ActiveJob<Data>, context) }
     ])
     return worker.#started.then(() => worker)
   }
@@ -103,9 +103,9 @@ export class Worker {
   ) {
     refuseUnknown(options, [...OPTIONS, 'batchSize'])
     checkFunction('handler', handler)
-    const worker = new Worker(session, queue, options, async (jobs, signal) => {
+    const worker = new Worker(session, queue, options, async (jobs, context) => {
       const count = jobs.length
-      return checkOutcomes(await handler(jobs as ActiveJob<Data>[], { signal }), count)
+      return checkOutcomes(await handler(jobs as ActiveJob<Data>[], context), count)
     })
     return worker.#started.then(() => worker)
   }

@@ -274,6 +274,34 @@ describe('the native client', () => {
     assert.deepEqual(await queue.ack([first, second]), [first.lease])
   })
 
+  test('concurrent sends and acks of plain messages keep their order and their own results', async () => {
+    const queue = fixture.millpond.queue('combined')
+    await queue.create({ visibilityTimeoutMs: 600_000 })
+    const options = { 3: { source: '' }, 5: { delayMs: 600_000 } }
+    const sent = await Promise.allSettled([0, 1, 2, 3, 4, 5, 6].map((n) => queue.send(n, options[n])))
+    assert.deepEqual([sent[3].reason.code, sent[3].reason.field], ['invalid_field', 'source'])
+    const messages = await queue.lease({ maxMessages: 100 })
+    assert.deepEqual(
+      messages.map((message) => [message.event.data, message.messageId]),
+      [0, 1, 2, 4, 6].map((n) => [n, sent[n].value])
+    )
+    await queue.ack(messages[1])
+    const stale = await Promise.all([...messages, messages[0]].map((message) => queue.ack(message)))
+    assert.deepEqual(stale, [[], [messages[1].lease], [], [], [], [messages[0].lease]])
+  })
+
+  test('a keyed plain send can be repeated, and close waits for it', async () => {
+    const millpond = await Millpond.connect({ url: fixture.server.url, environment: uniqueEnvironment() })
+    await millpond.ensureEnvironment()
+    const queue = millpond.queue('keyed')
+    await queue.create()
+    await assert.rejects(queue.send(1, { idempotencyKey: 'a\nb' }), { field: 'idempotencyKey' })
+    const first = await queue.send(1, { idempotencyKey: '日本' })
+    const second = queue.send(1, { idempotencyKey: '日本' })
+    await millpond.close()
+    assert.equal(await second, first)
+  })
+
   test('environments are separate, and close waits for pending sends', async () => {
     const options = { url: fixture.server.url, environment: uniqueEnvironment() }
     const first = await Millpond.connect(options)

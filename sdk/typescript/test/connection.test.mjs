@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { JobBatcher } from '../dist/batching.js'
 import { connect } from '../dist/connection.js'
 import { newJobId } from '../dist/ids.js'
+import { MessageBatcher } from '../dist/message-batching.js'
 import { problem, startMock } from './support/mock.mjs'
 import { eventually } from './support/wait.mjs'
 
@@ -200,4 +201,20 @@ test('two completions of one job get separate results', async (t) => {
   const id = newJobId()
   const results = [0, 1].map((attempt) => batcher.complete('q', { id, retry_count: attempt }))
   assert.deepEqual(await Promise.all(results), [false, true])
+})
+
+test('plain sends fill requests, and a retry repeats the key of its request', async (t) => {
+  const { connection, requests } = await connectToMock(t, ({ body }, response) => {
+    if (requests.length === 1) return void response.destroy()
+    return { message_ids: body.events.map((event) => event.id) }
+  })
+  const batcher = new MessageBatcher(connection)
+  const ids = Array.from({ length: 150 }, (_, index) => String(index))
+  assert.deepEqual(await Promise.all(ids.map((id) => batcher.send('/queues/q', {}, { id }))), ids)
+  assert.deepEqual(
+    requests.map(({ body }) => body.events.length),
+    [100, 100, 50]
+  )
+  const [lost, repeated, next] = requests.map(({ headers }) => headers['idempotency-key'])
+  assert.deepEqual([lost === repeated, lost === next], [true, false])
 })

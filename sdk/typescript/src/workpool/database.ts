@@ -2,7 +2,8 @@
 
 import pg from 'pg'
 
-import { countThatFits } from '../batching.js'
+import { JOB_LIMITS } from '../batching.js'
+import { countThatFits } from '../coalescer.js'
 import type { DatabaseConfig } from '../connection.js'
 import { MillpondError } from '../errors.js'
 import { quoteIdentifier } from '../pg-boss/names.js'
@@ -88,7 +89,7 @@ export class Database {
   async apply(db: Db, steps: readonly CommitStep[]): Promise<boolean> {
     const rest = steps.map((step) => ({ json: JSON.stringify(step) }))
     while (rest.length > 0) {
-      const page = rest.splice(0, countThatFits(rest)).map((step) => step.json)
+      const page = rest.splice(0, countThatFits(rest, JOB_LIMITS)).map((step) => step.json)
       const { rows } = await db.executeSql(this.#qualify(APPLY_STEPS), [`[${page.join()}]`, this.#options])
       if (rows.length > 0) return false
     }
