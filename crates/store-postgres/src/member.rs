@@ -160,7 +160,7 @@ impl Servers for Member {
     }
 
     fn has_changed_lately(&self) -> bool {
-        self.shared.roster.read().has_changed_within(Duration::from_mins(1))
+        self.shared.roster.read().has_changed_within(Duration::from_secs(60))
     }
 
     fn is_running(&self, id: &str) -> Option<bool> {

@@ -58,13 +58,16 @@ pub(crate) const REMOVE_DELIVERIES: &str = concat!(
     ") select demand(count(*), $3, 'MP002') from gone"
 );
 
-/// The columns of a delivery but for the environment, as arrays from `$2` on.
+/// The columns of a delivery but for the environment, as arrays from `$2` on. In a select list, unlike in
+/// `from`, `unnest` does not first copy each array into a temporary table.
 macro_rules! delivery_arrays {
     () => {
-        "unnest($2::bigint[], $3::bigint[], $4::smallint[], $5::bigint[], $6::boolean[], $7::bigint[], $8::bigint[], \
-         $9::bigint[], $10::bigint[], $11::bigint[], $12::bigint[], $13::bigint[], $14::bigint[], $15::bigint[], \
-         $16::bigint[], $17::bigint[], $18::bigint[], $19::smallint[], $20::text[], $21::bigint[], $22::bigint[], \
-         $23::bigint[], $24::smallint[])"
+        "(select unnest($2::bigint[]), unnest($3::bigint[]), unnest($4::smallint[]), unnest($5::bigint[]), \
+         unnest($6::boolean[]), unnest($7::bigint[]), unnest($8::bigint[]), unnest($9::bigint[]), \
+         unnest($10::bigint[]), unnest($11::bigint[]), unnest($12::bigint[]), unnest($13::bigint[]), \
+         unnest($14::bigint[]), unnest($15::bigint[]), unnest($16::bigint[]), unnest($17::bigint[]), \
+         unnest($18::bigint[]), unnest($19::smallint[]), unnest($20::text[]), unnest($21::bigint[]), \
+         unnest($22::bigint[]), unnest($23::bigint[]), unnest($24::smallint[]))"
     };
 }
 
@@ -86,8 +89,8 @@ pub(crate) const UPDATE_DELIVERIES: &str = concat!(
 );
 
 pub(crate) const INSERT_MESSAGES: &str = "insert into message \
-     select $1, n.* from unnest($2::bigint[], $3::text[], $4::smallint[], $5::bigint[], $6::bigint[], $7::bytea[], \
-     $8::integer[]) n";
+     select $1, unnest($2::bigint[]), unnest($3::text[]), unnest($4::smallint[]), unnest($5::bigint[]), \
+     unnest($6::bigint[]), unnest($7::bytea[]), unnest($8::integer[])";
 
 /// Far beyond, so that nobody who draws at this moment is set back, and most pages of an import find it done.
 pub(crate) const PASS_SEQUENCE: &str = "select setval('external_sequence', least($1::bigint + 1000000, 281474976710655)) \
