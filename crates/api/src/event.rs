@@ -80,7 +80,8 @@ impl Event {
     /// Persisted: stored beside the data of each message. What is written here must be readable by
     /// [`Event::from_stored`] for ever; limits on input may change, so reading knows none.
     pub fn attributes_json(&self) -> String {
-        let mut out = String::from("{");
+        let mut out = String::with_capacity(128);
+        out.push('{');
         for (name, value) in &self.attributes {
             writer::push_name(&mut out, name);
             push_value(&mut out, value);

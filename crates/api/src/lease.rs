@@ -6,11 +6,13 @@ use std::time::Duration;
 use crate::event::{AttributeValue, Event, batch, sylphx};
 use crate::input_error::{Fault, InputError};
 use crate::limits::{
-    LEASE_MESSAGES_MAX, LEASED_MAX, VISIBILITY_TIMEOUT_MAX, VISIBILITY_TIMEOUT_MIN, WAIT_MAX,
+    LEASE_MESSAGES_MAX, LEASED_MAX, LEASES_PER_CALL_MAX, VISIBILITY_TIMEOUT_MAX, VISIBILITY_TIMEOUT_MIN,
+    WAIT_MAX,
 };
 use crate::name::Kind;
 use crate::queue::{STARTS, Start};
 use crate::reader::{Node, Object};
+use crate::settle::{LeaseId, push_stale, read_lease};
 use crate::{time, writer};
 
 pub(crate) const VISIBILITY_TIMEOUT: RangeInclusive<Duration> =
@@ -19,7 +21,7 @@ pub(crate) const VISIBILITY_TIMEOUT: RangeInclusive<Duration> =
 pub(crate) const WAIT: RangeInclusive<Duration> = Duration::ZERO..=WAIT_MAX;
 /// Fields of a lease call.
 pub(crate) const LEASE_NAMES: &[&str] =
-    &["max_messages", "min_messages", "max_wait", "visibility_timeout", "wait"];
+    &["max_messages", "min_messages", "max_wait", "visibility_timeout", "wait", "acks"];
 
 /// Fields of a lease call on a topic.
 pub(crate) const TOPIC_LEASE_NAMES: &[&str] = &[
@@ -28,6 +30,7 @@ pub(crate) const TOPIC_LEASE_NAMES: &[&str] = &[
     "max_wait",
     "visibility_timeout",
     "wait",
+    "acks",
     "group",
     "partition",
     "start",
@@ -49,6 +52,8 @@ pub struct LeaseRequest {
     pub wait: Duration,
     /// For which group, on a topic.
     pub group: Option<GroupLease>,
+    /// Leases to ack first, in the same commit.
+    pub acks: Option<Vec<LeaseId>>,
 }
 
 /// What a lease call on a topic says beside.
@@ -83,6 +88,16 @@ impl LeaseRequest {
             object.optional("visibility_timeout", |node| node.duration(VISIBILITY_TIMEOUT))?;
         let max_wait = object.optional("max_wait", |node| node.duration(WAIT))?;
         let wait = object.optional("wait", |node| node.duration(WAIT))?;
+        let acks = object.optional("acks", |node| {
+            let acks = node.list(0..=LEASES_PER_CALL_MAX)?.map(|node| read_lease(kind, &node));
+            let acks = acks.collect::<Result<Vec<_>, _>>()?;
+            if !acks.is_empty() && wait.is_some_and(|wait| !wait.is_zero()) {
+                return Err(
+                    node.refuse(Fault::new("an empty array, because acks cannot be combined with wait"))
+                );
+            }
+            Ok(acks)
+        })?;
         let group = if kind == Kind::Topic { Some(GroupLease::read(&mut object)?) } else { None };
         Ok(LeaseRequest {
             max_messages,
@@ -91,6 +106,7 @@ impl LeaseRequest {
             visibility_timeout,
             wait: wait.unwrap_or_default(),
             group,
+            acks,
         })
     }
 }
@@ -134,10 +150,20 @@ pub struct LeasedMessage<'a> {
 
 /// The answer in our form.
 pub fn render_leased(messages: &[LeasedMessage<'_>]) -> String {
-    let mut out = String::from(r#"{"messages":"#);
+    let data_bytes =
+        |message: &LeasedMessage<'_>| message.event.data.as_ref().map_or(0, |data| data.bytes.len());
+    let mut out = String::with_capacity(messages.iter().map(|message| data_bytes(message) + 384).sum());
+    out.push_str(r#"{"messages":"#);
     writer::push_list(&mut out, messages, push_message);
     out.push('}');
     out
+}
+
+/// Adds the stale leases of a request's `acks` to the result of [`render_leased`].
+pub fn add_stale(leased: &mut String, stale: &[LeaseId]) {
+    leased.pop();
+    push_stale(leased, stale);
+    leased.push('}');
 }
 
 fn push_message(out: &mut String, message: &LeasedMessage<'_>) {

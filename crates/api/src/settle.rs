@@ -144,7 +144,7 @@ fn read_leases(kind: Kind, object: &mut Object<'_, '_>) -> Result<Vec<LeaseId>, 
     list.list(1..=LEASES_PER_CALL_MAX)?.map(|node| read_lease(kind, &node)).collect()
 }
 
-fn read_lease(kind: Kind, node: &Node<'_, '_>) -> Result<LeaseId, InputError> {
+pub(crate) fn read_lease(kind: Kind, node: &Node<'_, '_>) -> Result<LeaseId, InputError> {
     take_lease(kind, &mut node.object(LEASE_ID.of(kind))?)
 }
 
@@ -165,7 +165,7 @@ pub fn render_stale(leases: &[LeaseId]) -> String {
     out
 }
 
-fn push_stale(out: &mut String, leases: &[LeaseId]) {
+pub(crate) fn push_stale(out: &mut String, leases: &[LeaseId]) {
     writer::push_name(out, "stale_leases");
     writer::push_list(out, leases, |out, lease| {
         push_lease(out, &lease.message_id, lease.lease_generation, lease.delivery);

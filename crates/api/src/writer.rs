@@ -9,12 +9,13 @@ use std::fmt::Write as _;
 ///
 /// Only what JSON demands is escaped. Everything else is copied in runs: most strings are one run.
 pub(crate) fn push_string(out: &mut String, text: &str) {
+    let needs_escape = |byte: u8| byte < 0x20 || byte == b'"' || byte == b'\\';
+    out.reserve(text.len() + 2);
     out.push('"');
+    // Without an early exit, this check is vectorized.
+    let escapes = if text.bytes().fold(false, |any, byte| any | needs_escape(byte)) { text } else { "" };
     let mut run = 0;
-    for (at, byte) in text.bytes().enumerate() {
-        if byte >= 0x20 && byte != b'"' && byte != b'\\' {
-            continue;
-        }
+    for (at, byte) in escapes.bytes().enumerate().filter(|(_, byte)| needs_escape(*byte)) {
         out.push_str(&text[run..at]);
         run = at + 1;
         match byte {

@@ -36,6 +36,10 @@ use exit::Exit;
 use serve_arguments::ArgumentError;
 use services::DatabaseFailed;
 
+/// Requests allocate on one thread and free on another, which glibc's allocator is slow at.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let matches = examples::add_to(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

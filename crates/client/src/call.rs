@@ -123,11 +123,21 @@ impl Call {
     }
 
     /// A body of JSON.
-    pub(crate) fn json<T: Serialize>(mut self, body: &T) -> Self {
+    pub(crate) fn json<T: Serialize>(self, body: &T) -> Self {
         // What is sent are structs and maps with string keys, whose writing cannot fail.
-        self.body = serde_json::to_vec(body).expect("the body can be written as JSON").into();
+        self.json_text(serde_json::to_vec(body).expect("the body can be written as JSON"))
+    }
+
+    /// A body of JSON that is already serialized.
+    pub(crate) fn json_text(mut self, body: Vec<u8>) -> Self {
+        self.body = body.into();
         self.headers.push((CONTENT_TYPE, JSON));
         self
+    }
+
+    /// Returns the path and query.
+    pub(crate) fn into_target(self) -> String {
+        self.target
     }
 
     /// A body of any kind; its content type is a header.

@@ -9,12 +9,14 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::call::{Call, encode};
+use crate::combine::{Acks, Combiner, Events};
 use crate::error::Error;
 use crate::retry::RetryPolicy;
 use crate::security::Security;
 use crate::transport::{Reply, Transport};
 
 /// A client for one Millpond server. Requires a Tokio runtime. Clones are cheap and share a connection pool.
+/// Concurrent sends and acks for the same queue share requests, so use one client for the whole program.
 ///
 /// Methods accept a queue or topic either by ID, within the client's environment, or by full name
 /// (`orgs/{org}/projects/{project}/envs/{env}/queues/{queue}`).
@@ -28,6 +30,7 @@ struct Shared {
     transport: Transport,
     retry: RetryPolicy,
     environment: Option<String>,
+    combiners: (Combiner<Events>, Combiner<Acks>),
 }
 
 /// A builder for a [`Client`] with custom settings.
@@ -76,7 +79,12 @@ impl ClientBuilder {
     pub fn build(self) -> Result<Client, Error> {
         self.environment.as_deref().map(environment_path).transpose()?;
         let transport = Transport::new(&self.url, &self.security)?;
-        let shared = Shared { transport, retry: self.retry, environment: self.environment };
+        let shared = Shared {
+            transport,
+            retry: self.retry,
+            environment: self.environment,
+            combiners: Default::default(),
+        };
         Ok(Client { shared: Arc::new(shared) })
     }
 }
@@ -118,6 +126,14 @@ impl Client {
     /// Fails if the server is unreachable, unhealthy or shutting down.
     pub async fn health(&self) -> Result<(), Error> {
         self.fetch::<Value>(Call::get("/healthz")).await.map(drop)
+    }
+
+    pub(crate) fn combiners(&self) -> &(Combiner<Events>, Combiner<Acks>) {
+        &self.shared.combiners
+    }
+
+    pub(crate) fn misunderstood(&self, error: &serde_json::Error) -> Error {
+        self.shared.transport.misunderstood(error)
     }
 
     pub(crate) fn environment_name(&self) -> Option<&str> {
@@ -190,7 +206,7 @@ impl Client {
             let mut page: Value =
                 self.fetch(Call::get(path).query_option("page_token", token.as_deref())).await?;
             let own = Vec::<T>::deserialize(page.get_mut(field).map(Value::take).unwrap_or_default());
-            items.extend(own.map_err(|error| self.shared.transport.misunderstood(&error))?);
+            items.extend(own.map_err(|error| self.misunderstood(&error))?);
             token = page["next_page_token"].as_str().filter(|token| !token.is_empty()).map(str::to_owned);
             if token.is_none() {
                 return Ok(items);

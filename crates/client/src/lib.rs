@@ -42,6 +42,7 @@ pub mod app;
 pub mod backups;
 mod call;
 pub mod client;
+mod combine;
 pub mod diagnosis;
 mod environments;
 pub mod error;

@@ -11,28 +11,25 @@ use serde_json::json;
 
 use crate::call::{BULK_ANSWER_MAX, Call, encode};
 use crate::client::Client;
+use crate::combine::{self, Events, Sent};
 use crate::error::Error;
 use crate::event::{AttributeValue, Event};
-use crate::message::{LeasedMessage, Message, MessageData, MessagePage, MessageState};
+use crate::message::{Lease, LeasedMessage, Message, MessageData, MessagePage, MessageState};
 use crate::request::{DeadLetterQuery, LeaseOptions, SendOptions};
 use crate::source::{Destination, Source, Start};
 use crate::wire;
 
 const LEASE_GENERATION: HeaderName = HeaderName::from_static("millpond-lease-generation");
 
-#[derive(Serialize)]
-struct SendBody<'a> {
-    events: &'a [Event],
-}
-
-#[derive(Deserialize)]
-struct Sent {
-    message_ids: Vec<String>,
-}
-
 #[derive(Deserialize)]
 struct Leased {
     messages: Vec<LeasedMessage>,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct AckedAndLeased {
+    pub(crate) stale_leases: Vec<Lease>,
+    pub(crate) messages: Vec<LeasedMessage>,
 }
 
 #[derive(Deserialize)]
@@ -52,6 +49,22 @@ struct LeaseBody<'a> {
     max_wait: Option<Duration>,
     #[serde(flatten)]
     group: Option<GroupBody<'a>>,
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    acks: &'a [Lease],
+}
+
+impl<'a> LeaseBody<'a> {
+    fn of(from: &'a Source, options: &LeaseOptions) -> Self {
+        Self {
+            max_messages: options.max_messages,
+            min_messages: options.min_messages,
+            visibility_timeout: options.visibility_timeout,
+            wait: Some(options.wait),
+            max_wait: options.max_wait,
+            group: GroupBody::of(from),
+            acks: &[],
+        }
+    }
 }
 
 /// What a lease call on a topic says beside.
@@ -81,6 +94,8 @@ impl<'a> GroupBody<'a> {
 impl Client {
     /// Sends 1 to 100 events atomically and returns their message IDs in the same order.
     ///
+    /// Concurrent sends with the same destination and options share a request, unless they have an idempotency key.
+    ///
     /// # Errors
     /// `queue_not_found`, `topic_not_found`, `payload_too_large`, `storage_full`, `idempotency_key_reused`.
     pub async fn send(
@@ -89,7 +104,11 @@ impl Client {
         events: &[Event],
         options: &SendOptions,
     ) -> Result<Vec<String>, Error> {
-        let call = self.send_call(&to.into(), options)?.json(&SendBody { events });
+        let (call, events) = (self.send_call(&to.into(), options)?, Events::new(events));
+        if options.idempotency_key.is_none() {
+            return combine::submit(self, call.into_target(), events).await;
+        }
+        let call = call.json_text(Events::body(&[events]));
         self.fetch::<Sent>(call).await.map(|answer| answer.message_ids)
     }
 
@@ -149,18 +168,24 @@ impl Client {
         options: &LeaseOptions,
     ) -> Result<Vec<LeasedMessage>, Error> {
         let from = from.into();
-        let body = LeaseBody {
-            max_messages: options.max_messages,
-            min_messages: options.min_messages,
-            visibility_timeout: options.visibility_timeout,
-            wait: Some(options.wait),
-            max_wait: options.max_wait,
-            group: GroupBody::of(&from),
-        };
+        let body = LeaseBody::of(&from, options);
         let call = Call::harmless(&format!("{}:lease", self.path_from(&from)))
             .json(&body)
             .within(Self::patience(options.wait + options.max_wait.unwrap_or_default()));
         self.fetch::<Leased>(call).await.map(|answer| answer.messages)
+    }
+
+    /// One try of an ack and a lease that does not wait, in one request.
+    pub(crate) async fn ack_and_lease_once(
+        &self,
+        from: &Source,
+        acks: &[Lease],
+        options: &LeaseOptions,
+        within: Duration,
+    ) -> Result<AckedAndLeased, Error> {
+        let body = LeaseBody { acks, ..LeaseBody::of(from, options) };
+        self.fetch_once(Call::harmless(&format!("{}:lease", self.path_from(from))).json(&body).within(within))
+            .await
     }
 
     /// Returns up to `max_messages` (1 to 100) messages in `state`, in delivery order, without leasing them.

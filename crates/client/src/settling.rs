@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 use crate::client::Client;
+use crate::combine::{self, Acks};
 use crate::error::Error;
 use crate::message::Lease;
 use crate::request::{Settle, SettleNack, Settled};
@@ -39,6 +40,13 @@ impl<'a> SettleBody<'a> {
     fn of(from: &'a Source, leases: &'a [Lease]) -> Self {
         Self { group: from.group(), leases, ..Self::default() }
     }
+}
+
+#[derive(Serialize)]
+struct AckBody<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    group: Option<&'a str>,
+    leases: &'a [&'a Lease],
 }
 
 #[derive(Serialize)]
@@ -78,14 +86,25 @@ impl Client {
     /// Acknowledges 1 to 100 messages and returns the leases that were stale (no longer held).
     ///
     /// If a response is lost and the request is retried, leases that the first attempt acknowledged are also
-    /// reported as stale.
+    /// reported as stale. Concurrent acks for the same queue or group share a request.
     ///
     /// # Errors
     /// `queue_not_found`.
     pub async fn ack(&self, from: impl Into<Source>, leases: &[Lease]) -> Result<Vec<Lease>, Error> {
         let from = from.into();
-        let body = SettleBody::of(&from, leases);
-        self.settle_leases(&from, "ack", &body).await
+        let key = (self.path_from(&from), from.group().map(str::to_owned));
+        combine::submit(self, key, Acks(leases.to_vec())).await
+    }
+
+    /// One request of [`Client::ack`], to the queue or topic at `path`.
+    pub(crate) async fn ack_at(
+        &self,
+        path: &str,
+        group: Option<&str>,
+        leases: &[&Lease],
+    ) -> Result<Vec<Lease>, Error> {
+        let call = Call::harmless(&format!("{path}:ack")).json(&AckBody { group, leases });
+        self.fetch::<Stale>(call).await.map(|answer| answer.stale_leases)
     }
 
     /// Reports failure for 1 to 100 messages and returns the leases that were stale. The messages are retried

@@ -20,7 +20,7 @@
 //!   its message, while the messages of a crashed process are soon redelivered.
 //! - If the lease is lost anyway, [`Delivery::lost`] is cancelled: another worker may now have the message.
 //! - On shutdown the worker stops leasing, waits for running handlers and returns messages it has not
-//!   started.
+//!   started. An ack also leases the next message, so one that is in flight at that moment starts a last handler.
 //!
 //! Delivery is at least once. A message leased at the moment of shutdown is redelivered when its lease
 //! expires.
@@ -28,6 +28,7 @@
 mod holds;
 mod patience;
 mod run;
+mod settlement;
 mod standing;
 
 use std::fmt;

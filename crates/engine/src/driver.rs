@@ -108,6 +108,27 @@ impl Shared {
         environment: &str,
         request: Request,
     ) -> Result<Response, EngineError> {
+        let slot = self.serving_slot(environment).await?;
+        let (pending, waiting) = self.enqueue(&slot, request)?;
+        slot.poke(waiting);
+        pending.response().await
+    }
+
+    /// Submits two requests so that they reach the same round.
+    pub(crate) async fn submit_both(
+        self: &Arc<Self>,
+        environment: &str,
+        first: Request,
+        second: Request,
+    ) -> Result<(Response, Result<Response, EngineError>), EngineError> {
+        let slot = self.serving_slot(environment).await?;
+        let (first, waiting) = self.enqueue(&slot, first)?;
+        let second = self.enqueue(&slot, second);
+        slot.poke(second.as_ref().map_or(waiting, |(_, waiting)| *waiting));
+        Ok((first.response().await?, async { second?.0.response().await }.await))
+    }
+
+    async fn serving_slot(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, EngineError> {
         if self.is_closing() {
             return Err(EngineError::ShuttingDown);
         }
@@ -118,15 +139,20 @@ impl Shared {
         if slot.is_leaving() || !self.factory.owns(environment) {
             return Err(not_owned());
         }
+        Ok(slot)
+    }
+
+    /// Also returns how many commands are waiting, for [`Slot::poke`].
+    fn enqueue<'a>(
+        &self,
+        slot: &'a Arc<Slot>,
+        request: Request,
+    ) -> Result<(Pending<'a>, usize), EngineError> {
         let (sender, receiver) = oneshot::channel();
         let bytes = request.bytes();
         let taken = slot.push(Mail { request, sender, bytes }, &self.settings);
         let (ticket, waiting) = taken.inspect_err(|error| self.counters.refused(error))?;
-        let mut guard = Abandon { slot: &slot, ticket: Some(ticket) };
-        slot.poke(waiting);
-        let answer = receiver.await;
-        guard.ticket = None;
-        answer.unwrap_or(Err(EngineError::ShuttingDown))
+        Ok((Pending { slot, ticket: Some(ticket), receiver }, waiting))
     }
 
     /// External commands wait in an environment, or it has passed to another server. Never blocks, since the store
@@ -244,13 +270,22 @@ fn not_owned() -> EngineError {
     EngineError::Unavailable("the environment is passing to another server".to_owned())
 }
 
-/// Gives a command up when its caller leaves.
-struct Abandon<'a> {
+/// A submitted command, which is abandoned if this is dropped before its response.
+struct Pending<'a> {
     slot: &'a Arc<Slot>,
     ticket: Option<u64>,
+    receiver: oneshot::Receiver<Result<Response, EngineError>>,
 }
 
-impl Drop for Abandon<'_> {
+impl Pending<'_> {
+    async fn response(mut self) -> Result<Response, EngineError> {
+        let response = (&mut self.receiver).await;
+        self.ticket = None;
+        response.unwrap_or(Err(EngineError::ShuttingDown))
+    }
+}
+
+impl Drop for Pending<'_> {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket.take() {
             self.slot.abandon(ticket);

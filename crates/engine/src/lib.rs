@@ -156,6 +156,24 @@ impl Engine {
         }
     }
 
+    /// Applies two commands in order, normally in one commit. They are not atomic: each has its own outcome.
+    ///
+    /// # Errors
+    /// As [`Engine::submit`]. The outer error is that of the first command.
+    pub async fn submit_both(
+        &self,
+        environment: &str,
+        first: Command,
+        second: Command,
+    ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
+        let answer = |response| match response {
+            Response::Queue(answer) => answer,
+            _ => unreachable!("a response has the family of its request"),
+        };
+        let (first, second) = self.shared.submit_both(environment, first.into(), second.into()).await?;
+        Ok((answer(first), second.map(answer)))
+    }
+
     /// Applies a command about events or subscriptions, and waits until the outcome is durable.
     ///
     /// # Errors

@@ -40,8 +40,8 @@ pub const SHOWN_BYTES_MAX: usize = 1 << 10;
 /// How long a connection is kept that nobody uses. Servers close theirs after a while of their own, 2 s (gunicorn) to 5 s
 /// (Node, uvicorn) by default; a request that meets such a close on its way may or may not have been processed.
 const IDLE_MAX: Duration = Duration::from_millis(1_500);
-/// Connections to one target that are kept.
-const IDLE_CONNECTIONS_MAX: usize = 64;
+/// Idle connections kept for one target. With fewer than its pushes, a burst of responses would close some.
+const IDLE_CONNECTIONS_MAX: usize = crate::TRIGGER_CALLS;
 
 /// What a [`Caller`] needs to know.
 #[derive(Clone)]

@@ -39,7 +39,7 @@ const RETRY_AFTER_LEAST: Duration = Duration::from_secs(1);
 /// So often it is looked whether what a call is about is there at all.
 const LOOK_AT_LEAST: Duration = Duration::from_secs(30);
 /// How long a call may outlast its last known lease after a handover.
-const UNOWNED_MAX: Duration = Duration::from_mins(15);
+const UNOWNED_MAX: Duration = Duration::from_secs(15 * 60);
 /// Between two looks at where the end of a lease is by now, at least.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -57,11 +57,12 @@ pub(crate) async fn run(delivery: Delivery, receipt: Receipt, _room: Room) {
     // From here on the target may have the message, whatever becomes of this task.
     receipt.delivered();
     let (began, began_at) = (Instant::now(), delivery.shared.engine.now());
+    let tracked = delivery.feed.environment.acks.track(delivery.grant.lease());
     let ended = match request {
         Ok(request) => delivery.call(request).await,
         Err(error) => Call::Unwritable(error),
     };
-    delivery.conclude(mode, (began_at, began.elapsed()), ended).await;
+    delivery.conclude(mode, (began_at, began.elapsed()), ended, tracked.is_acked()).await;
 }
 
 /// What became of a call.
@@ -178,7 +179,13 @@ impl Delivery {
         }
     }
 
-    async fn conclude(&self, mode: Mode, (began, duration): (Timestamp, Duration), call: Call) {
+    async fn conclude(
+        &self,
+        mode: Mode,
+        (began, duration): (Timestamp, Duration),
+        call: Call,
+        is_acked: bool,
+    ) {
         let (ended, action) = match call {
             Call::Made(Err(CallError::Unreachable { error })) => {
                 self.record(mode, duration, Ended::Unreachable { error: error.clone() });
@@ -207,9 +214,9 @@ impl Delivery {
                 (Ended::Unwritable { error }, Some(SettleAction::Nack(None)))
             }
         };
-        let error = self.error_of(&ended);
+        let settlement = action.filter(|_| !is_acked).map(|action| (action, self.error_of(&ended)));
         self.record(mode, duration, ended);
-        if let Some(action) = action {
+        if let Some((action, error)) = settlement {
             self.settle(action, error).await;
         }
     }

@@ -15,6 +15,7 @@
 //! Invariant: connections are only opened to addresses on the allow-list, and to the operator's mail server.
 #![warn(missing_docs)]
 
+mod acks;
 pub mod alerter;
 pub mod call;
 mod circuit;

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use millpond_core::command::{Listed, SetSecret};
+use millpond_core::command::{LeaseRef, Listed, SetSecret};
 use millpond_core::evidence::NackErrors;
 use millpond_core::id::Uid;
 use millpond_core::row::TriggerRow;
@@ -19,6 +19,7 @@ use millpond_core::{Command, Outcome};
 use millpond_engine::{Engine, EngineError, PushNotice};
 use tokio::sync::{mpsc, watch};
 
+use crate::acks::Acks;
 use crate::call::{CallSettings, Caller};
 use crate::feed::{Feed, Standing};
 use crate::patience::Patience;
@@ -76,6 +77,7 @@ pub(crate) struct Pushed {
     /// With the monotonic time at which they were read.
     secrets: Mutex<(Arc<Secrets>, Duration)>,
     feeds: Mutex<HashMap<Uid, Arc<Feed>>>,
+    pub(crate) acks: Acks,
 }
 
 impl Pushed {
@@ -157,6 +159,20 @@ impl Pusher {
         self.shared.known(environment).is_some()
     }
 
+    /// Call this before a handler's ack. While many pushes are in flight it waits up to 5 ms, so that acks share a commit.
+    pub async fn gather_ack(&self, environment: &str, lease: LeaseRef) {
+        if let Some(pushed) = self.shared.known(environment) {
+            pushed.acks.gather(lease).await;
+        }
+    }
+
+    /// Notes that a handler's ack is stored, which saves a command when its push ends.
+    pub fn acked(&self, environment: &str, lease: LeaseRef) {
+        if let Some(pushed) = self.shared.known(environment) {
+            pushed.acks.note_acked(lease);
+        }
+    }
+
     /// What a token says that came with a push of this environment.
     ///
     /// # Errors
@@ -212,6 +228,7 @@ impl Shared {
                 turn: tokio::sync::Mutex::default(),
                 secrets: Mutex::default(),
                 feeds: Mutex::default(),
+                acks: Acks::default(),
             })
         });
         Arc::clone(pushed)

@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use millpond_api::Fault;
+use millpond_core::command::LeaseRef;
 use millpond_core::id::{MessageId, Uid};
 use millpond_core::row::TriggerRow;
 use millpond_core::time::Timestamp;
@@ -43,6 +44,14 @@ pub trait Pushes: Send + Sync {
         Vec::new()
     }
 
+    /// Precedes a handler's ack. It may wait briefly, so that acks share a commit.
+    fn gather_ack<'a>(&'a self, _environment: &'a str, _lease: LeaseRef) -> Changed<'a> {
+        Box::pin(async {})
+    }
+
+    /// Notes that a handler's ack is stored.
+    fn acked(&self, _environment: &str, _lease: LeaseRef) {}
+
     /// What a token says that came with a push.
     fn verify<'a>(&'a self, environment: &'a str, token: &'a str) -> Verified<'a>;
 }
@@ -76,6 +85,14 @@ impl Pushes for Pusher {
 
     fn triggers(&self, environment: &str) -> Vec<TriggerRow> {
         Pusher::triggers(self, environment)
+    }
+
+    fn gather_ack<'a>(&'a self, environment: &'a str, lease: LeaseRef) -> Changed<'a> {
+        Box::pin(Pusher::gather_ack(self, environment, lease))
+    }
+
+    fn acked(&self, environment: &str, lease: LeaseRef) {
+        Pusher::acked(self, environment, lease);
     }
 
     fn verify<'a>(&'a self, environment: &'a str, token: &'a str) -> Verified<'a> {

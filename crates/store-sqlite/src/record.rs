@@ -11,14 +11,17 @@ use rusqlite::{Connection, Error, Row};
 use crate::row::known;
 
 pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), Error> {
-    for key in &changes.records_removed {
-        connection.prepare_cached("delete from record where key = ?1")?.execute([record_key_to_text(key)])?;
+    if changes.records_removed.is_empty() && changes.records_put.is_empty() {
+        return Ok(());
     }
+    let mut remove = connection.prepare_cached("delete from record where key = ?1")?;
+    for key in &changes.records_removed {
+        remove.execute([record_key_to_text(key)])?;
+    }
+    let mut put = connection
+        .prepare_cached("insert into record values (?1, ?2) on conflict do update set value = ?2")?;
     for record in &changes.records_put {
-        let values = [record_key_to_text(&record.key()), record_to_text(record)];
-        connection
-            .prepare_cached("insert into record values (?1, ?2) on conflict do update set value = ?2")?
-            .execute(values)?;
+        put.execute([record_key_to_text(&record.key()), record_to_text(record)])?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ pub struct SqliteSettings {
     pub cache_first_kib: u32,
     /// The page cache size of every other environment, in KiB. Each reader gets half as much. Default: 1,024.
     pub cache_other_kib: u32,
-    /// The amount of uncheckpointed WAL that starts a background checkpoint. Default: 4 MiB.
+    /// The amount of uncheckpointed WAL that starts a background checkpoint. Default: 16 MiB.
     pub checkpoint_wake_bytes: u64,
     /// The WAL size at which the writer completes the checkpoint itself so the WAL can reset. Default: 64
     /// MiB.
@@ -43,7 +43,7 @@ impl Default for SqliteSettings {
             assume_restart: false,
             cache_first_kib: 8 << 10,
             cache_other_kib: 1 << 10,
-            checkpoint_wake_bytes: 4 << 20,
+            checkpoint_wake_bytes: 16 << 20,
             checkpoint_inline_bytes: 64 << 20,
             reserve_bytes: 32 << 20,
             space_low_bytes: 64 << 20,

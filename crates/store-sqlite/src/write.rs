@@ -5,6 +5,7 @@
 //! statement.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::remembered::Remembered;
@@ -151,7 +152,7 @@ fn put_counters(connection: &Connection, rows: &[CountersRow]) -> Result<(), Err
 
 fn insert_messages(connection: &Connection, rows: &[MessageRow]) -> Result<(), Error> {
     let rows: Vec<&MessageRow> = rows.iter().collect();
-    insert_in_groups(connection, "message", MESSAGE_COLUMNS, &rows, |statement, first, row| {
+    insert_in_groups(connection, &INSERT_MESSAGES, &rows, |statement, first, row| {
         let columns = MessageColumns::of(row);
         statement.raw_bind_parameter(first, row.sequence.0.cast_signed())?;
         statement.raw_bind_parameter(first + 1, &*row.content.attributes)?;
@@ -178,8 +179,25 @@ fn copy_messages(connection: &Connection, copies: &[MessageCopy]) -> Result<bool
     Ok(true)
 }
 
-const MESSAGE_COLUMNS: usize = 7;
-const DELIVERY_COLUMNS: usize = 23;
+static INSERT_MESSAGES: LazyLock<Insert> = LazyLock::new(|| Insert::into("message", 7));
+static INSERT_DELIVERIES: LazyLock<Insert> = LazyLock::new(|| Insert::into("delivery", 23));
+
+/// The statements that insert one row, and a group of rows.
+struct Insert {
+    columns: usize,
+    one: String,
+    group: String,
+}
+
+impl Insert {
+    fn into(table: &str, columns: usize) -> Self {
+        let row = format!("({})", vec!["?"; columns].join(", "));
+        // `or fail` needs no statement journal. After an error the whole transaction is rolled back.
+        let sql =
+            |rows| format!("insert or fail into {table} values {}", vec![row.as_str(); rows].join(", "));
+        Self { columns, one: sql(1), group: sql(GROUP) }
+    }
+}
 
 /// Rows that one statement inserts. While it runs its cursors stay at the end of each B-tree, which saves the walk from
 /// the root; beyond sixteen rows nothing more is won.
@@ -193,7 +211,7 @@ fn insert_deliveries(connection: &Connection, changes: &[DeliveryChange]) -> Res
             DeliveryChange::Update(_) | DeliveryChange::Remove(_) => None,
         })
         .collect();
-    insert_in_groups(connection, "delivery", DELIVERY_COLUMNS, &rows, |statement, first, row| {
+    insert_in_groups(connection, &INSERT_DELIVERIES, &rows, |statement, first, row| {
         bind_delivery(statement, first, row)
     })
 }
@@ -201,18 +219,15 @@ fn insert_deliveries(connection: &Connection, changes: &[DeliveryChange]) -> Res
 /// Inserts whole groups by one statement and what is left by another.
 fn insert_in_groups<T>(
     connection: &Connection,
-    table: &str,
-    columns: usize,
+    Insert { columns, one, group }: &Insert,
     rows: &[T],
     bind: impl Fn(&mut CachedStatement<'_>, usize, &T) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    if rows.is_empty() {
-        return Ok(());
-    }
-    let insert = |rows_at_once: usize, rows: &[T]| {
-        let row = vec!["?"; columns].join(", ");
-        let values = vec![format!("({row})"); rows_at_once].join(", ");
-        let mut statement = connection.prepare_cached(&format!("insert into {table} values {values}"))?;
+    let insert = |sql: &str, rows_at_once: usize, rows: &[T]| {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let mut statement = connection.prepare_cached(sql)?;
         for group in rows.chunks_exact(rows_at_once) {
             for (row, at) in group.iter().zip(0..) {
                 bind(&mut statement, at * columns + 1, row)?;
@@ -222,8 +237,8 @@ fn insert_in_groups<T>(
         Ok(())
     };
     let (groups, rest) = rows.split_at(rows.len() - rows.len() % GROUP);
-    insert(GROUP, groups)?;
-    insert(1, rest)
+    insert(group, GROUP, groups)?;
+    insert(one, 1, rest)
 }
 
 /// Sets what a lease, a nack or a promotion changes, if the row stays where it is by expiry and message, which keeps those

@@ -44,19 +44,19 @@ fn is_of_number(byte: u8) -> bool {
 
 /// Where the string ends that begins at `at`, behind its first quote. Refuses halves of surrogate pairs.
 fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Fault> {
-    while let Some(byte) = bytes.get(at) {
-        match byte {
-            b'"' => return Ok(at + 1),
-            b'\\' => match (escaped_unit(bytes, at), escaped_unit(bytes, at + 6)) {
-                (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => at += 12,
-                (Some(0xd800..=0xdfff), _) => return Err(Fault::new("strings without lone surrogates")),
-                (Some(_), _) => at += 6,
-                (None, _) => at += 2,
-            },
-            _ => at += 1,
+    while let Some(plain) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
+        at += plain;
+        if bytes[at] == b'"' {
+            return Ok(at + 1);
+        }
+        match (escaped_unit(bytes, at), escaped_unit(bytes, at + 6)) {
+            (Some(0xd800..=0xdbff), Some(0xdc00..=0xdfff)) => at += 12,
+            (Some(0xd800..=0xdfff), _) => return Err(Fault::new("strings without lone surrogates")),
+            (Some(_), _) => at += 6,
+            (None, _) => at += 2,
         }
     }
-    Ok(at)
+    Ok(bytes.len())
 }
 
 /// The code unit of `\uXXXX`, if that is what stands here.

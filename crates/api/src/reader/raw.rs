@@ -26,6 +26,10 @@ pub(super) fn items(raw: &RawValue, kept_max: usize) -> Result<(Vec<&RawValue>, 
 
 /// A string, decoded; none if an escape in it stands for no character.
 pub(super) fn string(raw: &RawValue) -> Option<Cow<'_, str>> {
+    let inner = raw.get().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    if let Some(plain) = inner.filter(|inner| memchr::memchr(b'\\', inner.as_bytes()).is_none()) {
+        return Some(Cow::Borrowed(plain));
+    }
     serde_json::from_str::<Text<'_>>(raw.get()).ok().map(|text| text.0)
 }
 

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{
-    about, answer, component, count, count_input, duration_in, input, integer, list, message_id_input, text,
-    time, topic_id, words,
+    about, answer, answer_with, component, count, count_input, duration_in, input, integer, list,
+    message_id_input, text, time, topic_id, words,
 };
 use crate::dead_letters::{REDRIVE_NAMES, REPLAY_NAMES};
 use crate::lease::{LEASE_NAMES, TOPIC_LEASE_NAMES, VISIBILITY_TIMEOUT, WAIT};
@@ -106,7 +106,13 @@ fn of_leases(of: &Leases) -> Fields {
         (of.id, of.lease_id()),
         (of.id_input, input(LEASE_ID.of(of.kind), of.lease_id_fields(), Vec::new())),
         (of.lease, of.lease_input()),
-        (of.leased, answer(vec![("messages", list(component(of.message), 0..=leased_max()))])),
+        (
+            of.leased,
+            answer_with(
+                vec![("messages", list(component(of.message), 0..=leased_max()))],
+                vec![("stale_leases", of.stale_leases())],
+            ),
+        ),
         (of.message, of.leased_message()),
         (of.nack, call(&NACK, nack_fields())),
         (of.settle, of.settle_input()),
@@ -150,12 +156,20 @@ impl Leases {
 
     fn lease_input(&self) -> Value {
         let messages = || integer(1..=LEASE_MESSAGES_MAX);
+        let acks = list(component(self.id_input), 0..=LEASES_PER_CALL_MAX);
         let mut may = vec![
             ("max_messages", about(messages(), "The maximum number of messages. Default 1.")),
             ("min_messages", about(messages(), "Wait for this many messages. At most `max_messages`.")),
             ("max_wait", duration_in(WAIT)),
             ("visibility_timeout", timeout()),
             ("wait", duration_in(WAIT)),
+            (
+                "acks",
+                about(
+                    acks,
+                    "Leases to ack first. Unless empty, it excludes `wait`. The response then has `stale_leases`.",
+                ),
+            ),
         ];
         if !self.is_of_groups() {
             return input(LEASE_NAMES, Vec::new(), may);

@@ -34,6 +34,7 @@ fn a_lease_call_has_defaults() {
         visibility_timeout: None,
         wait: Duration::ZERO,
         group: None,
+        acks: None,
     };
     for body in ["", " \n", "{}", r#"{"max_messages":null}"#] {
         assert_eq!(LeaseRequest::parse(Kind::Queue, body.as_bytes()), Ok(defaults.clone()), "{body}");
@@ -47,6 +48,7 @@ fn a_lease_call_has_defaults() {
         visibility_timeout: Some(Duration::from_secs(43_200)),
         wait: Duration::from_secs(20),
         group: None,
+        acks: None,
     };
     assert_eq!(LeaseRequest::parse(Kind::Queue, body), Ok(all));
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::holds::{Holds, LEASES_PER_CALL_MAX};
 use super::patience;
+use super::settlement::{Ended, Settled, Settlement};
 use super::standing::Standing;
 use super::{Delivery, Nack, Tally, WAIT, Worker, WorkerEvent};
 use crate::client::Client;
@@ -38,30 +39,6 @@ enum Took {
     Failed(Error),
 }
 
-/// A message that was worked on, or not begun, and how it ended.
-#[derive(Debug)]
-struct Ended {
-    lease: Lease,
-    result: Result<(), Nack>,
-    begun: bool,
-}
-
-/// What a call does with its leases.
-#[derive(Clone, Copy, PartialEq)]
-enum Verdict {
-    Ack,
-    Nack(Option<Duration>),
-}
-
-impl Ended {
-    fn verdict(&self) -> Verdict {
-        match &self.result {
-            Ok(()) => Verdict::Ack,
-            Err(nack) => Verdict::Nack(nack.delay),
-        }
-    }
-}
-
 struct Renewal {
     leases: Vec<Lease>,
     begun: Instant,
@@ -77,6 +54,8 @@ struct Run<'a> {
     ended: VecDeque<Ended>,
     /// Messages that are in the settling call.
     settling: usize,
+    /// Whether the server can ack and lease in one request.
+    can_refill: bool,
     /// Leases without messages in a row.
     idle: u32,
     /// Lease calls that failed, in a row, and since when.
@@ -116,6 +95,7 @@ where
         leases: HashMap::new(),
         ended: VecDeque::new(),
         settling: 0,
+        can_refill: true,
         idle: 0,
         failures: 0,
         retry_after: Duration::ZERO,
@@ -147,7 +127,7 @@ impl Run<'_> {
         Fut: Future<Output = Result<(), Nack>> + Send + 'static,
     {
         let mut taking: Option<Call<Took>> = None;
-        let mut settle: Option<Call<Vec<(Ended, bool)>>> = None;
+        let mut settle: Option<Call<Settled>> = None;
         let mut renewals: JoinSet<Renewal> = JoinSet::new();
         let stop = self.stop.clone();
         loop {
@@ -175,9 +155,15 @@ impl Run<'_> {
                 }
                 settled = either(&mut settle) => {
                     settle = None;
-                    self.settled(settled);
+                    self.settled(settled, &function);
                 }
-                Some(finished) = self.running.join_next_with_id() => self.finished(finished),
+                Some(finished) = self.running.join_next_with_id() => {
+                    self.finished(finished);
+                    // Handlers that ended together share the next request.
+                    while let Some(finished) = self.running.try_join_next_with_id() {
+                        self.finished(finished);
+                    }
+                }
                 Some(Ok(renewal)) = renewals.join_next() => self.renewed(renewal, &mut renewals),
                 () = at(next_at) => self.told_lost(Instant::now()),
             }
@@ -196,13 +182,7 @@ impl Run<'_> {
             (true, 0) if busy == 0 => Duration::ZERO,
             (true, _) => EMPTY_WAIT,
         };
-        let options = LeaseOptions {
-            max_messages: u32::try_from(free.min(LEASES_PER_CALL_MAX)).unwrap_or(1),
-            // Also when it is the queue's own: that may be changed, and leases are counted by the one that is held.
-            visibility_timeout: Some(self.holds.timeout()),
-            wait,
-            ..LeaseOptions::default()
-        };
+        let options = self.lease_options(free, wait);
         let pause = match self.failures {
             0 => Duration::ZERO,
             made => self.worker.client.retry_policy().pause(made, self.retry_after, fastrand::f64()),
@@ -210,12 +190,24 @@ impl Run<'_> {
         let ask_if_empty = self.worker.until_empty && busy == 0;
         let (client, source) = (self.worker.client.clone(), self.worker.source.clone());
         Some(Box::pin(async move {
-            sleep(pause).await;
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
             match take_once(&client, &source, &options, ask_if_empty).await {
                 Ok(took) => took,
                 Err(error) => Took::Failed(error),
             }
         }))
+    }
+
+    fn lease_options(&self, most: usize, wait: Duration) -> LeaseOptions {
+        LeaseOptions {
+            max_messages: u32::try_from(most.min(LEASES_PER_CALL_MAX)).unwrap_or(1),
+            // Also when it is the queue's own: that may be changed, and leases are counted by the one that is held.
+            visibility_timeout: Some(self.holds.timeout()),
+            wait,
+            ..LeaseOptions::default()
+        }
     }
 
     fn took<F, Fut>(&mut self, took: Took, function: &Arc<F>)
@@ -240,13 +232,24 @@ impl Run<'_> {
             Took::Messages(messages) => {
                 (self.idle, self.told_paused) = (0, false);
                 for message in messages {
-                    self.begin(message, function);
+                    if self.stop.is_cancelled() {
+                        self.give_back(message.lease);
+                    } else {
+                        self.begin(message, function);
+                    }
                 }
             }
         }
     }
 
-    /// Hands a message to the function, or gives it back if the worker is to stop.
+    /// Returns a message to its queue, because the worker is stopping.
+    fn give_back(&mut self, lease: Lease) {
+        self.holds.add(lease.clone(), Instant::now());
+        let result = Err(Nack::new("the worker is stopping").after(Duration::ZERO));
+        self.ended.push_back(Ended { lease, result, begun: false });
+    }
+
+    /// Hands a message to the function.
     fn begin<F, Fut>(&mut self, message: LeasedMessage, function: &Arc<F>)
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
@@ -254,11 +257,6 @@ impl Run<'_> {
     {
         let lease = message.lease.clone();
         let lost = self.holds.add(lease.clone(), Instant::now());
-        if self.stop.is_cancelled() {
-            let result = Err(Nack::new("the worker is stopping").after(Duration::ZERO));
-            self.ended.push_back(Ended { lease, result, begun: false });
-            return;
-        }
         self.tell(WorkerEvent::Taken { message: &message });
         let function = Arc::clone(function);
         // The function is called on its own task, so that its panics stay there.
@@ -292,7 +290,7 @@ impl Run<'_> {
     }
 
     /// A call that settles what has ended.
-    fn settle(&mut self) -> Option<Call<Vec<(Ended, bool)>>> {
+    fn settle(&mut self) -> Option<Call<Settled>> {
         let mut batch = Vec::new();
         while batch.len() < LEASES_PER_CALL_MAX
             && let Some(ended) = self.ended.pop_front()
@@ -307,23 +305,35 @@ impl Run<'_> {
         }
         self.settling = batch.len();
         let until = batch.iter().filter_map(|ended| self.holds.ends_at(&ended.lease)).max();
-        let until = until.unwrap_or_else(Instant::now);
-        let (client, source) = (self.worker.client.clone(), self.worker.source.clone());
-        let observer = Arc::clone(&self.worker.observer);
-        Some(Box::pin(async move {
-            let mut settled = Vec::new();
-            for (verdict, group) in by_verdict(batch) {
-                let stale = settle_until(&client, &source, &group, verdict, until, &*observer).await;
-                settled.extend(group.into_iter().map(|ended| {
-                    let held = stale.as_ref().is_some_and(|stale| !stale.contains(&ended.lease));
-                    (ended, held)
-                }));
-            }
-            settled
-        }))
+        // With a nack, the new messages would wait for its request.
+        let refills = self.can_refill
+            && !self.stopping
+            && !self.stop.is_cancelled()
+            && batch.iter().all(|ended| ended.result.is_ok());
+        let settlement = Settlement {
+            client: self.worker.client.clone(),
+            source: self.worker.source.clone(),
+            observer: Arc::clone(&self.worker.observer),
+            until: until.unwrap_or_else(Instant::now),
+            refill: refills.then(|| self.lease_options(batch.len(), Duration::ZERO)),
+        };
+        Some(Box::pin(settlement.run(batch)))
     }
 
-    fn settled(&mut self, settled: Vec<(Ended, bool)>) {
+    fn settled<F, Fut>(&mut self, settled: Settled, function: &Arc<F>)
+    where
+        F: Fn(Delivery) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), Nack>> + Send + 'static,
+    {
+        self.can_refill &= !settled.cannot_refill;
+        self.count(settled.ended);
+        // Also after a stop that came during the request: returning them would cost each an attempt.
+        for message in settled.leased {
+            self.begin(message, function);
+        }
+    }
+
+    fn count(&mut self, settled: Vec<(Ended, bool)>) {
         self.settling = 0;
         for (ended, held) in settled {
             let message_id = &ended.lease.message_id;
@@ -444,55 +454,6 @@ fn panicked(error: JoinError) -> Nack {
     match message {
         Some(message) => Nack::new(format!("the handler panicked: {message}")),
         None => Nack::new("the handler panicked"),
-    }
-}
-
-/// Messages that ended alike, so that one call settles them.
-fn by_verdict(batch: Vec<Ended>) -> Vec<(Verdict, Vec<Ended>)> {
-    let mut groups: Vec<(Verdict, Vec<Ended>)> = Vec::new();
-    for ended in batch {
-        let verdict = ended.verdict();
-        match groups.iter_mut().find(|(own, _)| *own == verdict) {
-            Some((_, group)) => group.push(ended),
-            None => groups.push((verdict, vec![ended])),
-        }
-    }
-    groups
-}
-
-/// Settles leases, and tries until they have run out. Returns the stale ones, or none if it could not be done.
-async fn settle_until(
-    client: &Client,
-    source: &Source,
-    group: &[Ended],
-    verdict: Verdict,
-    until: Instant,
-    observer: &(dyn Fn(WorkerEvent<'_>) + Send + Sync),
-) -> Option<Vec<Lease>> {
-    let leases: Vec<Lease> = group.iter().map(|ended| ended.lease.clone()).collect();
-    let errors: Vec<&str> =
-        group.iter().filter_map(|ended| Some(ended.result.as_ref().err()?.reason.as_str())).collect();
-    let mut failures = 0;
-    loop {
-        let within = patience::of_settling(until.saturating_duration_since(Instant::now()));
-        let settled = match verdict {
-            Verdict::Ack => client.ack_once(source, &leases, within).await,
-            Verdict::Nack(delay) => client.nack_once(source, &leases, delay, &errors, within).await,
-        };
-        let error = match settled {
-            Ok(stale) => return Some(stale),
-            Err(error) => error,
-        };
-        observer(WorkerEvent::Trouble { error: &error });
-        failures += 1;
-        // Later than that the leases would be gone.
-        let most = until.saturating_duration_since(Instant::now()) / 2;
-        let asked = error.retry_after().unwrap_or_default().min(most);
-        let pause = client.retry_policy().pause(failures, asked, fastrand::f64());
-        if !error.is_retryable() || Instant::now() + pause >= until {
-            return None;
-        }
-        sleep(pause).await;
     }
 }
 

@@ -47,6 +47,8 @@ async fn server(
     let mut is_leased = false;
     Reacting::start(move |line, body| match line.rsplit_once(':') {
         None => queue(timeout),
+        // Like a server that is too old to ack and lease in one request.
+        Some((_, "lease")) if body.contains(r#""acks""#) => Reaction::Refuse(400, "unknown_field", ""),
         Some((_, "lease")) if std::mem::replace(&mut is_leased, true) => Reaction::Hang,
         Some((_, "lease")) => messages(count),
         Some((_, verb)) => react(verb, body),
@@ -288,4 +290,33 @@ async fn a_server_that_rejects_errors_gets_the_nack_without() {
     assert_eq!(tally.await.expect("it works"), Tally { nacked: 1, ..Tally::default() });
     let last = server.requests().pop().expect("a request");
     assert!(last.contains(":nack ") && last.contains(r#""delay":"5s""#), "{last}");
+}
+
+#[tokio::test]
+async fn an_ack_leases_the_next_message_and_is_repeated_alone_if_that_fails() {
+    let stop = CancellationToken::new();
+    let (at_end, mut refills) = (stop.clone(), 0);
+    let server = Reacting::start(move |line, body| match line.rsplit_once(':') {
+        None => queue("3600s"),
+        Some((_, "lease")) if body.contains(r#""acks""#) => {
+            refills += 1;
+            match messages(1) {
+                Reaction::Ok(body) if refills < 3 => {
+                    Reaction::Ok(body.replacen('{', r#"{"stale_leases": [], "#, 1))
+                }
+                _ => Reaction::Refuse(503, "storage_unavailable", ""),
+            }
+        }
+        Some((_, "lease")) if refills == 0 => messages(1),
+        Some((_, "lease")) => Reaction::Hang,
+        Some(_) => {
+            at_end.cancel();
+            Reaction::Ok(STALE_NONE.to_owned())
+        }
+    })
+    .await;
+    let tally = Worker::new(server.client.clone(), "q").run(stop, async |_| Ok(())).await.unwrap();
+    assert_eq!(tally, Tally { acked: 3, ..Tally::default() });
+    let count = |text: &str| server.requests().iter().filter(|request| request.contains(text)).count();
+    assert_eq!((count(r#""acks""#), count(":ack ")), (3, 1));
 }

@@ -21,7 +21,7 @@
 //! | `history` | delivery | attempts | any delivery with a failed attempt, under [`QueueNumber::NONE`] |
 
 use std::borrow::Borrow;
-use std::fmt::Display;
+use std::fmt::{Display, Write as _};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -50,6 +50,13 @@ impl JobKey {
     /// The characters that a user's text must not contain if it becomes part of a key.
     pub const RESERVED: [char; 3] = ['\0', Self::SEPARATOR, Self::LAST];
 
+    /// Unlike `format!`, this allocates enough for a usual key at once.
+    fn of(text: impl Display) -> Self {
+        let mut key = String::with_capacity(64);
+        let _ = write!(key, "{text}");
+        Self(key.into())
+    }
+
     /// Returns the prefix of all of a queue's keys.
     pub(crate) fn queue(queue: QueueNumber) -> Self {
         Self(format!("{:08x}/", queue.0).into())
@@ -57,12 +64,12 @@ impl JobKey {
 
     /// Returns a key, or with an empty `rest` the prefix of a kind.
     pub(crate) fn new(queue: QueueNumber, kind: &str, rest: impl Display) -> Self {
-        Self(format!("{:08x}/{kind}/{rest}", queue.0).into())
+        Self::of(format_args!("{:08x}/{kind}/{rest}", queue.0))
     }
 
     /// Returns this prefix followed by an order.
     pub(crate) fn at(&self, order: Sequence) -> Self {
-        Self(format!("{}{:012x}", self.0, order.0).into())
+        Self::of(format_args!("{}{:012x}", self.0, order.0))
     }
 
     pub(crate) fn ordered(queue: QueueNumber, kind: &str, order: Sequence) -> Self {
@@ -111,12 +118,12 @@ impl JobKey {
 
     /// Returns the bound after every key with this prefix. It is never a key.
     pub(crate) fn end(&self) -> Self {
-        Self(format!("{}{}", self.0, Self::LAST).into())
+        Self::of(format_args!("{}{}", self.0, Self::LAST))
     }
 
     /// Returns the bound immediately after this key. It is never a key.
     pub(crate) fn successor(&self) -> Self {
-        Self(format!("{}{}", self.0, Self::SEPARATOR).into())
+        Self::of(format_args!("{}{}", self.0, Self::SEPARATOR))
     }
 }
 

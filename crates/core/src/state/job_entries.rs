@@ -98,15 +98,26 @@ impl JobEntries {
 
     /// Writes or deletes an entry in the batch that becomes `commit`.
     pub(crate) fn put(&mut self, key: JobKey, value: Option<JobValue>, commit: CommitSequence) {
-        let (gap_empty, stored, touched) = match self.remove(&key) {
-            Some(old) => (old.gap_empty, old.stored, old.changed_in == commit),
-            None if self.is_in_empty_gap(&key) => (true, false, false),
-            None => (false, true, false),
-        };
-        if !touched {
-            self.touched.push(key.clone());
+        match self.slots.range_mut::<JobKey, _>(..=&key).next_back() {
+            Some((found, slot)) if *found == key => {
+                self.bytes = self.bytes - cost(&key, slot.value.as_ref()) + cost(&key, value.as_ref());
+                self.by_serial.remove(&slot.serial);
+                self.by_serial.insert(self.next_serial, found.clone());
+                if slot.changed_in != commit {
+                    self.touched.push(key);
+                }
+                *slot = Slot { value, changed_in: commit, serial: self.next_serial, ..*slot };
+                self.next_serial += 1;
+            }
+            before => {
+                let gap_empty = before.is_some_and(|(_, slot)| slot.gap_empty);
+                self.touched.push(key.clone());
+                self.insert(
+                    key,
+                    Slot { value, gap_empty, stored: !gap_empty, changed_in: commit, serial: 0 },
+                );
+            }
         }
-        self.insert(key, Slot { value, gap_empty, stored, changed_in: commit, serial: 0 });
     }
 
     fn insert(&mut self, key: JobKey, slot: Slot) {

@@ -129,8 +129,8 @@ impl ClosedSurveys {
     pub(crate) fn forget_lost(&self, factory: &dyn StoreFactory) {
         let (hold, mut held) = (factory.hold(), lock(&self.held));
         let is_same = std::mem::replace(&mut held.hold, hold).is_none_or(|before| Some(before) == hold);
-        let is_lost = |name: &&Box<str>| hold.is_none() || !is_same || !factory.owns(name);
-        let lost: Vec<_> = held.environments.keys().filter(is_lost).cloned().collect();
+        let is_lost = |name: &str| hold.is_none() || !is_same || !factory.owns(name);
+        let lost: Vec<_> = held.environments.keys().filter(|name| is_lost(name)).cloned().collect();
         drop(held);
         lost.iter().for_each(|name| self.forget(name));
     }

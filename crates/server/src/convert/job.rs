@@ -11,26 +11,38 @@ use millpond_core::job::{
 };
 use millpond_core::row::{Data, DataKind};
 use millpond_core::time::Timestamp;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::why::job_why;
 use crate::extract::Environment;
 
 /// A JSON object under construction. Payloads are copied into it byte for byte.
-#[derive(Default)]
-pub(crate) struct Object(String);
+pub(crate) struct Object(Vec<u8>);
+
+impl Default for Object {
+    fn default() -> Self {
+        let mut bytes = Vec::with_capacity(1_024);
+        bytes.push(b'{');
+        Self(bytes)
+    }
+}
 
 impl Object {
     pub(crate) fn raw(mut self, name: &str, json: &str) -> Self {
-        self.0.extend([if self.0.is_empty() { "\"" } else { ",\"" }, name, "\":", json]);
+        for part in [if self.0.len() == 1 { "\"" } else { ",\"" }, name, "\":", json] {
+            self.0.extend_from_slice(part.as_bytes());
+        }
         self
     }
 
-    pub(crate) fn put(self, name: &str, value: impl Into<Value>) -> Self {
-        self.raw(name, &value.into().to_string())
+    pub(crate) fn put(self, name: &str, value: impl Serialize) -> Self {
+        let mut object = self.raw(name, "");
+        serde_json::to_writer(&mut object.0, &value).expect("a JSON value can be written");
+        object
     }
 
-    pub(crate) fn some(self, name: &str, value: Option<impl Into<Value>>) -> Self {
+    pub(crate) fn some(self, name: &str, value: Option<impl Serialize>) -> Self {
         if let Some(value) = value { self.put(name, value) } else { self }
     }
 
@@ -39,7 +51,13 @@ impl Object {
     }
 
     pub(crate) fn list(self, name: &str, items: impl IntoIterator<Item = String>) -> Self {
-        self.raw(name, &format!("[{}]", items.into_iter().collect::<Vec<_>>().join(",")))
+        let mut object = self.raw(name, "[");
+        for (index, item) in items.into_iter().enumerate() {
+            object.0.extend((index > 0).then_some(b','));
+            object.0.extend_from_slice(item.as_bytes());
+        }
+        object.0.push(b']');
+        object
     }
 
     /// Adds why a job was not created, if it was not.
@@ -48,8 +66,9 @@ impl Object {
             .some("existing_id", refusal.map(|refusal| refusal.existing.to_string()))
     }
 
-    pub(crate) fn end(self) -> String {
-        format!("{{{}}}", self.0)
+    pub(crate) fn end(mut self) -> String {
+        self.0.push(b'}');
+        String::from_utf8(self.0).expect("every part is UTF-8")
     }
 }
 
@@ -71,7 +90,7 @@ pub(crate) fn data_of(job: &JobView) -> Cow<'_, str> {
     };
     match kind {
         DataKind::Binary => json!(base64::engine::general_purpose::STANDARD.encode(bytes)).to_string().into(),
-        DataKind::Json => String::from_utf8_lossy(bytes),
+        DataKind::Json => str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from),
         DataKind::None => "null".into(),
         DataKind::Text => json!(String::from_utf8_lossy(bytes)).to_string().into(),
     }

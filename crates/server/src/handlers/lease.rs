@@ -1,4 +1,4 @@
-//! `:lease`, with optional long polling.
+//! `:lease`, with optional long polling or acks.
 //!
 //! A disconnect drops this future and the engine's. A draining server returns an empty list. In both cases
 //! any leases already granted are revoked (`delivery`).
@@ -13,17 +13,19 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::response::Response;
 use bytes::Bytes;
 use millpond_api::event::batch;
-use millpond_api::lease::LeaseRequest;
+use millpond_api::lease::{LeaseRequest, add_stale};
 use millpond_api::limits::{CALL_BYTES_MAX, LEASE_ANSWER_BYTES_MAX};
 use millpond_api::name::Kind;
-use millpond_core::command::{Lease, Reading, WaiterId};
+use millpond_api::settle::LeaseId;
+use millpond_core::command::{Lease, Reading, Require, Settle, SettleAction, WaiterId};
 use millpond_core::{Command, Outcome};
-use millpond_engine::Answer;
+use millpond_engine::{Answer, Receipt};
 
 use super::{JSON, unexpected};
 use crate::app::App;
 use crate::convert::message::render_grants;
 use crate::convert::queue;
+use crate::convert::settle::{settlements, stale_of};
 use crate::delivery::{Deliveries, ReceiptBody};
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
@@ -49,7 +51,7 @@ pub(crate) async fn lease(
             (name.clone(), reading, vec![make(name, queue::start_to_core(group.start))])
         }
     };
-    let command = Command::Lease(Lease {
+    let lease = Lease {
         queue,
         max_messages: request.max_messages,
         min_messages: request.min_messages,
@@ -59,9 +61,18 @@ pub(crate) async fn lease(
         // The engine names the call.
         waiter: WaiterId(0),
         reading,
-    });
+    };
+    let as_batch = wants_batch(&parts.headers);
+    let has_acks = request.acks.is_some();
+    if has_acks && as_batch {
+        let detail = "acks cannot be reported in a CloudEvents batch; accept application/json";
+        return Err(ApiError::field("accept", batch::MEDIA_TYPE, detail));
+    }
+    if let Some(acks) = request.acks.filter(|acks| !acks.is_empty()) {
+        return Box::pin(ack_and_lease(app, path, parts, acks, lease)).await;
+    }
     Phases::may_wait(request.wait);
-    let submitted = app.submit_making(&path.environment, &makes, command);
+    let submitted = app.submit_making(&path.environment, &makes, Command::Lease(lease));
     let answer = if request.wait.is_zero() {
         Some(submitted.await?)
     } else {
@@ -72,26 +83,64 @@ pub(crate) async fn lease(
             () = shutdown.draining() => None,
         }
     };
-    let answer = answer.map(|mut answer| {
-        answer.keep_bytes(LEASE_ANSWER_BYTES_MAX);
-        answer
-    });
-    render(path, answer, wants_batch(&parts.headers), parts.extensions.get::<Deliveries>())
+    let (mut text, receipt) = render(path, answer, as_batch)?;
+    if has_acks {
+        add_stale(&mut text, &[]);
+    }
+    Ok(respond(text, receipt, as_batch, parts.extensions.get()))
+}
+
+/// An error would say that nothing was stored, so a lease that fails after the acks returns no messages instead.
+async fn ack_and_lease(
+    app: &App,
+    path: &ResourcePath<'_>,
+    parts: &Parts,
+    acks: Vec<LeaseId>,
+    lease: Lease,
+) -> Result<Response, ApiError> {
+    let settlements = settlements(&lease.queue, &acks, SettleAction::Ack);
+    let first = if settlements.is_empty() {
+        // No ID names a message, but a missing queue is still an error.
+        Command::GetQueue { queue: lease.queue.clone() }
+    } else {
+        Command::Settle(Settle { settlements, sends: Vec::new(), require: Require::Fresh })
+    };
+    let both = app.engine.submit_both(&path.environment.text, first, Command::Lease(lease));
+    let (acked, leased) = Phases::engine(both).await?;
+    let stale = match acked.outcome {
+        Outcome::Rejected(rejection) => return Err(rejection.into()),
+        Outcome::Settled { stale, .. } => stale_of(acks, &stale),
+        _ => acks,
+    };
+    let leased = leased.ok().filter(|answer| matches!(answer.outcome, Outcome::Leased(_)));
+    let (mut text, receipt) = render(path, leased, false)?;
+    add_stale(&mut text, &stale);
+    Ok(respond(text, receipt, false, parts.extensions.get()))
 }
 
 fn render(
     path: &ResourcePath<'_>,
-    answer: Option<Answer>,
+    mut answer: Option<Answer>,
+    as_batch: bool,
+) -> Result<(String, Option<Receipt>), ApiError> {
+    if let Some(answer) = &mut answer {
+        answer.keep_bytes(LEASE_ANSWER_BYTES_MAX);
+    }
+    match answer {
+        None => Ok((render_grants(path, &[], &[], as_batch)?, None)),
+        Some(Answer { outcome: Outcome::Leased(grants), contents, receipt, .. }) => {
+            Ok((render_grants(path, &grants, &contents, as_batch)?, receipt))
+        }
+        Some(Answer { outcome, .. }) => Err(unexpected(&outcome)),
+    }
+}
+
+fn respond(
+    text: String,
+    receipt: Option<Receipt>,
     as_batch: bool,
     deliveries: Option<&Deliveries>,
-) -> Result<Response, ApiError> {
-    let (text, receipt) = match answer {
-        None => (render_grants(path, &[], &[], as_batch)?, None),
-        Some(Answer { outcome: Outcome::Leased(grants), contents, receipt, .. }) => {
-            (render_grants(path, &grants, &contents, as_batch)?, receipt)
-        }
-        Some(Answer { outcome, .. }) => return Err(unexpected(&outcome)),
-    };
+) -> Response {
     let bytes = Bytes::from(text);
     let body = match receipt {
         Some(receipt) => Body::new(ReceiptBody::new(bytes, receipt, deliveries.cloned())),
@@ -100,7 +149,7 @@ fn render(
     let mut response = Response::new(body);
     let media_type = if as_batch { batch::MEDIA_TYPE } else { JSON };
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media_type));
-    Ok(response)
+    response
 }
 
 /// Whether the client asks for a batch of CloudEvents by name; our own form is what it gets otherwise.

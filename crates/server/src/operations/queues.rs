@@ -152,7 +152,8 @@ fn delivery() -> Vec<Operation> {
         .description("Hides messages from other workers until the lease ends. Set `wait` to long-poll.")
         .optional_body("LeaseInput")
         .returns("Leased")
-        .returns_as(batch::MEDIA_TYPE, component("CloudEventBatch")),
+        .returns_as(batch::MEDIA_TYPE, component("CloudEventBatch"))
+        .codes(&[MissingField]),
     ]
 }
 

@@ -249,7 +249,7 @@ fn delivery() -> Vec<Operation> {
         .named(MESSAGES, "topics.lease", "Lease messages for a group")
         .description(
             "Hides messages from the group's other workers until the lease ends. Set `wait` to \
-             long-poll. Creates the group if it does not exist.",
+             long-poll. Without `acks`, creates the group if it does not exist.",
         )
         .body("GroupLeaseInput")
         .returns("GroupLeased")

@@ -93,8 +93,15 @@ async fn settle(
         },
     };
     let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
+    let pushes = app.pushes.as_ref().filter(|_| action == SettleAction::Ack);
+    if let Some(pushes) = pushes {
+        pushes.gather_ack(&call.environment.text, lease).await;
+    }
     match app.ask(&call.environment, Command::Settle(settle)).await?.outcome {
         Outcome::Settled { stale, .. } => {
+            if let Some(pushes) = pushes.filter(|_| stale.is_empty()) {
+                pushes.acked(&call.environment.text, lease);
+            }
             stale.first().map_or(Ok(()), |stale| no_longer_held(stale.why, action)).map(|()| lease)
         }
         Outcome::Rejected(Rejection::BeyondExpiry { expires_at, requested }) => {

@@ -20,6 +20,7 @@ mod harness;
 mod jobs;
 mod keys;
 mod large_data;
+mod lease_acks;
 mod leases;
 mod limits;
 mod listings;
