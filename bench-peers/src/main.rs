@@ -6,6 +6,7 @@
 mod alone;
 mod daemon;
 mod peers;
+mod push;
 mod render;
 mod run;
 
@@ -21,6 +22,7 @@ use crate::alone::passed::PassedOptions;
 use crate::alone::settling::SettlingOptions;
 use crate::alone::sql::SqlOptions;
 use crate::peers::{Family, Peer};
+use crate::push::PushOptions;
 
 #[derive(Parser)]
 #[command(about = "Measures Millpond beside other queue servers")]
@@ -33,6 +35,8 @@ struct Cli {
 enum Command {
     /// Measure and print JSON
     Run(RunOptions),
+    /// Pushes to a native target, as a Markdown table
+    Push(PushOptions),
     /// Sends by SQL beside plain inserts
     Sql(SqlOptions),
     /// How large the tables are after many messages have passed
@@ -46,6 +50,10 @@ enum Command {
         /// What the measurement printed
         #[arg(required = true)]
         files: Vec<PathBuf>,
+
+        /// Print an SVG chart of the throughputs instead
+        #[arg(long)]
+        chart: bool,
     },
 }
 
@@ -58,10 +66,6 @@ struct RunOptions {
     /// Which of them, if none is named
     #[arg(long, value_enum, default_value_t = Family::Servers)]
     family: Family,
-
-    /// The binary of the load on awa
-    #[arg(long, default_value = "../target/peers/awa/release/millpond-bench-peers-awa")]
-    awa: PathBuf,
 
     /// The binary of Millpond
     #[arg(long, default_value = "../target/release/millpond")]
@@ -82,11 +86,12 @@ struct RunOptions {
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Run(options) => run::run(&options),
+        Command::Push(options) => push::run(&options),
         Command::Sql(options) => alone::sql::run(&options),
         Command::Passed(options) => alone::passed::run(&options),
         Command::Held(options) => alone::held::run(&options),
         Command::Settling(options) => alone::settling::run(&options),
-        Command::Render { files } => render::run(&files),
+        Command::Render { files, chart } => render::run(&files, chart),
     };
     let printed = done.and_then(|text| Ok(std::io::stdout().lock().write_all(text.as_bytes())?));
     match printed {

@@ -1,6 +1,7 @@
 //! What is measured, and how each is made to do the same work.
 
 pub(crate) mod beanstalkd;
+pub(crate) mod client;
 pub(crate) mod millpond;
 pub(crate) mod nats;
 pub(crate) mod postgresql;
@@ -17,16 +18,19 @@ use self::postgresql::Database;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Peer {
     Millpond,
+    MillpondClient,
     Redis,
+    RedisMultiplexed,
+    MillpondJobs,
     Bullmq,
     Rabbitmq,
     NatsSync,
     Nats,
     Beanstalkd,
     MillpondPostgresql,
+    MillpondJobsPostgresql,
     PgBoss,
     GraphileWorker,
-    Awa,
 }
 
 /// A table of its own.
@@ -41,15 +45,21 @@ pub(crate) enum Family {
 impl Peer {
     pub(crate) fn family(self) -> Family {
         match self {
-            Self::MillpondPostgresql | Self::PgBoss | Self::GraphileWorker | Self::Awa => Family::Postgresql,
+            Self::MillpondPostgresql | Self::MillpondJobsPostgresql | Self::PgBoss | Self::GraphileWorker => {
+                Family::Postgresql
+            }
             _ => Family::Servers,
         }
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Millpond => "Millpond",
+            Self::Millpond => "Millpond, plain HTTP",
+            Self::MillpondClient => "Millpond, Rust client",
+            Self::MillpondJobs => "Millpond jobs, TypeScript SDK",
+            Self::MillpondJobsPostgresql => "Millpond jobs on PostgreSQL, TypeScript SDK",
             Self::Redis => "Redis Streams",
+            Self::RedisMultiplexed => "Redis Streams, one connection",
             Self::Bullmq => "BullMQ",
             Self::Rabbitmq => "RabbitMQ quorum queue",
             Self::NatsSync => "NATS JetStream, sync always",
@@ -58,15 +68,16 @@ impl Peer {
             Self::MillpondPostgresql => "Millpond on PostgreSQL",
             Self::PgBoss => "pg-boss",
             Self::GraphileWorker => "Graphile Worker",
-            Self::Awa => "awa",
         }
     }
 
     /// Whether what was answered is on disk, and what answers there are.
     pub(crate) fn durability(self) -> &'static str {
         match self {
-            Self::Millpond => "yes: SQLite, `synchronous=FULL`; sends, leases and acks",
-            Self::Redis => {
+            Self::Millpond | Self::MillpondClient | Self::MillpondJobs => {
+                "yes: SQLite, `synchronous=FULL`; sends, leases and acks"
+            }
+            Self::Redis | Self::RedisMultiplexed => {
                 "yes: `appendfsync always`; sends, leases and acks. No retries, delays or dead letters"
             }
             Self::Bullmq => "yes: `appendfsync always` in its Redis",
@@ -76,9 +87,10 @@ impl Peer {
             Self::Beanstalkd => {
                 "yes: flushed on every write (`-f0`); sends and deletes, a reserve is in memory"
             }
-            Self::MillpondPostgresql | Self::PgBoss => "yes: sends, leases and acks",
+            Self::MillpondPostgresql | Self::MillpondJobsPostgresql | Self::PgBoss => {
+                "yes: sends, leases and acks"
+            }
             Self::GraphileWorker => "yes: sends and leases; completions by the batch, nobody waits for them",
-            Self::Awa => "yes: sends and leases; completions by the batch, after they are counted",
         }
     }
 
@@ -87,6 +99,11 @@ impl Peer {
         match self {
             Self::Millpond => "JSON over HTTP, a connection for each caller",
             Self::Redis => "`XADD`, `XREADGROUP`, `XACK` + `XDEL`; redis-rs, a connection for each caller",
+            Self::MillpondClient => "one `Client`; a `Worker` for single messages",
+            Self::MillpondJobs | Self::MillpondJobsPostgresql => {
+                "`send` or `sendAll`, `work` or `workBatches`; a job counts when its handler runs"
+            }
+            Self::RedisMultiplexed => "as above on one multiplexed connection, except for blocking reads",
             Self::Bullmq => "its Node library in one process; four workers share the concurrency",
             Self::Rabbitmq => "lapin; a connection for sixteen callers, consumers with a prefetch",
             Self::NatsSync | Self::Nats => "async-nats; a connection for sixteen callers, pull consumer",
@@ -97,9 +114,6 @@ impl Peer {
             }
             Self::GraphileWorker => {
                 "its Node library: `addJob` or `addJobs`, `run` with a local queue of 500 and batched completions, 32 connections"
-            }
-            Self::Awa => {
-                "its Rust library: `enqueue_params_batch` or `enqueue_params_copy`; 16 enqueue shards for sends, 4 for single lifecycles, else 1; its workers without deadlines, 80 connections"
             }
         }
     }

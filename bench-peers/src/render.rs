@@ -1,6 +1,7 @@
 //! One table of several runs: the rounds of all of them together.
 
 mod alone;
+mod chart;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,7 +14,7 @@ use serde_json::Value;
 /// Where less than this part of what is offered arrives, a time from send to handler says only how long the run was.
 const KEEPS_UP: f64 = 0.9;
 
-pub(crate) fn run(files: &[PathBuf]) -> anyhow::Result<String> {
+pub(crate) fn run(files: &[PathBuf], as_chart: bool) -> anyhow::Result<String> {
     let read = |path: &PathBuf| -> anyhow::Result<Value> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         serde_json::from_str(&text).with_context(|| path.display().to_string())
@@ -32,6 +33,9 @@ pub(crate) fn run(files: &[PathBuf]) -> anyhow::Result<String> {
         );
     }
     let peers = peers_of(&runs)?;
+    if as_chart {
+        return Ok(chart::svg(&runs, &peers));
+    }
     let mut out = String::new();
     if first["family"] == "postgresql" {
         let _ = write!(out, "## {} callers\n\n", first["settings"]["callers"]);

@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use crate::RunOptions;
 use crate::daemon::first_line;
 use crate::peers::beanstalkd::Beanstalkd;
+use crate::peers::client::ThroughClient;
 use crate::peers::millpond::Own;
 use crate::peers::nats::{Nats, Sync};
 use crate::peers::postgresql::{Database, HANDLER_BATCH, OnDatabase, SETTINGS, load};
@@ -70,14 +71,13 @@ async fn measure_all(options: &RunOptions) -> anyhow::Result<Value> {
 fn version(peer: Peer, options: &RunOptions) -> anyhow::Result<String> {
     let flag = |program: &Path, flag: &str| first_line(Command::new(program).arg(flag));
     match peer {
-        Peer::Millpond => flag(&options.millpond, "--version"),
-        Peer::MillpondPostgresql => {
+        Peer::Millpond | Peer::MillpondClient | Peer::MillpondJobs => flag(&options.millpond, "--version"),
+        Peer::MillpondPostgresql | Peer::MillpondJobsPostgresql => {
             Ok(format!("{}, {}", flag(&options.millpond, "--version")?, server_version()?))
         }
         Peer::PgBoss => on_node("pg-boss"),
         Peer::GraphileWorker => on_node("graphile-worker"),
-        Peer::Awa => Ok(pinned(concat!(env!("CARGO_MANIFEST_DIR"), "/awa/Cargo.toml"), "awa = \"=")?),
-        Peer::Redis => flag(Path::new("redis-server"), "--version"),
+        Peer::Redis | Peer::RedisMultiplexed => flag(Path::new("redis-server"), "--version"),
         Peer::Bullmq => {
             let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/bullmq/package.json");
             let manifest: Value = serde_json::from_str(&std::fs::read_to_string(manifest)?)?;
@@ -98,12 +98,6 @@ fn on_node(library: &str) -> anyhow::Result<String> {
     let version = manifest["dependencies"][library].as_str().unwrap_or_default();
     let node = format!("{directory}node_modules/node/bin/node");
     Ok(format!("{version}, Node {}", first_line(Command::new(node).arg("--version"))?))
-}
-
-fn pinned(manifest: &str, before: &str) -> anyhow::Result<String> {
-    let manifest = std::fs::read_to_string(manifest)?;
-    let version = manifest.split(before).nth(1).and_then(|rest| rest.split('"').next());
-    Ok(version.context("no version is pinned")?.to_owned())
 }
 
 /// Of the PostgreSQL that all of its family use, with its settings.
@@ -135,15 +129,28 @@ impl Turn<'_> {
         match peer {
             Peer::Millpond => self.all(&Own::start(&self.options.millpond, &directory, data_bytes)?).await,
             Peer::Redis => self.all(&Redis::start(&directory, data_bytes).await?).await,
+            Peer::RedisMultiplexed => {
+                self.all(&Redis::start(&directory, data_bytes).await?.multiplexed()).await
+            }
+            Peer::MillpondClient => {
+                self.all(&ThroughClient(Own::start(&self.options.millpond, &directory, data_bytes)?)).await
+            }
+            Peer::MillpondJobs => {
+                let server = Own::start(&self.options.millpond, &directory, data_bytes)?;
+                self.all_by_program("millpond/load.mjs", server.url(), server.processes()).await
+            }
             Peer::Bullmq => {
                 let redis = Redis::start(&directory, data_bytes).await?;
-                let script = concat!(env!("CARGO_MANIFEST_DIR"), "/bullmq/load.mjs");
-                let load = || {
-                    let mut node = tokio::process::Command::new("node");
-                    node.arg(script);
-                    node
-                };
-                self.all_by_program(load, &redis.port.to_string(), redis.processes()).await
+                self.all_by_program("bullmq/load.mjs", &redis.port.to_string(), redis.processes()).await
+            }
+            Peer::MillpondJobsPostgresql => {
+                let mut figures = Vec::new();
+                for scenario in SCENARIOS {
+                    let server = OnDatabase::start(&self.options.millpond, data_bytes)?;
+                    let target = (server.server().url(), server.processes());
+                    figures.push(self.on_database(peer, scenario, target, server.database()).await?);
+                }
+                Ok(figures)
             }
             Peer::MillpondPostgresql => {
                 let mut figures = Vec::new();
@@ -156,15 +163,12 @@ impl Turn<'_> {
                 }
                 Ok(figures)
             }
-            Peer::PgBoss | Peer::GraphileWorker | Peer::Awa => {
+            Peer::PgBoss | Peer::GraphileWorker => {
                 let mut figures = Vec::new();
                 for scenario in SCENARIOS {
                     let database = Database::start()?;
-                    let (url, processes) = (database.url(), database.processes());
-                    let program = || load(peer, &self.options.awa);
-                    program::measure(program(), &url, processes, Scenario::Latency, &self.before()).await?;
-                    let measured = program::measure(program(), &url, processes, scenario, &self.options.load);
-                    figures.push(self.one(scenario, Some(&database), measured).await?);
+                    let target = (&*database.url(), database.processes());
+                    figures.push(self.on_database(peer, scenario, target, Some(&database)).await?);
                 }
                 Ok(figures)
             }
@@ -176,6 +180,22 @@ impl Turn<'_> {
                 self.all(&Nats::start(binary, &directory, sync, data_bytes).await?).await
             }
         }
+    }
+
+    async fn on_database(
+        &self,
+        peer: Peer,
+        scenario: Scenario,
+        (url, processes): (&str, Processes),
+        database: Option<&Database>,
+    ) -> anyhow::Result<Figures> {
+        program::measure(load(peer), url, processes, Scenario::Latency, &self.before()).await?;
+        self.one(
+            scenario,
+            database,
+            program::measure(load(peer), url, processes, scenario, &self.options.load),
+        )
+        .await
     }
 
     /// What each does first on a new database, and is not counted: it makes its tables, and works for a moment at a low rate.
@@ -203,13 +223,15 @@ impl Turn<'_> {
 
     async fn all_by_program(
         &self,
-        load: impl Fn() -> tokio::process::Command,
+        script: &str,
         target: &str,
         server: Processes,
     ) -> anyhow::Result<Vec<Figures>> {
         let mut figures = Vec::new();
         for scenario in SCENARIOS {
-            let measured = program::measure(load(), target, server, scenario, &self.options.load);
+            let mut node = tokio::process::Command::new("node");
+            node.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(script));
+            let measured = program::measure(node, target, server, scenario, &self.options.load);
             figures.push(self.one(scenario, None, measured).await?);
         }
         Ok(figures)

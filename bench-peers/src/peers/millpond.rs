@@ -8,12 +8,16 @@ use super::Server;
 
 pub(crate) struct Own {
     server: OwnServer,
-    data_bytes: u64,
+    pub(super) data_bytes: u64,
 }
 
 impl Own {
     pub(crate) fn start(binary: &Path, directory: &Path, data_bytes: u64) -> anyhow::Result<Self> {
         Ok(Self { server: OwnServer::start(binary, directory)?, data_bytes })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.server.url()
     }
 }
 

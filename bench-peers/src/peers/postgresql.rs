@@ -105,12 +105,12 @@ impl Server for OnDatabase {
 }
 
 /// The program that puts a peer under load.
-pub(crate) fn load(peer: Peer, awa: &Path) -> Command {
+pub(crate) fn load(peer: Peer) -> Command {
     let directory = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/postgresql"));
     let script = match peer {
         Peer::PgBoss => "pg-boss.mjs",
         Peer::GraphileWorker => "graphile-worker.mjs",
-        _ => return Command::new(awa),
+        _ => "../millpond/load.mjs",
     };
     let mut node = Command::new(directory.join("node_modules/node/bin/node"));
     node.arg(directory.join(script));

@@ -13,7 +13,7 @@ use super::Server;
 use crate::daemon::{Daemon, free_port};
 
 const GROUP: &str = "g";
-const WAIT_MS: u64 = 20_000;
+const WAIT_MS: &str = "20000";
 
 /// Redis that flushes before it answers.
 pub(crate) struct Redis {
@@ -21,6 +21,7 @@ pub(crate) struct Redis {
     client: Client,
     payload: Payload,
     pub(crate) port: u16,
+    is_multiplexed: bool,
 }
 
 impl Redis {
@@ -33,7 +34,18 @@ impl Redis {
         let mut daemon = Daemon::start(command, directory, "server.log")?;
         let client = Client::open(format!("redis://127.0.0.1:{port}/"))?;
         daemon.wait_for(|| connect(&client)).await?;
-        Ok(Self { daemon, client, payload: Payload::new(usize::try_from(data_bytes)?), port })
+        Ok(Self {
+            daemon,
+            client,
+            payload: Payload::new(usize::try_from(data_bytes)?),
+            port,
+            is_multiplexed: false,
+        })
+    }
+
+    /// Has all callers share one connection. A blocking read would stall it, so it is only the fallback of an empty one.
+    pub(crate) fn multiplexed(self) -> Self {
+        Self { is_multiplexed: true, ..self }
     }
 }
 
@@ -56,12 +68,19 @@ impl Server for Redis {
         let mut create = cmd("XGROUP");
         create.arg("CREATE").arg(name).arg(GROUP).arg("0").arg("MKSTREAM");
         create.query_async::<Value>(&mut connect(&self.client).await?).await?;
-        Ok(Stream { client: self.client.clone(), key: name.to_owned(), payload: self.payload.clone() })
+        let shared = if self.is_multiplexed { Some(connect(&self.client).await?) } else { None };
+        Ok(Stream {
+            client: self.client.clone(),
+            shared,
+            key: name.to_owned(),
+            payload: self.payload.clone(),
+        })
     }
 }
 
 pub(crate) struct Stream {
     client: Client,
+    shared: Option<MultiplexedConnection>,
     key: String,
     payload: Payload,
 }
@@ -71,12 +90,18 @@ impl System for Stream {
 
     async fn caller(&self) -> anyhow::Result<Connected> {
         let connection = connect(&self.client).await?;
-        Ok(Connected { connection, key: self.key.clone(), payload: self.payload.clone() })
+        Ok(Connected {
+            connection,
+            shared: self.shared.clone(),
+            key: self.key.clone(),
+            payload: self.payload.clone(),
+        })
     }
 }
 
 pub(crate) struct Connected {
     connection: MultiplexedConnection,
+    shared: Option<MultiplexedConnection>,
     key: String,
     payload: Payload,
 }
@@ -90,14 +115,23 @@ impl Caller for Connected {
         for _ in 0..count {
             sends.cmd("XADD").arg(&self.key).arg("*").arg("d").arg(&data).ignore();
         }
-        Ok(sends.query_async(&mut self.connection).await?)
+        Ok(sends.query_async(self.shared.as_mut().unwrap_or(&mut self.connection)).await?)
     }
 
     async fn lease(&mut self, most: usize) -> anyhow::Result<Vec<Leased<String>>> {
-        let mut read = cmd("XREADGROUP");
-        read.arg("GROUP").arg(GROUP).arg("c").arg("COUNT").arg(most).arg("BLOCK").arg(WAIT_MS);
-        read.arg("STREAMS").arg(&self.key).arg(">");
-        let reply: Option<StreamReadReply> = read.query_async(&mut self.connection).await?;
+        let read = |block: &[&str]| {
+            let mut read = cmd("XREADGROUP");
+            read.arg("GROUP").arg(GROUP).arg("c").arg("COUNT").arg(most).arg(block);
+            read.arg("STREAMS").arg(&self.key).arg(">");
+            read
+        };
+        let mut reply: Option<StreamReadReply> = None;
+        if let Some(shared) = &mut self.shared {
+            reply = read(&[]).query_async(shared).await?;
+        }
+        if reply.is_none() {
+            reply = read(&["BLOCK", WAIT_MS]).query_async(&mut self.connection).await?;
+        }
         let entries = reply.into_iter().flat_map(|reply| reply.keys).flat_map(|key| key.ids);
         let leased = |entry: StreamId| {
             let Some(Value::BulkString(data)) = entry.map.get("d") else { bail!("an entry without data") };
@@ -112,7 +146,8 @@ impl Caller for Connected {
         let mut acks = pipe();
         acks.cmd("XACK").arg(&self.key).arg(GROUP).arg(&ids);
         acks.cmd("XDEL").arg(&self.key).arg(&ids);
-        let (acked, deleted): (usize, usize) = acks.query_async(&mut self.connection).await?;
+        let (acked, deleted): (usize, usize) =
+            acks.query_async(self.shared.as_mut().unwrap_or(&mut self.connection)).await?;
         ensure!((acked, deleted) == (ids.len(), ids.len()), "{acked} acked, {deleted} deleted");
         Ok(())
     }
