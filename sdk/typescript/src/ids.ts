@@ -1,4 +1,4 @@
-/** Generated IDs. Ascending job IDs keep the server's index inserts at the end of the index. */
+/** Generated IDs. Ascending IDs and keys keep the server's index inserts at the end of the index. */
 
 import { randomUUID } from 'node:crypto'
 
@@ -25,5 +25,5 @@ export function newJobId(): string {
 
 /** Returns an idempotency key that the server keeps for only ten minutes. */
 export function retryKey(): string {
-  return `millpond-retry-${randomUUID()}`
+  return `millpond-retry-${newJobId()}`
 }
