@@ -58,7 +58,7 @@ async function backlog (app, concurrency) {
   const client = clientOf(url)
   const batch = Array.from({ length: BATCH }, () => ({ payload }))
   // More than anything here works off; a sender beside it would take processor time from it.
-  const messages = Math.max(2_000, Math.min(60_000, concurrency * 6_000)) * (Number(seconds) / 10)
+  const messages = Math.min(6_000, concurrency * 2_000) * (WARM_UP_MS / 1_000 + Number(seconds))
   for (let sent = 0; sent < messages; sent += BATCH) await client.experimental_sendBatch(topic, batch)
   const counted = async () => {
     app.process.send('count')
@@ -66,6 +66,7 @@ async function backlog (app, concurrency) {
     return count
   }
   const spec = { topic, group: GROUP, target: app.url, max_concurrency: concurrency }
+  const earlier = await counted()
   await call('POST', `/v1/triggers?trigger_id=${topic}`, spec)
   await pause(WARM_UP_MS)
   const [begun, before, cpuBefore] = [performance.now(), await counted(), cpuMicros()]
@@ -76,7 +77,7 @@ async function backlog (app, concurrency) {
     concurrency,
     pushes_per_second: round(pushes / elapsed),
     server_cpu_micros_per_push: round(cpu / pushes),
-    backlog_left: messages - pushes > 0
+    backlog_left: before - earlier + pushes < messages
   }
 }
 
