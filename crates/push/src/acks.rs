@@ -11,7 +11,7 @@ use millpond_core::command::LeaseRef;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// An ack waits for at most this fraction of its push's duration, which bounds the loss at a concurrency limit.
+/// A group's first ack waits for at most this fraction of its push's duration. The others leave with it.
 const DURATION_SHARE: u32 = 8;
 /// The timer's resolution, and the longest wait.
 const WAIT_MIN: Duration = Duration::from_millis(1);

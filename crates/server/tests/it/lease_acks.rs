@@ -26,6 +26,30 @@ async fn the_ack_makes_room_for_the_lease_and_a_repeat_reports_it_as_stale() {
     assert_eq!((counters.total_acked, counters.leased, counters.ready), (1, 1, 1));
 }
 
+async fn commits(server: &Server) -> u64 {
+    let page = String::from_utf8(server.get("/metrics").await.body).expect("utf-8");
+    let count = page.lines().find_map(|line| line.strip_prefix("millpond_commits_total "));
+    count.expect("a commit count").parse().expect("an integer")
+}
+
+/// A round can start between the two commands, so this waits for a request where none does.
+#[tokio::test]
+async fn the_ack_and_the_lease_share_a_commit() {
+    let (server, mut lease) = with_lease().await;
+    for number in 0..200 {
+        server.send(&[&number.to_string()]).await;
+        let before = commits(&server).await;
+        let response = server.post(PATH, json!({ "acks": [lease] })).await.ok();
+        assert_eq!(response["stale_leases"], json!([]));
+        lease = response["messages"][0]["lease"].clone();
+        assert!(lease.is_object(), "{response}");
+        if commits(&server).await == before + 1 {
+            return;
+        }
+    }
+    panic!("no request made exactly one commit");
+}
+
 #[tokio::test]
 async fn an_invalid_request_acks_nothing() {
     let (server, lease) = with_lease().await;
