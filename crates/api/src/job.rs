@@ -139,6 +139,11 @@ pub const FETCH: Shape = Object(&[&[
         "Added to each job's expiry, so that a worker can report its own timeout.",
     ),
     optional("settled_by_sql", Boolean, "Allows the queue's jobs to be settled from SQL from now on."),
+    optional(
+        "complete",
+        TARGETS_WITH_OUTPUTS,
+        "Active jobs to complete first. Cannot be combined with `wait`.",
+    ),
 ]]);
 
 const TARGET: &[Field] = &[
@@ -147,12 +152,11 @@ const TARGET: &[Field] = &[
     optional("retry_count", Integer(0, COUNT_MAX), "Skips the job unless it is active in this attempt."),
 ];
 
+const TARGETS_WITH_OUTPUTS: Shape =
+    List(&Object(&[TARGET, &[optional("output", OUTPUT, "This job's output.")]]), 1, JOBS_MAX);
+
 const WITH_OUTPUTS: &[Field] = &[
-    required(
-        "jobs",
-        List(&Object(&[TARGET, &[optional("output", OUTPUT, "This job's output.")]]), 1, JOBS_MAX),
-        "The jobs.",
-    ),
+    required("jobs", TARGETS_WITH_OUTPUTS, "The jobs."),
     optional("output", OUTPUT, "The output of jobs that have none of their own: any JSON of up to 1 MiB."),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use millpond_core::job::{Fetch, SettleJobs};
 use millpond_core::{JobCommand, JobOutcome};
 
 use crate::driver::Response;
@@ -29,15 +30,44 @@ impl Engine {
     pub async fn submit_job(&self, environment: &str, command: JobCommand) -> Result<JobAnswer, EngineError> {
         let command = Arc::new(command);
         for _ in 0..READS_MAX {
-            let Response::Job(answer) =
-                self.shared.submit(environment, Request::Job(Arc::clone(&command))).await?
-            else {
-                unreachable!("a response has the family of its request");
-            };
-            if answer.outcome.jobs().iter().all(|job| job.content.is_some()) {
+            let answer =
+                answer_of(self.shared.submit(environment, Request::Job(Arc::clone(&command))).await?);
+            if has_contents(&answer) {
                 return Ok(answer);
             }
         }
         Err(EngineError::Unavailable("the jobs kept changing while they were read".to_owned()))
     }
+
+    /// Settles jobs and then fetches from the same queue, normally in one commit. The two are not atomic: the second
+    /// result is `None` if the fetch fails or is rejected.
+    ///
+    /// # Errors
+    /// As [`Engine::submit_job`], for the settlement.
+    pub async fn settle_and_fetch(
+        &self,
+        environment: &str,
+        queue: &str,
+        settle: SettleJobs,
+        fetch: Fetch,
+    ) -> Result<(JobOutcome, Option<JobAnswer>), EngineError> {
+        let [settle, fetch] =
+            [JobCommand::Settle(queue.into(), settle), JobCommand::Fetch(queue.into(), fetch)]
+                .map(|command| Request::Job(Arc::new(command)));
+        let (settled, fetched) = self.shared.submit_both(environment, settle, fetch).await?;
+        let succeeded =
+            |answer: &JobAnswer| has_contents(answer) && !matches!(answer.outcome, JobOutcome::Rejected(_));
+        Ok((answer_of(settled).outcome, fetched.ok().map(answer_of).filter(succeeded)))
+    }
+}
+
+fn answer_of(response: Response) -> JobAnswer {
+    let Response::Job(answer) = response else {
+        unreachable!("a response has the family of its request");
+    };
+    answer
+}
+
+fn has_contents(answer: &JobAnswer) -> bool {
+    answer.outcome.jobs().iter().all(|job| job.content.is_some())
 }

@@ -27,7 +27,10 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
         ("JobScheduleList", page("schedules", component("JobSchedule"))),
         ("JobsAffected", answer(vec![ids()])),
         ("JobsCommitted", answer(vec![("affected_counts", array(number()))])),
-        ("JobsFetched", answer(vec![("jobs", array(component("Job")))])),
+        (
+            "JobsFetched",
+            answer_with(vec![("jobs", array(component("Job")))], vec![("completed_ids", array(uuid()))]),
+        ),
         ("JobsPurged", answer(vec![("deleted_count", number())])),
         ("JobsRedriven", answer([redriven, vec![("destinations", destinations)]].concat())),
         ("JobsSent", answer(vec![("results", array(sent()))])),

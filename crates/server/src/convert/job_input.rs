@@ -142,6 +142,21 @@ pub(crate) fn fetch(body: &Parsed<'_>) -> Fetch {
     fetch
 }
 
+/// Returns the `complete` list of a fetch, if it has one.
+pub(crate) fn completions(body: &Parsed<'_>, fetch: &Fetch) -> Result<Option<SettleJobs>, ApiError> {
+    let jobs = body.get("complete").items();
+    if jobs.is_empty() {
+        return Ok(None);
+    }
+    if !fetch.wait.duration().is_zero() {
+        return Err(excluded("complete", "wait"));
+    }
+    let mut settle = SettleJobs::default();
+    settle.action = JobAction::Complete;
+    settle.jobs = jobs.iter().map(|job| target(job, job.get("output").boxed())).collect();
+    Ok(Some(settle))
+}
+
 fn target(job: &Parsed<'_>, output: Option<Box<str>>) -> JobTarget {
     let mut target = JobTarget::default();
     (target.id, target.output) = (job_id(job.get("id")).unwrap_or_default(), output);

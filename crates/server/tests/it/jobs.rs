@@ -1,6 +1,7 @@
 //! The job API, on a clock that the tests move.
 
 mod bad_input;
+mod complete_and_fetch;
 mod dead_letters;
 mod flows;
 mod plain_calls;

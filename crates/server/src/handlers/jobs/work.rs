@@ -29,17 +29,28 @@ pub(crate) async fn fetch(
     body: Body,
 ) -> Result<Response, ApiError> {
     let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
-    let fetch = job_input::fetch(&request::FETCH.parse(&body)?);
+    let body = request::FETCH.parse(&body)?;
+    let fetch = job_input::fetch(&body);
     let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
-    Phases::may_wait(wait);
-    let answer = tokio::select! {
-        biased;
-        answer = app.submit_job(&target.environment, JobCommand::Fetch(queue.clone(), fetch)) => answer?,
-        () = shutdown.draining(), if !wait.is_zero() => return Ok(json(r#"{"jobs":[]}"#)),
+    let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
+        let both = app.engine.settle_and_fetch(&target.environment.text, &queue, settle, fetch);
+        match Phases::engine(both).await? {
+            (JobOutcome::Affected(ids, _), answer) => (Some(ids), answer),
+            (JobOutcome::Rejected(rejection), _) => return Err(rejection.into()),
+            (other, _) => return Err(unexpected(&other)),
+        }
+    } else {
+        Phases::may_wait(wait);
+        tokio::select! {
+            biased;
+            answer = app.submit_job(&target.environment, JobCommand::Fetch(queue.clone(), fetch)) => (None, Some(answer?)),
+            () = shutdown.draining(), if !wait.is_zero() => (None, None),
+        }
     };
-    let jobs = answer.outcome.jobs().iter().map(|own| job::job(&queue, own, metadata));
-    let text = Object::default().list("jobs", jobs).end();
-    let Some(receipt) = answer.receipt else { return Ok(json(text)) };
+    let jobs =
+        answer.iter().flat_map(|answer| answer.outcome.jobs()).map(|own| job::job(&queue, own, metadata));
+    let text = Object::default().list("jobs", jobs).some("completed_ids", completed).end();
+    let Some(receipt) = answer.and_then(|answer| answer.receipt) else { return Ok(json(text)) };
     let deliveries = parts.extensions.get::<Deliveries>().cloned();
     let mut response = Response::new(Body::new(ReceiptBody::new(text.into(), receipt, deliveries)));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
