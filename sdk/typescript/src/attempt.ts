@@ -3,7 +3,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { serializeError } from 'serialize-error'
 
-import type { JobBatcher } from './batching.js'
+import type { FencedJob, JobBatcher } from './batching.js'
 import { errorText } from './error-text.js'
 import { messageOf, MillpondError } from './errors.js'
 import type { JobQueue } from './job-queue.js'
@@ -26,6 +26,7 @@ export type Outcomes = PromiseSettledResult<unknown>[]
 export interface AttemptSettings {
   queue: Pick<JobQueue, 'name' | 'touch' | 'release' | 'fail'>
   batcher: JobBatcher
+  complete(job: FencedJob): Promise<unknown>
   /** Returns the outcome of each job, or undefined if all succeeded without output. */
   handle(jobs: ActiveJob[], context: { signal: AbortSignal }): Promise<Outcomes | void>
   timeoutMs: number
@@ -135,10 +136,11 @@ export class Attempt {
   /** Settles one job. Outlasts a server outage for as long as the lease could. */
   async #store(job: ActiveJob, verb: 'complete' | 'fail' | 'terminal', output: unknown): Promise<unknown> {
     const { queue, batcher } = this.#settings
+    const fenced = { id: job.id, lease_generation: job.leaseGeneration, output }
     for (;;) {
       try {
         if (verb === 'terminal') return await queue.fail(job, { output, terminal: true })
-        return await batcher[verb](queue.name, { id: job.id, lease_generation: job.leaseGeneration, output })
+        return await (verb === 'fail' ? batcher.fail(queue.name, fenced) : this.#settings.complete(fenced))
       } catch (error) {
         const retryable = error instanceof MillpondError && error.retryable
         if (!retryable || this.#abandoned || performance.now() > this.#expires) throw error

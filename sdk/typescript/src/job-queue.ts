@@ -130,6 +130,14 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return (await this.#post<{ jobs: T.ActiveJob<Data>[] }>('fetch', body, { signal, idempotent: true })).jobs
   }
 
+  /** @internal Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
+  async completeAndFetch(completions: string[], options: T.FetchOptions): Promise<T.ActiveJob<Data>[]> {
+    const fields = JSON.stringify(toWire({ ...options, includeMetadata: true })).slice(1)
+    const request = { json: `{"complete":[${completions.join()}],${fields}`, retry: false }
+    const response = await this.#connection.request('POST', `${this.#path}:fetch`, request)
+    return fromWire<{ jobs: T.ActiveJob<Data>[] }>(response).jobs
+  }
+
   /** Completes active jobs, and with `includeQueued` also waiting ones. Returns the IDs of the affected jobs. */
   complete(jobs: Targets, options: { output?: Output; includeQueued?: boolean } = {}): Promise<string[]> {
     return this.#settle('complete', jobs, options)

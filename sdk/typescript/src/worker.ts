@@ -3,10 +3,11 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { Attempt, type AttemptSettings, type Outcomes } from './attempt.js'
-import { endOfTick } from './coalescer.js'
+import { JOB_LIMITS, type FencedJob } from './batching.js'
+import { countThatFits, endOfTick } from './coalescer.js'
 import { checkInteger, hasCode, invalidField, messageOf, refuseUnknown } from './errors.js'
 import type { JobQueue, Session } from './job-queue.js'
-import type { ActiveJob, JobFilter } from './types.js'
+import type { ActiveJob, FetchOptions, JobFilter } from './types.js'
 import { JOBS_PER_REQUEST } from './wire.js'
 
 const POLL_MS = 20_000
@@ -63,7 +64,16 @@ export interface StopOptions {
   timeoutMs?: number
 }
 
-export type Source = AttemptSettings['queue'] & Pick<JobQueue, 'fetch'>
+export type Source = AttemptSettings['queue'] &
+  Pick<JobQueue, 'fetch'> & {
+    completeAndFetch?(completions: string[], options: FetchOptions): Promise<ActiveJob[]>
+  }
+
+/** A completion that waits for the next fetch. */
+interface Completion {
+  json: string
+  resolve(stored: boolean): void
+}
 
 /** A running worker, from `JobQueue.work` or `JobQueue.workBatches`. It keeps the process alive until it stops. */
 export class Worker {
@@ -78,6 +88,8 @@ export class Worker {
   readonly #started: Promise<void>
   #freeSlots: number
   #wake: (() => void) | undefined
+  /** Set while the worker waits for a free slot. */
+  #completions: Completion[] | undefined
 
   /** @internal */
   static async forJobs<Data>(
@@ -129,7 +141,8 @@ export class Worker {
       )
     this.#queue = queue
     this.#filter = filter
-    this.#settings = { queue, batcher: session.batcher, handle, timeoutMs, report }
+    const complete = (job: FencedJob) => this.#complete(job)
+    this.#settings = { queue, batcher: session.batcher, complete, handle, timeoutMs, report }
 
     const stop = () => void this.stop()
     signal?.addEventListener('abort', stop)
@@ -162,9 +175,7 @@ export class Worker {
     const { signal } = this.#stopping
     while (!signal.aborted) {
       if (this.#freeSlots === 0) {
-        await new Promise<void>((resolve) => (this.#wake = resolve))
-        // Handlers that finish in the same tick share the next fetch.
-        await endOfTick()
+        await this.#refill()
         continue
       }
       try {
@@ -180,10 +191,43 @@ export class Worker {
 
   async #fetch(waitMs: number): Promise<void> {
     const { signal } = this.#stopping
-    const maxJobs =
-      Math.min(this.#freeSlots, Math.floor(JOBS_PER_REQUEST / this.#batchSize)) * this.#batchSize
-    const jobs = await this.#queue.fetch({ ...this.#filter, maxJobs, waitMs, graceMs: GRACE_MS, signal })
-    while (jobs.length > 0 && !signal.aborted) this.#begin(jobs.splice(0, this.#batchSize))
+    await this.#beginAll(await this.#queue.fetch({ ...this.#fetchOptions(), waitMs, signal }))
+  }
+
+  /** Waits for handlers to finish, then completes their jobs and fetches the next ones in one request. */
+  async #refill(): Promise<void> {
+    const completions: Completion[] = (this.#completions = [])
+    await new Promise<void>((resolve) => (this.#wake = resolve))
+    // Handlers that finish in the same tick share the request.
+    await endOfTick()
+    this.#completions = undefined
+    const fits = completions.length > 0 && countThatFits(completions, JOB_LIMITS) === completions.length
+    let jobs: ActiveJob[] | undefined
+    if (fits && !this.#stopping.signal.aborted) {
+      const texts = completions.map(({ json }) => json)
+      // After a failure, the separate calls retry and report what is wrong.
+      jobs = await this.#queue.completeAndFetch?.(texts, this.#fetchOptions()).catch(() => undefined)
+    }
+    for (const completion of completions) completion.resolve(jobs !== undefined)
+    if (jobs) await this.#beginAll(jobs).catch((error) => this.#settings.report(error))
+  }
+
+  async #complete(job: FencedJob): Promise<void> {
+    const stored = await new Promise<boolean>((resolve) => {
+      if (!this.#completions) return resolve(false)
+      this.#completions.push({ json: JSON.stringify(job), resolve })
+      this.#wake?.()
+    })
+    if (!stored) await this.#settings.batcher.complete(this.#queue.name, job)
+  }
+
+  #fetchOptions(): FetchOptions {
+    const calls = Math.min(this.#freeSlots, Math.floor(JOBS_PER_REQUEST / this.#batchSize))
+    return { ...this.#filter, maxJobs: calls * this.#batchSize, graceMs: GRACE_MS }
+  }
+
+  async #beginAll(jobs: ActiveJob[]): Promise<void> {
+    while (jobs.length > 0 && !this.#stopping.signal.aborted) this.#begin(jobs.splice(0, this.#batchSize))
     await this.#queue.release(jobs)
   }
 

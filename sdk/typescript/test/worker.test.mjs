@@ -186,6 +186,37 @@ describe('a worker', () => {
       assert.equal((await untilState(queue, id, 'completed')).retryCount, 0)
   })
 
+  for (const refused of [false, true]) {
+    const name = refused
+      ? 'completes separately if a combined request fails'
+      : 'completes with the next fetch'
+    test(`${name} when all slots are busy`, async (t) => {
+      const job = (id) => ({ id, lease_generation: '1', expire_in: '900s' })
+      const { url, requests } = await startMock(t, ({ url, body }, response) => {
+        if (requests.length === 1) return { jobs: [job('a')] }
+        if (url.endsWith(':complete')) return { ids: ['a'] }
+        if (!body.complete) return
+        if (refused) return problem(response, 503, 'storage_unavailable')
+        return { jobs: body.complete[0].id === 'a' ? [job('b')] : [] }
+      })
+      const millpond = await Millpond.connect({ url })
+      const errors = []
+      const handler = ({ id }) => new Promise((resolve) => setImmediate(resolve, { doneBy: id }))
+      await millpond.jobQueue('q').work(handler, { onError: (error) => errors.push(error) })
+      await eventually('the worker polls again', () => requests.length === 4)
+      await millpond.close()
+      const done = (id) => [{ id, lease_generation: '1', output: { doneBy: id } }]
+      assert.deepEqual(
+        [
+          requests.flatMap(({ body }) => body.complete ?? []),
+          requests.flatMap(({ body }) => body.jobs ?? [])
+        ],
+        refused ? [done('a'), done('a')] : [[...done('a'), ...done('b')], []]
+      )
+      assert.deepEqual(errors, [])
+    })
+  }
+
   test('reports a failed fetch and fetches again', async (t) => {
     const { url, requests } = await startMock(t, (_, response) => {
       if (requests.length === 1) return { jobs: [] }
