@@ -142,7 +142,7 @@ pub const FETCH: Shape = Object(&[&[
     optional(
         "complete",
         TARGETS_WITH_OUTPUTS,
-        "Active jobs to complete first. Cannot be combined with `wait`.",
+        "Active jobs to complete too. Cannot be combined with `wait`.",
     ),
 ]]);
 

@@ -39,8 +39,8 @@ impl Engine {
         Err(EngineError::Unavailable("the jobs kept changing while they were read".to_owned()))
     }
 
-    /// Settles jobs and then fetches from the same queue, normally in one commit. The two are not atomic: the second
-    /// result is `None` if the fetch fails or is rejected.
+    /// Settles jobs and fetches from the same queue, normally in one commit. The two are independent, and the fetch can
+    /// run first. The second result is `None` if the fetch fails or is rejected.
     ///
     /// # Errors
     /// As [`Engine::submit_job`], for the settlement.

@@ -131,9 +131,12 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** @internal Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
-  async completeAndFetch(completions: string[], options: T.FetchOptions): Promise<T.ActiveJob<Data>[]> {
+  async completeAndFetch(
+    completions: string[],
+    { signal, ...options }: T.FetchOptions
+  ): Promise<T.ActiveJob<Data>[]> {
     const fields = JSON.stringify(toWire({ ...options, includeMetadata: true })).slice(1)
-    const request = { json: `{"complete":[${completions.join()}],${fields}`, retry: false }
+    const request = { json: `{"complete":[${completions.join()}],${fields}`, signal, retry: false }
     const response = await this.#connection.request('POST', `${this.#path}:fetch`, request)
     return fromWire<{ jobs: T.ActiveJob<Data>[] }>(response).jobs
   }

@@ -88,7 +88,7 @@ export class Worker {
   readonly #started: Promise<void>
   #freeSlots: number
   #wake: (() => void) | undefined
-  /** Set while the worker waits for a free slot. */
+  /** Set from the moment that all slots are busy until the next fetch. */
   #completions: Completion[] | undefined
 
   /** @internal */
@@ -174,7 +174,7 @@ export class Worker {
   async #run(): Promise<void> {
     const { signal } = this.#stopping
     while (!signal.aborted) {
-      if (this.#freeSlots === 0) {
+      if (this.#completions || this.#freeSlots === 0) {
         await this.#refill()
         continue
       }
@@ -186,30 +186,36 @@ export class Worker {
         await sleep(RECONNECT_MS, undefined, { signal }).catch(() => {})
       }
     }
+    for (const completion of this.#takeCompletions()) completion.resolve(false)
     await Promise.all([...this.#attempts].map((attempt) => attempt.settled))
   }
 
   async #fetch(waitMs: number): Promise<void> {
-    const { signal } = this.#stopping
-    await this.#beginAll(await this.#queue.fetch({ ...this.#fetchOptions(), waitMs, signal }))
+    await this.#beginAll(await this.#queue.fetch({ ...this.#fetchOptions(), waitMs }))
   }
 
   /** Waits for handlers to finish, then completes their jobs and fetches the next ones in one request. */
   async #refill(): Promise<void> {
-    const completions: Completion[] = (this.#completions = [])
-    await new Promise<void>((resolve) => (this.#wake = resolve))
+    if (this.#freeSlots === 0 && !this.#completions?.length)
+      await new Promise<void>((resolve) => (this.#wake = resolve))
     // Handlers that finish in the same tick share the request.
     await endOfTick()
-    this.#completions = undefined
+    const completions = this.#takeCompletions()
     const fits = completions.length > 0 && countThatFits(completions, JOB_LIMITS) === completions.length
     let jobs: ActiveJob[] | undefined
-    if (fits && !this.#stopping.signal.aborted) {
+    if (fits) {
       const texts = completions.map(({ json }) => json)
-      // After a failure, the separate calls retry and report what is wrong.
+      // After a failure or a stop, the separate calls retry and report what is wrong.
       jobs = await this.#queue.completeAndFetch?.(texts, this.#fetchOptions()).catch(() => undefined)
     }
     for (const completion of completions) completion.resolve(jobs !== undefined)
     if (jobs) await this.#beginAll(jobs).catch((error) => this.#settings.report(error))
+  }
+
+  #takeCompletions(): Completion[] {
+    const completions = this.#completions ?? []
+    this.#completions = undefined
+    return completions
   }
 
   async #complete(job: FencedJob): Promise<void> {
@@ -223,11 +229,13 @@ export class Worker {
 
   #fetchOptions(): FetchOptions {
     const calls = Math.min(this.#freeSlots, Math.floor(JOBS_PER_REQUEST / this.#batchSize))
-    return { ...this.#filter, maxJobs: calls * this.#batchSize, graceMs: GRACE_MS }
+    const { signal } = this.#stopping
+    return { ...this.#filter, maxJobs: calls * this.#batchSize, graceMs: GRACE_MS, signal }
   }
 
   async #beginAll(jobs: ActiveJob[]): Promise<void> {
     while (jobs.length > 0 && !this.#stopping.signal.aborted) this.#begin(jobs.splice(0, this.#batchSize))
+    if (this.#freeSlots === 0) this.#completions = []
     await this.#queue.release(jobs)
   }
 

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { describe, test } from 'node:test'
+import { setImmediate } from 'node:timers/promises'
 import { Millpond, TerminalError } from 'millpond'
 
 import { collect, untilState, useClient } from './support/client.mjs'
@@ -201,7 +202,7 @@ describe('a worker', () => {
       })
       const millpond = await Millpond.connect({ url })
       const errors = []
-      const handler = ({ id }) => new Promise((resolve) => setImmediate(resolve, { doneBy: id }))
+      const handler = ({ id }) => (id === 'a' ? { doneBy: id } : setImmediate({ doneBy: id }))
       await millpond.jobQueue('q').work(handler, { onError: (error) => errors.push(error) })
       await eventually('the worker polls again', () => requests.length === 4)
       await millpond.close()
