@@ -51,8 +51,9 @@ fn every_message_is_worked_on_however_often_the_worker_is_killed() {
     journal.wait_for_all(&sent);
     let status = last.wait().expect("it can be waited for");
     assert_eq!(status.code(), Some(0), "MILLPOND_SEED={seed} MILLPOND_KILLS={kills}");
+    // The server closes idle connections, and a long run outlasts the first.
     assert_eq!(
-        client.counts(QUEUE).expect("counts"),
+        server.client().counts(QUEUE).expect("counts"),
         Counts::default(),
         "nothing is left, and nothing is dead"
     );
