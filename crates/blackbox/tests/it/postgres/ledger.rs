@@ -23,8 +23,8 @@ const WORKERS: u64 = 4;
 const KILLS: u64 = 24;
 const MESSAGES_PER_KILL: u64 = 40;
 const UNIQUE_VIOLATION: &str = "23505";
-/// The drain takes seconds; the bound is for a run that hangs.
-const DRAIN_MAX: Duration = Duration::from_secs(120);
+/// How long the drain may go without a completed message. Its total time grows with the number of kills.
+const STALL_MAX: Duration = Duration::from_secs(120);
 
 #[test]
 fn every_message_has_one_row_however_much_is_killed() {
@@ -133,7 +133,7 @@ impl Run {
     fn work(&self, mut random: Random) {
         let mut client = self.client();
         let mut session = None;
-        let mut drain_begun = None;
+        let mut progress = (0, Instant::now());
         loop {
             let options =
                 json!({"max_messages": 1 + random.below(4), "visibility_timeout": "1s", "wait": "1s"});
@@ -145,13 +145,16 @@ impl Run {
                     continue;
                 }
             };
+            let done = self.done.load(Ordering::SeqCst);
+            if done != progress.0 {
+                progress = (done, Instant::now());
+            }
             if self.drains.load(Ordering::SeqCst) {
-                let since = *drain_begun.get_or_insert_with(Instant::now);
                 let counts = client.counts(QUEUE);
                 if deliveries.is_empty() && counts.as_ref().is_ok_and(|counts| *counts == Counts::default()) {
                     return;
                 }
-                assert!(since.elapsed() < DRAIN_MAX, "the queue does not drain: {counts:?}");
+                assert!(progress.1.elapsed() < STALL_MAX, "the queue does not drain: {counts:?}");
             }
             for delivery in &deliveries {
                 // A session that failed once is of no use any more.
