@@ -239,7 +239,11 @@ impl Auditor {
     /// Somebody may be taking a reservation while its holder says something that comes late: nobody can tell what counted.
     pub(super) fn perhaps_late(&mut self, reader: Option<QueueNumber>, settlement: &Settlement, index: u64) {
         let own = self.delivery(reader, &settlement.lease.message);
-        if own.is_some_and(|own| self.is_being_taken(own)) {
+        // A hold is unsure if the taker has had its response, but other calls overlapped with it.
+        let was_taken = |own: &Message| {
+            own.grants.get(&settlement.lease.generation).is_some_and(|grant| grant.hold == Hold::Unsure)
+        };
+        if own.is_some_and(|own| self.is_being_taken(own) || was_taken(own)) {
             let (queue, message) = (settlement.queue.clone(), settlement.lease.message);
             let reading = Default::default();
             self.perhaps_taken_back(

@@ -107,7 +107,9 @@ impl Auditor {
         for lease in leases {
             let Some(token) = self.by_id.get(&lease.message).copied() else { continue };
             let reader = self.reader_of(lease.delivery);
-            let log = self.delivery_of(reader, token).map(|own| self.is_reachable(own));
+            // Whoever is taking a reservation may have shortened the lease.
+            let sure = |own: &Message| self.is_reachable(own) && !self.is_being_taken(own);
+            let sure = self.delivery_of(reader, token).is_none_or(sure);
             let queues = &self.queues;
             let message = match reader {
                 None => self.messages.get_mut(&token),
@@ -118,8 +120,7 @@ impl Auditor {
             };
             message.changed = answered.index;
             let Some(grant) = message.grants.get_mut(&lease.generation) else { continue };
-            let alive =
-                log.is_none_or(|log| log) && queues.get(&grant.queue).is_some_and(|queue| queue.alive);
+            let alive = sure && queues.get(&grant.queue).is_some_and(|queue| queue.alive);
             // It is somebody's.
             if grant.hold == Hold::Extended {
                 continue;

@@ -213,7 +213,11 @@ impl Auditor {
             message.queue = place;
             message.moved = true;
         }
-        message.revived |= doubt.afresh.contains(&message.id);
+        if doubt.afresh.contains(&message.id) {
+            message.revived = true;
+            // If the replay was committed, the delay of an earlier nack no longer applies.
+            message.not_before = None;
+        }
         message.home = row.dead_letter.as_ref().map(|dead| dead.queue.clone());
         message.home.take_if(|home| *home == name);
         message.adopt(row, |generation| doubt.undone.contains(&(reader, row.message_id(), generation)));
