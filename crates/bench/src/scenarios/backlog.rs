@@ -12,10 +12,12 @@ use serde_json::{Value, json};
 
 use super::{figures, times};
 use crate::Options;
-use crate::load::{SendOptions, Target, closed_loop, fill};
+use crate::load::{Reached, SendOptions, Target, closed_loop, fill};
 
 /// Set for the process that fills; it ends by a kill.
 const FILLER: &str = "MILLPOND_BENCH_FILL";
+const SMALL_BACKLOG: u64 = 10_000;
+const TURNS: u32 = 15;
 
 /// `name`: the scenario's, to run it again in the process that fills. `leased`: so many messages are leased when that ends.
 pub(super) async fn run(path: &Path, options: &Options, name: &str, leased: u64) -> anyhow::Result<Value> {
@@ -42,19 +44,42 @@ pub(super) async fn run(path: &Path, options: &Options, name: &str, leased: u64)
     let leases = target.lease("bench", 1, Duration::from_secs(20)).await?;
     let first_lease = begun.elapsed();
     ensure!(leases.len() == 1, "no lease after the restart");
-    let (warm_up, measure) = times(options);
-    let caller = target.clone();
-    let reached = closed_loop(&target, 256, warm_up, measure, move |_, _| {
-        let caller = caller.clone();
-        async move { caller.lifecycle("bench").await }
-    })
-    .await?;
-    let mut result = figures(&reached);
+    let mut result = compare(&target, options).await?;
     result["backlog"] = json!(scale / 2);
     result["leased"] = json!(leased);
     result["first_lease_seconds"] = json!(first_lease.as_secs_f64());
     result["fill_and_drain_seconds"] = json!(filled.as_secs_f64());
     Ok(result)
+}
+
+/// Measures the large backlog in turns with a small one, so that a change in the machine's speed affects both.
+async fn compare(large: &Target, options: &Options) -> anyhow::Result<Value> {
+    let directory = tempfile::Builder::new().prefix("millpond-bench-").tempdir_in(&options.directory)?;
+    let small = Target::open(directory.path(), options.data_bytes).await?;
+    small.create("bench", QueueSpec::default()).await?;
+    fill(&small, "bench", SMALL_BACKLOG, &SendOptions::default()).await?;
+    let (warm_up, measure) = times(options);
+    let mut result = figures(&lifecycles(large, warm_up, measure).await?);
+    let (warm_up, measure) = (warm_up / TURNS, measure / TURNS);
+    let mut ratios = Vec::new();
+    for _ in 0..TURNS {
+        let baseline = lifecycles(&small, warm_up, measure).await?.per_second;
+        let rate = lifecycles(large, warm_up, measure).await?.per_second;
+        ratios.push((rate / baseline * 100.0).round() / 100.0);
+    }
+    small.engine.shut_down().await;
+    ratios.sort_by(f64::total_cmp);
+    result["ratios_to_small_backlog"] = json!(ratios);
+    Ok(result)
+}
+
+async fn lifecycles(target: &Target, warm_up: Duration, measure: Duration) -> anyhow::Result<Reached> {
+    let caller = target.clone();
+    closed_loop(target, 256, warm_up, measure, move |_, _| {
+        let caller = caller.clone();
+        async move { caller.lifecycle("bench").await }
+    })
+    .await
 }
 
 async fn fill_and_drain(path: &Path, options: &Options, scale: u64, leased: u64) -> anyhow::Result<()> {
