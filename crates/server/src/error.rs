@@ -257,7 +257,8 @@ impl From<EngineError> for ApiError {
                     .because(cause)
             }
             EngineError::Unknown(cause) => {
-                let detail = "the outcome of the commit is unknown; retry with the same idempotency key";
+                let detail =
+                    "the outcome of the commit is unknown; retry with the same idempotency key or job ID";
                 Self::new(ErrorCode::OutcomeUnknown, detail)
                     .retry_after_ms(RETRY_OVERLOADED_MS)
                     .because(cause)
