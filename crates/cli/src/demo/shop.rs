@@ -66,11 +66,12 @@ pub(super) fn topics(target: &str) -> Requests {
 }
 
 pub(super) fn jobs() -> Requests {
-    let queue = |mut options: Value| {
+    // Not a closure: rustc miscompiles two closure calls with equal arguments (rust-lang/rust#155241).
+    fn queue(mut options: Value) -> Value {
         options["retention"] = RETENTION.into();
         options["delete_after"] = RETENTION.into();
         options
-    };
+    }
     let schedule = |key: &str, expression: &str| {
         let job = json!({ "data": { "report": key } });
         json!({ "key": key, "expression": expression, "time_zone": "Europe/Berlin", "missed": "once", "job": job })
