@@ -12,6 +12,7 @@ mod descriptors;
 mod examples;
 mod exit;
 mod log;
+mod name_service;
 mod output;
 mod progress;
 mod records;
@@ -41,6 +42,7 @@ use services::DatabaseFailed;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    name_service::use_built_in_sources();
     let matches = examples::add_to(Arguments::command()).get_matches();
     let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     unused_options::warn(&matches);
