@@ -317,6 +317,7 @@ describe('an attached server', () => {
     setVariable(t, 'MILLPOND_BINARY', join(store.dataDir, 'missing'))
     await assertRefused(store, /ENOENT/)
     delete process.env.MILLPOND_BINARY
+    setVariable(t, 'PATH', store.dataDir)
     await assertRefused(store, /install the archive millpond-/)
     setVariable(t, 'AWS_LAMBDA_FUNCTION_NAME', 'function')
     await assertRefused(store, /serverless/)
