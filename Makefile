@@ -1,27 +1,32 @@
-# Millpond. `make run` and `make test` need nothing before them but Rust, a C compiler and, for the tests,
-# Node and Python.
+# Millpond. `make run` needs Rust and a C compiler, and Node to pack the npm archives. `make test` needs Python too.
 
 LISTEN ?= 127.0.0.1:8400
 DATA_DIR ?= ./data
+# The Rust target of `make dist`; by default, this machine's.
+TARGET =
+BINARY = $(or $(CARGO_TARGET_DIR),target)/release/millpond
 
 .PHONY: run dist check test soak bench bench-peers bench-postgres
 
-# Builds, prints lines to paste, and serves.
+# Builds, packs the archives if they are out of date, prints a quick start, and serves.
 run:
-	cargo build --release --package millpond-cli
+	@scripts/build > /dev/null
+	@$(MAKE) --silent dist/SHA256SUMS || echo "The npm archives were not written. The server and the CLI work without them."
 	@scripts/first-minute $(LISTEN)
-	@exec target/release/millpond serve --listen $(LISTEN) --data-dir $(DATA_DIR)
+	@exec $(BINARY) serve --listen $(LISTEN) --data-dir $(DATA_DIR)
 
-# Writes the release archive, the npm archives and their checksums to dist/. Needs Node.
+dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/package.json 2> /dev/null)
+	@scripts/dist
+
+# Writes the release archive, the npm archives and their checksums to dist/, or to dist/TARGET/. Needs Node.
 dist:
-	cargo build --release --locked --package millpond-cli
-	scripts/dist "$${CARGO_TARGET_DIR:-target}/release/millpond"
+	@scripts/dist $(TARGET)
 
 # Lints and all tests except those of the real binary and the SDK.
 check:
 	@scripts/parts check
 
-# Everything that is bounded; what CI runs. Prints the time of each part at its end.
+# Builds the archives and runs every bounded test; what CI runs. Prints the time of each part at its end.
 test:
 	@scripts/parts test
 

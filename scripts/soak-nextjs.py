@@ -2,7 +2,7 @@
 """Follows the Next.js section of the deployment guide, and checks a delivery, a retry and a redrive.
 
 The app's files and all commands come from the guide. Only the two ports are replaced, by free ones.
-Usage: scripts/soak-nextjs.py [BINARY], by default the debug build of millpond.
+Usage: scripts/soak-nextjs.py [BINARY], by default the release build of millpond.
 """
 
 import json
@@ -146,9 +146,9 @@ def check_orders(shell: Shell, log: Path, blocks: list[str]) -> None:
 
 def main() -> None:
     target = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
-    binary = Path(sys.argv[1]) if len(sys.argv) > 1 else target / "debug/millpond"
+    binary = Path(sys.argv[1]) if len(sys.argv) > 1 else target / "release/millpond"
     if not binary.is_file():
-        sys.exit(f"{binary} does not exist: run scripts/parts build")
+        sys.exit(f"{binary} does not exist: run scripts/build")
     files, (build, start, *orders) = read_guide()
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="millpond-nextjs-")))

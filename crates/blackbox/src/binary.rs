@@ -1,7 +1,8 @@
 //! Locates the binaries under test, next to the test's own: `CARGO_BIN_EXE_…` exists only within one package.
 //!
 //! Each test process runs `cargo build` so that it never tests a stale binary, unless `MILLPOND_TEST_BUILT` says that the caller
-//! has just built them, as `scripts/parts` does. `MILLPOND_BIN` names another server binary to test.
+//! has just built them, as `scripts/parts` does. `MILLPOND_BINARY` names the binary to test instead of the debug
+//! build; `make test` sets it to the one in the release archive.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,10 +10,12 @@ use std::sync::OnceLock;
 
 /// The product.
 pub fn millpond() -> PathBuf {
-    match std::env::var_os("MILLPOND_BIN") {
-        Some(path) => path.into(),
-        None => built().join("millpond"),
-    }
+    std::env::var_os("MILLPOND_BINARY").map_or_else(dynamic, PathBuf::from)
+}
+
+/// The debug build, for tests that preload a library: the release binary is static, and ignores `LD_PRELOAD`.
+pub fn dynamic() -> PathBuf {
+    built().join("millpond")
 }
 
 /// The product on a store that does not flush, for showing that a test notices.

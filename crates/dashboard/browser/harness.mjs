@@ -1,4 +1,4 @@
-// Starts the debug binary and Chromium for a test file, and stops them after it.
+// Starts the release binary and Chromium for a test file, and stops them after it.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -17,7 +17,7 @@ export const ADMIN_KEY = 'an-admin-key-for-the-tests'
 /** Only detects a hang. */
 const DEADLINE_MS = 60_000
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
-const BINARY = resolve(ROOT, process.env.CARGO_TARGET_DIR ?? 'target', 'debug/millpond')
+const BINARY = process.env.MILLPOND_BINARY ?? resolve(ROOT, process.env.CARGO_TARGET_DIR ?? 'target', 'release/millpond')
 
 const cleanups = []
 after(async () => {

@@ -1,22 +1,21 @@
-// Packs the built SDK, and a millpond binary for this machine, into two npm archives.
+// Packs the built SDK and a millpond binary into two npm archives.
 
 import { execFileSync } from 'node:child_process'
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
-if (process.argv.length !== 5) {
-  console.error('usage: node scripts/pack.mjs BINARY LICENSE_FILE OUTPUT_DIRECTORY')
+if (process.argv.length !== 8) {
+  console.error('usage: node scripts/pack.mjs VERSION PLATFORM ARCH BINARY LICENSE_FILE OUTPUT_DIRECTORY')
   process.exit(2)
 }
-const [binary, licenseFile, output] = process.argv.slice(2).map((path) => resolve(path))
+const [version, platform, arch, ...paths] = process.argv.slice(2)
+const [binary, licenseFile, output] = paths.map((path) => resolve(path))
 const sdk = resolve(import.meta.dirname, '..')
 const manifest = JSON.parse(readFileSync(join(sdk, 'package.json'), 'utf8'))
-const { version, license } = manifest
 
-const binaryVersion = execFileSync(binary, ['--version'], { encoding: 'utf8' }).trim()
-if (binaryVersion !== `millpond ${version}`) {
-  console.error(`the binary is ${binaryVersion}, but package.json has version ${version}`)
+if (manifest.version !== version) {
+  console.error(`the binary has version ${version}, but package.json has ${manifest.version}`)
   process.exit(1)
 }
 
@@ -36,30 +35,31 @@ function pack(packageJson, files) {
   }
 }
 
-const platformPackage = `millpond-${process.platform}-${process.arch}`
 mkdirSync(output, { recursive: true })
 pack(
   {
-    name: platformPackage,
+    name: `millpond-${platform}-${arch}`,
     version,
-    description: `The Millpond server and CLI for ${process.platform} on ${process.arch}`,
-    license,
-    os: [process.platform],
-    cpu: [process.arch],
-    ...(process.platform === 'linux' && { libc: ['glibc'] }),
+    description: `The Millpond server and CLI for ${platform} on ${arch}`,
+    license: manifest.license,
+    os: [platform],
+    cpu: [arch],
     preferUnplugged: true
   },
   { millpond: binary }
 )
-// Neither name is published. npm would install an entry of optionalDependencies from the registry, whoever owns
+// The SDK's archive lists every platform, so that one copy of it serves them all.
+const platformPackages = ['linux-x64', 'linux-arm64', 'darwin-x64', 'darwin-arm64'].map((name) => `millpond-${name}`)
+const peers = (value) => Object.fromEntries(platformPackages.map((name) => [name, value]))
+// No name is published. npm would install an entry of optionalDependencies from the registry, whoever owns
 // the name there, but it never installs an optional peer.
 pack(
   {
     ...manifest,
     scripts: undefined,
     devDependencies: undefined,
-    peerDependencies: { ...manifest.peerDependencies, [platformPackage]: version },
-    peerDependenciesMeta: { ...manifest.peerDependenciesMeta, [platformPackage]: { optional: true } }
+    peerDependencies: { ...manifest.peerDependencies, ...peers(version) },
+    peerDependenciesMeta: { ...manifest.peerDependenciesMeta, ...peers({ optional: true }) }
   },
   { dist: join(sdk, 'dist'), 'README.md': join(sdk, 'README.md') }
 )

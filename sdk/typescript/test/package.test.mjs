@@ -1,70 +1,43 @@
 // Installs the archives into a copy of the example, outside the checkout.
 
 import assert from 'node:assert/strict'
-import { execFile, spawn } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { cpSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { cpSync, existsSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join, relative, resolve } from 'node:path'
 import { before, describe, test } from 'node:test'
-import { promisify } from 'node:util'
 
 import { exerciseCrawler } from './app/example-crawler.mjs'
 import { exerciseEmails } from './convex/example-emails.mjs'
+import { env, offlineProject, platformArchive, platformPackage, run, sdkArchive, version } from './support/archives.mjs'
 import { startMock } from './support/mock.mjs'
 import { referenceNode } from './support/node22.mjs'
 import { startPostgres } from './support/postgres.mjs'
-import { binary, temporaryDirectory } from './support/server.mjs'
+import { binary, repository, temporaryDirectory } from './support/server.mjs'
 
 const sdk = resolve(import.meta.dirname, '..')
-const repository = resolve(sdk, '../..')
-const { version, dependencies } = JSON.parse(readFileSync(join(sdk, 'package.json'), 'utf8'))
-const platformPackage = `millpond-${process.platform}-${process.arch}`
-const archives = temporaryDirectory()
-const sdkArchive = join(archives, `millpond-${version}.tgz`)
-const platformArchive = join(archives, `${platformPackage}-${version}.tgz`)
 
-// Without the settings that `npm test` passes down, and without the binary of the checkout.
-const env = {
-  ...Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^(npm_|MILLPOND_BINARY$)/i.test(name))
-  ),
-  npm_config_cache: temporaryDirectory(),
-  npm_config_update_notifier: 'false',
-  npm_config_noproxy: '127.0.0.1'
-}
-const run = (cwd, command, ...args) => promisify(execFile)(command, args, { cwd, env })
-
-/** Returns a copy of the example with the given archives. Third-party dependencies are links, to stay offline. */
-async function install(flags, ...files) {
+/** Returns a copy of the example, after `npm install` with these arguments. */
+async function install(...args) {
   const project = temporaryDirectory()
   cpSync(join(repository, 'examples/jobs-takeover'), project, { recursive: true })
-  const links = Object.keys(dependencies).map((name) => join(sdk, 'node_modules', name))
-  await run(
-    project,
-    'npm',
-    'install',
-    '--no-audit',
-    '--no-fund',
-    '--ignore-scripts',
-    ...flags,
-    ...files,
-    ...links
-  )
+  await run(await offlineProject(project), 'npm', 'install', ...args)
   return project
+}
+
+function directoryWith(name, program) {
+  const directory = temporaryDirectory()
+  symlinkSync(program, join(directory, name))
+  return directory
 }
 
 describe('the packed SDK', () => {
   let project
   before(async () => {
-    // Debug information would only make packing slower.
-    const stripped = join(temporaryDirectory(), 'millpond')
-    await run(sdk, 'strip', '-o', stripped, binary)
-    await run(sdk, process.execPath, 'scripts/pack.mjs', stripped, join(repository, 'LICENSE'), archives)
-    project = await install(['--offline'], sdkArchive, platformArchive)
+    project = await install(sdkArchive, platformArchive)
   })
 
   test('has no install scripts', () => {
-    assert.equal(readdirSync(archives).length, 2)
     for (const name of ['millpond', platformPackage]) {
       assert.equal(
         JSON.parse(readFileSync(join(project, 'node_modules', name, 'package.json'))).scripts,
@@ -79,15 +52,52 @@ describe('the packed SDK', () => {
       const name = platformPackage
       return { name, 'dist-tags': { latest: version }, versions: { [version]: { name, version, dist } } }
     })
-    const alone = await install(['--registry', registry.url], sdkArchive)
+    const alone = await install('--no-offline', '--registry', registry.url, sdkArchive)
     assert.deepEqual(
       registry.requests.filter(({ url }) => url.endsWith('.tgz')),
       []
     )
     assert.ok(!existsSync(join(alone, 'node_modules', platformPackage)))
-    await assert.rejects(run(alone, 'node_modules/.bin/millpond', '--version'), {
-      code: 1,
-      stderr: /install the archive/
+  })
+
+  test('installs its binary where the C library is musl', async () => {
+    const alpine = await install('--libc=musl', sdkArchive, platformArchive)
+    assert.ok(existsSync(join(alpine, 'node_modules', platformPackage, 'millpond')))
+  })
+
+  describe('without the binary package', () => {
+    let alone
+    before(async () => {
+      alone = await install(sdkArchive)
+    })
+
+    /** Runs Node in the project as npx would, with the package's own command first on the PATH. */
+    function node(directories, ...args) {
+      const PATH = [join(alone, 'node_modules/.bin'), ...directories, nodeDirectory].join(':')
+      return run(alone, 'env', `PATH=${PATH}`, 'node', ...args)
+    }
+    const nodeDirectory = directoryWith('node', process.execPath)
+    const older = temporaryDirectory()
+    writeFileSync(join(older, 'millpond'), '#!/bin/sh\necho millpond 0.0.9\n', { mode: 0o755 })
+
+    test('uses the first millpond of its own version on the PATH', async () => {
+      const directories = [older, directoryWith('millpond', binary)]
+      const cli = await node(directories, 'node_modules/.bin/millpond', '--version')
+      assert.equal(cli.stdout, `millpond ${version}\n`)
+      const script = `
+        const millpond = await (await import('millpond')).Millpond.connect({ dataDir: 'data' })
+        await millpond.jobQueue('q').ensure()
+        console.log((await millpond.jobQueue('q').send({})).created)
+        await millpond.close()`
+      assert.equal((await node(directories, '--input-type=module', '-e', script)).stdout, 'true\n')
+    })
+
+    test('refuses another version and a relative entry, and says how to build one', async () => {
+      const relativeEntry = relative(alone, directoryWith('millpond', binary))
+      await assert.rejects(node([older, relativeEntry], 'node_modules/.bin/millpond', '--version'), {
+        code: 1,
+        stderr: /millpond is version 0\.0\.9\): install the archive .* `cargo install --locked --path crates\/cli`/
+      })
     })
   })
 

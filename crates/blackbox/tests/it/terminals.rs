@@ -26,13 +26,13 @@ fn readme() -> String {
     std::fs::read_to_string(root().join("README.md")).expect("it can be read")
 }
 
-/// The block of the README's start that is pasted, and the one that says what it shows.
+/// Returns the README's CLI commands, and the output that it shows for them.
 fn first_minute(readme: &str) -> (String, Vec<String>) {
-    let (_, start) = readme.split_once("\n## Start\n").expect("the section");
+    let (_, start) = readme.split_once("\n## Use any language\n").expect("the section");
     let blocks: Vec<&str> = start.split("```").skip(1).step_by(2).collect();
     let find = |has: &str| *blocks.iter().find(|block| block.contains(has)).expect("the block");
-    let pasted = find("millpond work").strip_prefix("sh\n").expect("it is for a shell");
-    let shown = find("created queue").trim().lines().map(str::to_owned).collect();
+    let pasted = find("millpond job work").strip_prefix("sh\n").expect("it is for a shell");
+    let shown = find("created job queue").lines().skip(1).map(str::to_owned).collect();
     (pasted.to_owned(), shown)
 }
 
@@ -42,8 +42,8 @@ fn printed(address: &str) -> String {
     String::from_utf8(output.expect("it can be run").stdout).expect("utf-8")
 }
 
-/// The whole of it as a newcomer has it, in a copy of what `make run` uses. Only the build is stood in for, as it takes
-/// minutes: what it would make is linked to its place.
+/// Follows the README in a copy of the files that `make run` uses. The two build scripts take minutes and `make test` has
+/// already run them, so they are replaced. The SDK's tests run the TypeScript example.
 #[test]
 fn the_first_minute_of_the_readme_shows_what_it_says() {
     let directory = tempfile::tempdir().expect("a directory can be made");
@@ -54,18 +54,22 @@ fn the_first_minute_of_the_readme_shows_what_it_says() {
     for file in ["Makefile", "scripts/first-minute"] {
         std::fs::copy(root().join(file), tree.join(file)).expect("it can be copied");
     }
-    let link = format!("#!/bin/sh\nexec ln -s '{}' target/release/millpond\n", binary::millpond().display());
-    std::fs::write(programs.join("cargo"), link).expect("it can be written");
-    std::fs::set_permissions(programs.join("cargo"), std::fs::Permissions::from_mode(0o755)).expect("set");
+    let link = format!("ln -s '{}' target/release/millpond", binary::millpond().display());
+    for (script, command) in [("build", link.as_str()), ("dist", "mkdir dist && touch dist/SHA256SUMS")] {
+        let script = tree.join("scripts").join(script);
+        std::fs::write(&script, format!("#!/bin/sh\n{command}\n")).expect("it can be written");
+        std::fs::set_permissions(script, std::fs::Permissions::from_mode(0o755)).expect("set");
+    }
 
-    let mut server = Terminal::open_with(&tree, &programs, &[]);
+    let mut server = Terminal::open_with(&tree, &programs, &[("CARGO_TARGET_DIR", "target")]);
     // Any port that is free, in place of the one that everybody uses.
     server.line("make run LISTEN=127.0.0.1:0");
+    server.wait_for("/millpond/dist/millpond-*.tgz");
     server.wait_for("listening on ");
     let url = server.wait_for("\r\n").trim().to_owned();
     let mut terminal = Terminal::open_with(&tree, &programs, &[("MILLPOND_URL", &url)]);
     let (pasted, shown) = first_minute(&readme());
-    assert_eq!((pasted.lines().count(), shown.len()), (6, 6));
+    assert_eq!((pasted.lines().count(), shown.len()), (5, 4));
     // The quotes keep what is pasted from looking like the end.
     terminal.paste(&format!("{pasted}echo 'that was'' all'\n"));
     let (mut seen, mut expected) = (Vec::new(), shown.iter());
@@ -92,7 +96,7 @@ fn make_run_prints_the_lines_of_the_readme() {
     let printed = printed("127.0.0.1:9");
     let block = printed.split("\n\n").nth(1).expect("the lines stand between blank ones");
     let (first, rest) = block.split_once('\n').expect("lines");
-    assert!(first.contains("/target/release:\"$PATH\"") && first.ends_with("=http://127.0.0.1:9"), "{first}");
+    assert!(first.contains("/release:\"$PATH\"") && first.ends_with("=http://127.0.0.1:9"), "{first}");
     assert_eq!(rest, pasted.trim_end().split_once('\n').expect("lines").1);
 }
 

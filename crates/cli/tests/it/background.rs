@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use millpond_test_wait::eventually;
 
-use crate::process::Server;
+use crate::process::{Server, binary};
 
 /// Waits for the file `go`, or until the test's directory is deleted.
 const WAIT: &str = "while [ -e log ] && [ ! -e go ]; do sleep 0.2; done";
@@ -25,7 +25,7 @@ fn server(count: usize) -> (tempfile::TempDir, Server) {
 /// would stay open as long as the background processes run.
 fn drain(server: &Server, directory: &Path, setup: &str, exec: &str) -> Option<i32> {
     let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("{setup}\nexec \"$@\""), "sh", env!("CARGO_BIN_EXE_millpond")]);
+    shell.args(["-c", &format!("{setup}\nexec \"$@\""), "sh", binary()]);
     shell.args(["work", "mail", "--drain", "--exec", exec]).envs(server.variables.iter().cloned());
     shell.current_dir(directory).stdin(Stdio::null()).stdout(Stdio::null());
     shell.stderr(File::create(directory.join("log")).expect("a file")).status().expect("it runs").code()

@@ -1,4 +1,4 @@
-//! The examples of `docs/reference/cli.md` and of the README run as they stand. What they speak of is made before each of them: the queues, a message in
+//! The examples of `docs/reference/cli.md` run as they stand. What they speak of is made before each of them: the queues, a message in
 //! the place of `msg_…`, a lease in that of `msg_…@1048577`, files and programs.
 
 use std::fs;
@@ -8,7 +8,7 @@ use std::process::Command;
 
 use serde_json::json;
 
-use crate::process::Server;
+use crate::process::{Server, binary};
 use crate::triggers::deploy;
 use crate::{apps, mock};
 
@@ -25,17 +25,6 @@ fn the_examples_of_the_document_work() {
         }
     }
     assert!(run >= 24, "{run} examples");
-}
-
-#[test]
-fn the_examples_of_the_readme_work() {
-    let stage = Stage::new();
-    let page = include_str!("../../../../README.md");
-    let (_, text) = page.split_once("\n## Use\n").expect("the section");
-    let text = text.split("\n## ").next().unwrap_or_default();
-    let lines = shell_lines(text).filter(|line| line.starts_with("millpond "));
-    let run = lines.map(|line| stage.run(line)).count();
-    assert!(run >= 4, "{run} examples");
 }
 
 fn shell_lines(text: &str) -> impl Iterator<Item = &str> {
@@ -87,8 +76,7 @@ fn prepare(directory: &Path) {
         fs::write(&program, format!("#!/bin/sh\n{script}\n")).expect("written");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("it can be run");
     }
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_millpond"), directory.join("bin/millpond"))
-        .expect("linked");
+    std::os::unix::fs::symlink(binary(), directory.join("bin/millpond")).expect("linked");
     for source in ["api/mail.ts", "web/api/orders.ts"] {
         let source = directory.join(source);
         fs::create_dir_all(source.parent().expect("a directory")).expect("it is made");

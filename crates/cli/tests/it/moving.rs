@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::process::{Ran, Server, millpond, run};
+use crate::process::{Ran, Server, binary, millpond, run};
 use crate::schema;
 
 const HOME: &str = "orgs/default/projects/default/envs/default";
@@ -178,7 +178,7 @@ fn an_export_goes_through_a_pipe() {
     assert_eq!(schema::check("import", &imported)[0]["file"], "-");
     let head = Command::new("sh")
         .args(["-c", "\"$0\" export --data-dir \"$1\" --to - | head -c 100"])
-        .args([env!("CARGO_BIN_EXE_millpond"), &path("data")])
+        .args([binary(), &path("data")])
         .output()
         .expect("it runs");
     assert_eq!(head.stdout.len(), 100);

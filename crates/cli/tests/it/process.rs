@@ -4,13 +4,20 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Output, Stdio};
+use std::sync::LazyLock;
 
 use millpond_test_wait::DEADLINE;
 use serde_json::Value;
 
+/// Returns the binary under test: `MILLPOND_BINARY`, which `make test` sets to the release, or else the debug build.
+pub(crate) fn binary() -> &'static str {
+    static PATH: LazyLock<Option<String>> = LazyLock::new(|| std::env::var("MILLPOND_BINARY").ok());
+    PATH.as_deref().unwrap_or(env!("CARGO_BIN_EXE_millpond"))
+}
+
 /// `millpond` without settings of the surroundings.
 pub(crate) fn millpond() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_millpond"));
+    let mut command = Command::new(binary());
     let ours = |name: &str| name.starts_with("MILLPOND_") || name == "RUST_LOG";
     for (name, _) in std::env::vars().filter(|(name, _)| ours(name)) {
         command.env_remove(name);

@@ -12,7 +12,7 @@ use std::time::Duration;
 use millpond_test_postgres::Cluster;
 use tempfile::TempDir;
 
-use crate::process::{Server, millpond};
+use crate::process::{Server, binary, millpond};
 
 /// The PostgreSQL port and the server address in the transaction guide.
 const DATABASE_PORT: &str = "5432";
@@ -39,7 +39,7 @@ fn checkout() -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let programs = directory.path().join("target/release");
     std::fs::create_dir_all(&programs).expect("created");
-    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_millpond"), programs.join("millpond")).expect("linked");
+    std::os::unix::fs::symlink(binary(), programs.join("millpond")).expect("linked");
     directory
 }
 

@@ -6,7 +6,7 @@ use std::process::{Child, Stdio};
 use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
-use crate::process::{Ran, Server};
+use crate::process::{Ran, Server, binary};
 use crate::schema;
 
 fn server(options: &[&str]) -> (tempfile::TempDir, Server) {
@@ -275,7 +275,7 @@ fn a_hangup_means_nothing_to_a_worker_that_was_started_to_outlive_it() {
     let gate = directory.path().join("gate");
     assert!(std::process::Command::new("mkfifo").arg(&gate).status().expect("mkfifo runs").success());
     let mut command = std::process::Command::new("sh");
-    command.args(["-c", "trap '' HUP; exec \"$@\"", "sh", env!("CARGO_BIN_EXE_millpond")]);
+    command.args(["-c", "trap '' HUP; exec \"$@\"", "sh", binary()]);
     command.args(work(&format!("echo begun; cat {}", gate.display()), &[]));
     command.env("MILLPOND_URL", format!("http://{}", server.address));
     let mut worker = Worker::of(command);

@@ -6,7 +6,7 @@ import { join, resolve } from 'node:path'
 
 import { startMock } from '../support/mock.mjs'
 import { runCommand, startCommand, writeProject } from '../support/project.mjs'
-import { clockAhead, startServer } from '../support/server.mjs'
+import { clockAhead, dynamicBinary, startServer } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 
 /** `project` has the archives installed, and `env` does not name the binary of the checkout. */
@@ -21,7 +21,7 @@ export async function exerciseCrawler(t, project, env) {
   })
   const visits = (path) => site.requests.filter(({ url }) => url === path)
 
-  const server = await startServer()
+  const server = await startServer({ program: dynamicBinary })
   const options = {
     cwd,
     env: { ...env, MILLPOND_URL: server.url },

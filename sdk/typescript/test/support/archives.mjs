@@ -20,7 +20,7 @@ export const platformArchive = join(dist, `${platformPackage}-${version}.tgz`)
 /** A user's environment: without the settings that `npm test` passes down, and without the binary of the checkout. */
 export const env = {
   ...Object.fromEntries(
-    Object.entries(process.env).filter(([name]) => !/^(npm_|MILLPOND_(BINARY|LOG)$)/i.test(name))
+    Object.entries(process.env).filter(([name]) => !/^(npm_|MILLPOND_BINARY$)/i.test(name))
   ),
   npm_config_cache: temporaryDirectory(),
   npm_config_offline: 'true',
@@ -39,7 +39,6 @@ export const run = (cwd, command, ...args) => promisify(execFile)(command, args,
  * dependencies and tsx are links to the checkout's copies.
  */
 export async function offlineProject(project = temporaryDirectory()) {
-  assert.ok(existsSync(sdkArchive), `${sdkArchive} is missing: run \`make dist\``)
   if (!existsSync(join(project, 'package.json'))) writeFileSync(join(project, 'package.json'), '{}')
   const links = [...Object.keys(manifest.dependencies), 'tsx'].map((name) => join(sdk, 'node_modules', name))
   await run(project, 'npm', 'install', ...links)

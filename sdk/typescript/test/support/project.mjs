@@ -25,10 +25,12 @@ export function writeProject(files, directory = temporaryDirectory()) {
 
 /**
  * Starts the package's `millpond` command. `ended` resolves with `{ code, stdout, stderr }`. `until(pattern)` waits
- * for a match in the output of either stream that follows the previous match, and returns it.
+ * for a match in the output of either stream that follows the previous match, and returns it. With `runner: []`,
+ * `program` is an executable instead of a script for Node.
  */
-export function startCommand(args, { program = bin, ...options }) {
-  const child = spawn(process.execPath, [program, ...args], { stdio: ['ignore', 'pipe', 'pipe'], ...options })
+export function startCommand(args, { program = bin, runner = [process.execPath], ...options }) {
+  const [file, ...words] = [...runner, program, ...args]
+  const child = spawn(file, words, { stdio: ['ignore', 'pipe', 'pipe'], ...options })
   const output = { stdout: '', stderr: '' }
   const read = { stdout: 0, stderr: 0 }
   for (const stream of Object.keys(output)) {
@@ -52,8 +54,8 @@ export function startCommand(args, { program = bin, ...options }) {
     pid: child.pid,
     output,
     ended,
-    until: (pattern) =>
-      eventually(`the command prints ${pattern}`, () => next(pattern)).catch((error) => {
+    until: (pattern, timeoutMs) =>
+      eventually(`the command prints ${pattern}`, () => next(pattern), timeoutMs).catch((error) => {
         throw new Error(`${error.message}\n${output.stdout}${output.stderr}`)
       }),
     stop(signal = 'SIGTERM') {

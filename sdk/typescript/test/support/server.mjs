@@ -8,11 +8,12 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { createInterface } from 'node:readline'
 
-const repository = resolve(import.meta.dirname, '../../../..')
+export const repository = resolve(import.meta.dirname, '../../../..')
+const target = resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target')
 
-export const binary =
-  process.env.MILLPOND_BINARY ??
-  resolve(repository, process.env.CARGO_TARGET_DIR ?? 'target', 'debug/millpond')
+export const binary = process.env.MILLPOND_BINARY ?? join(target, 'release/millpond')
+/** The debug build, for `clockAhead`: the release binary is static, and ignores `LD_PRELOAD`. */
+export const dynamicBinary = join(target, 'debug/millpond')
 
 // Settings of the caller's shell must not lead a test to a real server.
 for (const name of Object.keys(process.env)) {

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use millpond_blackbox::binary;
 use millpond_blackbox::server::Server;
 
 use super::{LONG, QUEUE, World, group, number, send, take};
@@ -16,7 +17,8 @@ fn start_off_by(world: &World, offset: &str) -> Server {
     let told = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
     let library = String::from_utf8(told.expect("faketime is installed").stdout).expect("a path");
     let (preload, offset) = (format!("LD_PRELOAD={}", library.trim()), format!("FAKETIME={offset}"));
-    world.launch.clone().run_by(&["env", &preload, &offset, "FAKETIME_DONT_FAKE_MONOTONIC=1"]).start()
+    let launch = world.launch.clone().program(binary::dynamic());
+    launch.run_by(&["env", &preload, &offset, "FAKETIME_DONT_FAKE_MONOTONIC=1"]).start()
 }
 
 #[test]
