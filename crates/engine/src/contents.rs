@@ -1,9 +1,11 @@
 //! A size-bounded cache of recently sent contents, which saves a read when a lease soon follows. Uncommitted
-//! contents are never evicted, because the store does not have them yet.
+//! contents are never evicted, because the store does not have them yet. For the same reason, an uncommitted copy
+//! of a content that is not cached is tracked with its source.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
+use millpond_core::MessageCopy;
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::MessageContent;
 use millpond_store::checksum::damaged_content;
@@ -16,6 +18,9 @@ pub(crate) struct Contents {
     bytes: usize,
     /// Placeholders for messages with a damaged chunk, which a read of their content does not detect.
     damaged: HashMap<Sequence, Arc<MessageContent>>,
+    /// The commit and the source of each uncommitted copy that is not cached. An entry outlives the deletion of
+    /// its copy, which can be the source of a later one.
+    sources: BTreeMap<Sequence, (CommitSequence, Sequence)>,
 }
 
 /// What an entry costs beyond its content.
@@ -39,6 +44,24 @@ impl Contents {
         if let Some(old) = self.map.insert(sequence, content) {
             self.bytes -= cost(&old);
         }
+    }
+
+    /// Caches a copy if its source is cached, and otherwise records the source until `commit` is durable.
+    pub(crate) fn insert_copy(&mut self, commit: CommitSequence, copy: MessageCopy) {
+        match self.get(copy.from).cloned() {
+            Some(content) => self.insert(commit, copy.to, content),
+            None => _ = self.sources.insert(copy.to, (commit, copy.from)),
+        }
+    }
+
+    /// Returns the source of a copy that is neither cached nor durable.
+    pub(crate) fn source_of(&self, copy: Sequence) -> Option<Sequence> {
+        self.sources.get(&copy).map(|(_, source)| *source)
+    }
+
+    /// Forgets the sources of the copies that the store now has.
+    pub(crate) fn forget_sources(&mut self, durable: CommitSequence) {
+        self.sources.retain(|_, (commit, _)| *commit > durable);
     }
 
     pub(crate) fn get(&self, sequence: Sequence) -> Option<&Arc<MessageContent>> {

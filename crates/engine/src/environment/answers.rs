@@ -101,11 +101,9 @@ impl Environment {
         }
         if users > 0 {
             self.next_read += 1;
-            // Many may look at the same messages.
-            missing.sort_unstable();
-            missing.dedup();
-            self.content_reads.insert(read, ContentRead::new(missing.clone(), users));
-            actions.push(Action::Contents(read, missing));
+            let content_read = ContentRead::new(missing, users, &self.contents);
+            actions.push(Action::Contents(read, content_read.asked.clone()));
+            self.content_reads.insert(read, content_read);
         }
         held
     }
@@ -147,8 +145,7 @@ impl Environment {
         actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents }));
     }
 
-    /// Adds contents to jobs and batches. One that is leased without its content is returned to its queue: it is a
-    /// copy whose commit the read preceded, or it has been deleted.
+    /// Adds contents to jobs and batches. A lease whose message was deleted before it could be read is revoked.
     fn fill_jobs(
         &mut self,
         mut outcome: JobOutcome,
@@ -203,7 +200,7 @@ impl Environment {
         actions: &mut Vec<Action>,
     ) {
         let Some(read) = self.content_reads.get_mut(&id) else { return };
-        read.result = Some(read.asked.iter().copied().zip(result).collect());
+        read.finish(result);
         for answer in std::mem::take(&mut read.held) {
             self.emit(answer, actions);
         }

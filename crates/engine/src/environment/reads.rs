@@ -1,13 +1,14 @@
 //! Tracks reads in flight. A read can miss commits that finish after it starts, so those changes stay in
 //! memory until its result is merged. Otherwise a stale row could be leased twice.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use millpond_core::id::{CommitSequence, Sequence};
 use millpond_core::row::MessageContent;
 use millpond_core::{Claim, Page, RowKey, Rows, ScanTicket, Stamp};
 
+use crate::contents::Contents;
 use crate::environment::answers::Held;
 use crate::environment::{Action, Environment, ReadId, SWEEP_EVERY_ROUNDS};
 
@@ -37,17 +38,48 @@ impl OpenRead {
 }
 
 /// A read of contents, and the answers that wait for it.
+///
+/// The read can run before or after the commit that creates a copy, and that commit can also delete the source. It
+/// therefore asks for both, and finds at least one.
 #[derive(Debug)]
 pub(super) struct ContentRead {
+    /// In ascending order, so a source precedes its copies. A store that reads the messages one at a time cannot
+    /// miss both.
     pub(super) asked: Vec<Sequence>,
+    /// The source of each uncommitted copy in `asked`.
+    sources: BTreeMap<Sequence, Sequence>,
     pub(super) users: usize,
     pub(super) result: Option<HashMap<Sequence, Option<Arc<MessageContent>>>>,
     pub(super) held: Vec<Held>,
 }
 
 impl ContentRead {
-    pub(super) fn new(asked: Vec<Sequence>, users: usize) -> Self {
-        Self { asked, users, result: None, held: Vec::new() }
+    /// Creates a read of `messages` and of the sources of those that are uncommitted copies.
+    pub(super) fn new(messages: Vec<Sequence>, users: usize, contents: &Contents) -> Self {
+        let mut sources = BTreeMap::new();
+        for mut copy in messages.iter().copied() {
+            // The source can itself be a copy in an earlier commit that is still in flight.
+            while let Some(source) = contents.source_of(copy) {
+                sources.insert(copy, source);
+                copy = source;
+            }
+        }
+        let mut asked = messages;
+        asked.extend(sources.values());
+        asked.sort_unstable();
+        asked.dedup();
+        Self { asked, sources, users, result: None, held: Vec::new() }
+    }
+
+    /// Records the store's result. A copy that the store did not have takes the content of its source.
+    pub(super) fn finish(&mut self, found: Vec<Option<Arc<MessageContent>>>) {
+        let mut result: HashMap<_, _> = self.asked.iter().copied().zip(found).collect();
+        // Ascending order resolves a source before its copies.
+        for (copy, source) in &self.sources {
+            let content = [copy, source].into_iter().find_map(|message| result.get(message)?.clone());
+            result.insert(*copy, content);
+        }
+        self.result = Some(result);
     }
 }
 

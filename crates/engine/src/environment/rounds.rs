@@ -282,9 +282,7 @@ impl Environment {
             self.contents.insert(changes.commit, message.sequence, Arc::clone(&message.content));
         }
         for copy in &changes.copies {
-            if let Some(content) = self.contents.get(copy.from).cloned() {
-                self.contents.insert(changes.commit, copy.to, content);
-            }
+            self.contents.insert_copy(changes.commit, *copy);
         }
         for change in &changes.deliveries {
             if let DeliveryChange::Remove(sequence) = change {

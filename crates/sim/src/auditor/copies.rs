@@ -44,15 +44,6 @@ impl Auditor {
             || self.copies_told.iter().any(|(_, row, _)| row.sequence == sequence)
     }
 
-    /// Returns whether a copy in this queue has a lease that reached no client. The engine revokes a lease if it
-    /// read the copy's content before the copy was committed, and a long poll then returns without it.
-    pub(super) fn may_lack_copy(&self, queue: &str) -> bool {
-        let told = self.copies_told.iter().map(|(_, row, _)| row);
-        let copies = self.copies.values().map(|copy| &copy.row).chain(told);
-        let mut own = copies.filter(|row| self.names.get(queue) == Some(&row.queue));
-        own.any(|row| self.unseen_of(None, row.message_id()).is_some())
-    }
-
     /// Removes copies from a redrive without a destination. In this model every message of a topic is for all its groups,
     /// so redrives to a group have a simulation of their own.
     pub fn keep_copies_from_groups(&self, command: &mut Command) {

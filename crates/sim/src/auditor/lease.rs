@@ -109,9 +109,6 @@ impl Auditor {
         if group.is_some() && self.may_lack_grants(group, answered.stamp) {
             return Ok(());
         }
-        if self.may_lack_copy(&lease.queue) {
-            return Ok(());
-        }
         // What was granted may have ended before its contents were read.
         // What is there is waited for to become more, but not for longer than that.
         let fills_for = lease.max_wait.unwrap_or(lease.wait).min(lease.wait);

@@ -2,6 +2,7 @@
 
 mod apps;
 mod beside;
+mod copies;
 mod damage;
 mod driven;
 mod evidence;
