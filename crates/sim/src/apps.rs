@@ -22,10 +22,9 @@ use std::collections::BTreeMap;
 use millpond_core::app::{AppCommand, AppOutcome};
 use millpond_core::{Command, JobOutcome};
 use millpond_engine::environment::{Action, Ticket};
-use millpond_store::MemoryDisk;
 
 use crate::auditor::{Breach, Verdict};
-use crate::driver::{Driver, Request, Simulation};
+use crate::driver::{Backup, Driver, Request, Simulation};
 use crate::invariants;
 use crate::random::Random;
 use alerts::Receiver;
@@ -44,7 +43,7 @@ const CALLS_MAX: usize = 20;
 
 pub(crate) struct World {
     driver: Driver,
-    backup: Option<(MemoryDisk, Model)>,
+    backup: Option<(Backup, Model)>,
     calls: BTreeMap<Ticket, Call>,
     workload: Workload,
     hosts: Hosts,
@@ -92,7 +91,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        let after = Stored::read(&self.driver.disk);
+        let after = Stored::read(self.driver.dump()?);
         let commit = Commit { before: &self.stored, after: &after, calls: &self.calls };
         self.model.committed(&commit, &mut self.driver)?;
         self.receiver.check(&commit, &mut self.driver)?;
@@ -120,7 +119,7 @@ impl Simulation for World {
 
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
         self.calls.retain(|ticket, _| !is_lost(*ticket));
-        self.stored = Stored::read(&self.driver.disk);
+        self.stored = Stored::read(self.driver.dump()?);
         // Those that carry over start again, at a time that can be earlier than the old opening's.
         for call in self.calls.values_mut() {
             let again = Call::new(call.request.clone(), call.host, &self.stored, self.driver.now());
@@ -130,13 +129,13 @@ impl Simulation for World {
     }
 
     fn back_up(&mut self) {
-        self.backup = Some((self.driver.disk.copy(), self.model.clone()));
+        self.backup = Some((self.driver.back_up(), self.model.clone()));
     }
 
     fn restore(&mut self) -> Verdict {
-        let Some((copy, model)) = self.backup.take() else { return Ok(()) };
+        let Some((backup, model)) = self.backup.take() else { return Ok(()) };
         self.model = model;
-        self.restore_from(&copy)
+        self.restore_from(backup)
     }
 
     fn abandon(&mut self, nth: usize) {

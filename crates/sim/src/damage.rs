@@ -49,7 +49,7 @@ impl Simulation for World {
         self.set_up()?;
         for _ in 0..STEPS {
             if self.calls.len() < 4 {
-                self.request();
+                self.request()?;
             }
             self.step_with_faults()?;
         }
@@ -57,7 +57,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        let stored = self.driver.dump().messages.len();
+        let stored = self.driver.dump()?.messages.len();
         demand!(stored >= self.stored, "only {stored} of {} messages are left", self.stored);
         self.stored = stored;
         Ok(())
@@ -90,7 +90,7 @@ impl World {
     fn call(&mut self, command: Command) -> Verdict {
         self.calls.insert(self.driver.submit(Request::Queue(command.clone())), command);
         self.run_until_idle()?;
-        invariants::check(&self.driver.open.environment, &self.driver.dump(), &self.driver.settings)
+        invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)
     }
 
     fn set_up(&mut self) -> Verdict {
@@ -115,16 +115,17 @@ impl World {
         Ok(())
     }
 
-    fn request(&mut self) {
+    fn request(&mut self) -> Verdict {
         let command = match self.driver.streams.workload.below(3) {
             0 => lease(QUEUE),
             1 => lease(GROUP),
             _ => {
-                let messages = self.driver.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
+                let messages = self.driver.dump()?.deliveries.iter().map(DeliveryRow::message_id).collect();
                 Command::Revive(Revive { queue: QUEUE.into(), messages, before: Tally::default() })
             }
         };
         self.calls.insert(self.driver.submit(Request::Queue(command.clone())), command);
+        Ok(())
     }
 
     fn drain(&mut self) -> Verdict {
@@ -141,7 +142,7 @@ impl World {
         }
         demand!(self.delivered.len() as Token == 2 * MESSAGES, "only {:?} were delivered", self.delivered);
         let dead =
-            self.driver.dump().deliveries.iter().filter(|row| row.state == DeliveryState::Dead).count();
+            self.driver.dump()?.deliveries.iter().filter(|row| row.state == DeliveryState::Dead).count();
         demand!(dead as Token == MESSAGES, "{dead} messages are quarantined");
         Ok(())
     }

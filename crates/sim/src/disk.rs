@@ -6,15 +6,16 @@ mod power_cut;
 use std::collections::BTreeSet;
 
 use millpond_core::row::Role;
-use millpond_store::{MemoryDisk, MemoryDump, Opened, Store, StoreError, StoreFactory};
+use millpond_store::{MemoryBeside, MemoryDisk, MemoryDump, Opened, Store, StoreError, StoreFactory, Wake};
 
 use crate::auditor::{Breach, Verdict};
+use crate::opening::ENVIRONMENT;
 
 #[cfg(feature = "power-cut")]
 pub(crate) use power_cut::PowerCutDisk;
 
-/// The name of the one environment.
-const ENVIRONMENT: &str = "world";
+/// The maximum number of attempts to open an environment while flushes fail.
+const OPEN_ATTEMPTS_MAX: usize = 5;
 
 /// A disk with the data of one world. Chance of its own is drawn from a stream of its own.
 pub(crate) trait Disk {
@@ -29,6 +30,19 @@ pub(crate) trait Disk {
 
     /// Puts the copy of this number in place and forgets those that were made after it.
     fn restore(&mut self, copy: usize) -> Verdict;
+
+    /// Begins an application transaction. Returns `None` if the store does not accept commands from SQL.
+    fn begin_transaction(&self) -> Option<MemoryBeside> {
+        None
+    }
+
+    /// Registers the callback for committed application transactions.
+    fn watch(&self, _wake: Wake) {}
+
+    /// Returns whether a crash is a power cut, which can lose unflushed writes.
+    fn loses_power(&self) -> bool {
+        false
+    }
 
     /// The process dies. What was not flushed is kept, lost or torn.
     fn crash(&mut self) -> Verdict {
@@ -63,6 +77,19 @@ pub(crate) trait Disk {
 
     /// Flushes work again.
     fn heal_flushes(&mut self) {}
+}
+
+/// Calls `open`, and retries after a failed flush as the engine's driver does. Any other error is returned.
+pub(crate) fn retry_open<T>(disk: &dyn Disk, open: impl Fn() -> Result<T, Breach>) -> Result<T, Breach> {
+    let mut attempts = 0;
+    loop {
+        attempts += 1;
+        let may_fail = disk.flushes_fail() && attempts < OPEN_ATTEMPTS_MAX;
+        match open() {
+            Err(_) if may_fail && !disk.has_failed() => {}
+            other => return other,
+        }
+    }
 }
 
 /// Marks all as deleted that belongs to something deleted, or gone by now: its own row does not say so.
@@ -107,5 +134,13 @@ impl Disk for PlainDisk {
             self.disk.restore(copy);
         }
         Ok(())
+    }
+
+    fn begin_transaction(&self) -> Option<MemoryBeside> {
+        Some(self.disk.beside(ENVIRONMENT))
+    }
+
+    fn watch(&self, wake: Wake) {
+        self.disk.watch(wake);
     }
 }

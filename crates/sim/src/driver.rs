@@ -1,4 +1,7 @@
 //! Runs an environment on a faulty store, with delayed reads and tiny caches, to simulate jobs, pools and apps.
+//!
+//! The simulation checks every commit exactly once. A commit that a power cut interrupts is checked after the
+//! restart, if it survived, and before the requests that caused it are forgotten.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -11,13 +14,14 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, JobCommand, Stamp};
 use millpond_engine::CommitFailure;
 use millpond_engine::environment::{Action, Doubt, EnvironmentSettings, Leftovers, Ticket};
-use millpond_store::{MemoryDisk, MemoryDump, StoreErrorKind, StoreFactory};
+use millpond_store::{Lineage, MemoryDump, StoreErrorKind};
 
 use crate::auditor::{Breach, Verdict, demand};
 use crate::clock::SimClock;
+use crate::disk::{Disk, retry_open};
 use crate::faults::{NextFault, draw_commit_fault};
 use crate::io::{Event, Question};
-use crate::opening::{ENVIRONMENT, Opening, open};
+use crate::opening::{Opening, start};
 use crate::random::{Random, Streams};
 use crate::settings::draw_settings;
 use crate::trace::Trace;
@@ -35,17 +39,21 @@ pub(crate) enum Request {
     Job(JobCommand),
 }
 
+/// The index of a backup on the driver's disk.
+pub(crate) struct Backup(usize);
+
 /// The server and its machine.
 pub(crate) struct Driver {
     pub(crate) streams: Streams,
     pub(crate) clock: SimClock,
     pub(crate) settings: EnvironmentSettings,
-    pub(crate) disk: MemoryDisk,
+    pub(crate) disk: Box<dyn Disk>,
     pub(crate) next_fault: NextFault,
     pub(crate) open: Opening,
     pub(crate) coverage: EventCounts,
     pub(crate) trace: Trace,
-    backup: Option<MemoryDisk>,
+    backup: Option<Backup>,
+    backups: usize,
     openings: u64,
     /// The last commit that the simulation has checked.
     checked: CommitSequence,
@@ -67,11 +75,11 @@ fn draw_tight_settings(random: &mut Random) -> EnvironmentSettings {
 }
 
 impl Driver {
-    pub(crate) fn new(seed: u64, trace: Trace) -> Result<Self, Breach> {
+    pub(crate) fn new(seed: u64, trace: Trace, disk: Box<dyn Disk>) -> Result<Self, Breach> {
         let mut streams = Streams::new(seed);
         let settings = draw_tight_settings(&mut streams.settings);
-        let (disk, clock, next_fault) = (MemoryDisk::new(), SimClock::default(), NextFault::default());
-        let mut open = open(&disk, &next_fault, &clock, settings)?;
+        let (clock, next_fault) = (SimClock::default(), NextFault::default());
+        let mut open = start(disk.open(), &next_fault, &clock, settings)?;
         open.environment.keep_statistics();
         let wake = Arc::new(AtomicBool::new(false));
         let woken = Arc::clone(&wake);
@@ -86,6 +94,7 @@ impl Driver {
             coverage: EventCounts::new(),
             trace,
             backup: None,
+            backups: 0,
             openings: 1,
             checked: CommitSequence::default(),
             wake,
@@ -97,8 +106,24 @@ impl Driver {
         self.open.stamps.advance(self.clock.read())
     }
 
-    pub(crate) fn dump(&self) -> MemoryDump {
-        self.disk.dump(ENVIRONMENT)
+    pub(crate) fn dump(&self) -> Result<MemoryDump, Breach> {
+        self.disk.dump()
+    }
+
+    fn last_commit(&mut self) -> Result<CommitSequence, Breach> {
+        Ok(self.open.io.rows_now(&[])?.snapshot)
+    }
+
+    pub(crate) fn back_up(&mut self) -> Backup {
+        self.disk.back_up();
+        self.backups += 1;
+        Backup(self.backups - 1)
+    }
+
+    /// Returns whether a backup would hold only checked commits. After a failed flush, SQLite's log can hold a
+    /// commit that no reader sees, and that a restore would recover.
+    fn can_back_up(&self) -> bool {
+        !(self.disk.loses_power() && self.open.io.has_failed())
     }
 
     pub(crate) fn note(&mut self, event: &'static str) {
@@ -172,9 +197,11 @@ impl Driver {
         // Lease generations come from the time of opening.
         self.clock.pass(Duration::from_secs(1));
         self.openings += 1;
-        let mut opening = open(&self.disk, &self.next_fault, &self.clock, self.settings)?;
+        let disk = &*self.disk;
+        let mut opening =
+            retry_open(disk, || start(disk.open(), &self.next_fault, &self.clock, self.settings))?;
+        self.disk.heal_flushes();
         opening.environment.keep_statistics();
-        self.checked = self.disk.last_commit(ENVIRONMENT);
         Ok(std::mem::replace(&mut self.open, opening).environment.fail(Doubt::First))
     }
 }
@@ -190,6 +217,11 @@ pub(crate) trait Simulation: Sized {
     /// Checks the store after one commit.
     fn check_commit(&mut self) -> Verdict;
 
+    /// Checks that the store is as it was at the last checked commit. Called after a crash or a failed commit.
+    fn check_recovery(&mut self) -> Verdict {
+        Ok(())
+    }
+
     /// Handles a response or notice.
     fn receive(&mut self, action: Action) -> Verdict;
 
@@ -199,12 +231,12 @@ pub(crate) trait Simulation: Sized {
     /// Copies the store. A simulation whose model depends on the history copies that too.
     fn back_up(&mut self) {
         let driver = self.driver();
-        driver.backup = Some(driver.disk.copy());
+        driver.backup = Some(driver.back_up());
     }
 
     /// Restores the backup with [`Self::restore_from`], if there is one.
     fn restore(&mut self) -> Verdict {
-        self.driver().backup.take().map_or(Ok(()), |copy| self.restore_from(&copy))
+        self.driver().backup.take().map_or(Ok(()), |backup| self.restore_from(backup))
     }
 
     /// Disconnects the client of the Nth long poll, if there is one.
@@ -213,20 +245,30 @@ pub(crate) trait Simulation: Sized {
     /// Injects a fault now and then, advances the clock, and takes a step.
     fn step_with_faults(&mut self) -> Verdict {
         let driver = self.driver();
+        if !driver.disk.flushes_fail() && driver.disk.fail_flushes() {
+            driver.trace.note(|| "the next flushes will fail".to_owned());
+            driver.note("flush faults");
+        }
+        let can_back_up = driver.can_back_up();
         let random = &mut driver.streams.faults;
         match random.below(1_000) {
             0..5 => driver.next_fault.set(draw_commit_fault(random)),
-            5..9 => self.crash()?,
+            5..9 => self.plan_crash()?,
             9..11 => {
                 driver.clock.disturb(random);
                 driver.note("clock faults");
             }
-            11..15 => self.back_up(),
-            15 => self.restore()?,
+            11..15 if can_back_up => self.back_up(),
+            15 => {
+                self.finish_power_cut()?;
+                self.restore()?;
+            }
             16..40 => {
                 let nth = random.size(0, 2);
                 self.abandon(nth);
             }
+            // Runs with power cuts are slow and few, so each gets three times as many crashes.
+            40..48 if driver.disk.loses_power() => self.plan_crash()?,
             _ => {}
         }
         let driver = self.driver();
@@ -234,11 +276,33 @@ pub(crate) trait Simulation: Sized {
         self.step()
     }
 
+    /// Crashes now, or schedules a power cut for a later write or flush.
+    fn plan_crash(&mut self) -> Verdict {
+        self.finish_power_cut()?;
+        if self.driver().disk.arm() { Ok(()) } else { self.crash() }
+    }
+
+    /// Cuts the power now if a cut is scheduled.
+    fn finish_power_cut(&mut self) -> Verdict {
+        if self.driver().disk.is_armed() { self.crash() } else { Ok(()) }
+    }
+
+    /// Ensures that no planned fault strikes later.
+    fn stop_faults(&mut self) -> Verdict {
+        let driver = self.driver();
+        driver.next_fault.set(None);
+        driver.disk.heal_flushes();
+        self.finish_power_cut()
+    }
+
     /// Lets some I/O finish, and usually runs a round.
     fn step(&mut self) -> Verdict {
         for _ in 0..self.driver().streams.latency.below(12) {
             let driver = self.driver();
             let event = driver.open.io.advance(&mut driver.streams.latency);
+            if driver.disk.has_failed() {
+                return self.crash();
+            }
             self.observe()?;
             event.map_or(Ok(()), |event| self.handle(event))?;
         }
@@ -263,10 +327,12 @@ pub(crate) trait Simulation: Sized {
     /// Checks the store if a commit has just been written.
     fn observe(&mut self) -> Verdict {
         let driver = self.driver();
-        let last = driver.disk.last_commit(ENVIRONMENT);
-        if std::mem::replace(&mut driver.checked, last) == last {
+        let last = driver.last_commit()?;
+        let checked = std::mem::replace(&mut driver.checked, last);
+        if last == checked {
             return Ok(());
         }
+        demand!(last > checked, "commit {checked} is lost: the store is back at commit {last}");
         driver.trace.note(|| format!("commit {last} is written"));
         self.check_commit()
     }
@@ -294,21 +360,47 @@ pub(crate) trait Simulation: Sized {
     fn crash(&mut self) -> Verdict {
         for _ in 0..self.driver().streams.faults.below(3) {
             self.driver().open.io.write();
-            self.observe()?;
+            if !self.driver().disk.has_failed() {
+                self.observe()?;
+            }
         }
-        self.driver().note("crashes");
-        self.driver().reopen()?;
+        let driver = self.driver();
+        driver.trace.note(|| "the server crashes".to_owned());
+        driver.note("crashes");
+        let (is_interrupted, checked) = (driver.disk.has_failed(), driver.checked);
+        driver.disk.crash()?;
+        driver.reopen()?;
+        self.check_restart()?;
+        let driver = self.driver();
+        if is_interrupted {
+            driver.note("power cuts during a write");
+            driver.note(if driver.checked == checked {
+                "interrupted commits lost"
+            } else {
+                "interrupted commits kept"
+            });
+        }
         self.reopened(|_| true)
     }
 
-    fn restore_from(&mut self, copy: &MemoryDisk) -> Verdict {
+    /// Checks what the store holds after a crash or a failed commit.
+    fn check_restart(&mut self) -> Verdict {
+        self.observe()?;
+        let lineage = self.driver().open.lineage;
+        demand!(lineage == Lineage::Restarted, "after a restart the store opens as {lineage:?}");
+        self.check_recovery()
+    }
+
+    fn restore_from(&mut self, Backup(index): Backup) -> Verdict {
         let driver = self.driver();
         driver.trace.note(|| "a backup is restored".to_owned());
         driver.note("restores");
-        driver.disk.restore(copy);
+        driver.disk.restore(index)?;
+        driver.backups = index + 1;
         let now = driver.now();
         driver.clock.pass_all_history(driver.openings, now);
         driver.reopen()?;
+        driver.checked = driver.last_commit()?;
         self.reopened(|_| true)
     }
 
@@ -316,7 +408,12 @@ pub(crate) trait Simulation: Sized {
     fn recover(&mut self, failure: &CommitFailure) -> Verdict {
         demand!(failure.error.kind != StoreErrorKind::Corrupt, "an invalid commit: {failure:?}");
         self.driver().note("failed commits");
-        let left = self.driver().reopen()?;
+        let left = self.driver().reopen();
+        if self.driver().disk.has_failed() {
+            return self.crash();
+        }
+        let left = left?;
+        self.check_restart()?;
         self.reopened(|ticket| left.doubtful.contains(&ticket) || left.later.contains(&ticket))?;
         self.driver().open.environment.resume(left);
         Ok(())

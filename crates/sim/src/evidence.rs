@@ -60,7 +60,7 @@ impl Simulation for World {
         for _ in 0..ROUNDS {
             for _ in 0..STEPS_PER_ROUND {
                 if self.calls.len() < 6 {
-                    let request = self.draw_request();
+                    let request = self.draw_request(self.driver.dump()?.deliveries);
                     self.submit(request);
                 }
                 self.step_with_faults()?;
@@ -75,7 +75,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        invariants::check_histories(&self.driver.dump())
+        invariants::check_histories(&self.driver.dump()?)
     }
 
     fn receive(&mut self, action: Action) -> Verdict {
@@ -118,7 +118,7 @@ impl World {
         self.submit(Request::Queue(command));
         self.run_until_idle()?;
         demand!(self.calls.is_empty(), "a request gets no response: {:?}", self.calls);
-        invariants::check(&self.driver.open.environment, &self.driver.dump(), &self.driver.settings)?;
+        invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)?;
         Ok(self.last_outcome.take())
     }
 
@@ -146,8 +146,8 @@ impl World {
         Ok(())
     }
 
-    fn draw_request(&mut self) -> Request {
-        let mut dead = self.driver.dump().deliveries;
+    fn draw_request(&mut self, deliveries: Vec<DeliveryRow>) -> Request {
+        let mut dead = deliveries;
         let random = &mut self.driver.streams.workload;
         dead.retain(|row| row.state == DeliveryState::Dead && random.chance(600));
         let reader = random.one_of(&[QUEUE, GROUP, GROUP, DROPPING]);
@@ -211,9 +211,9 @@ impl World {
     }
 
     /// Returns the number of messages that a queue has lost, unless a jump of the clock may have reset it.
-    fn lost_by(&mut self, queue: QueueNumber, created_at: Timestamp) -> Option<u64> {
+    fn lost_by(&mut self, queue: QueueNumber, created_at: Timestamp) -> Result<Option<u64>, Breach> {
         let mut count = 0;
-        for record in self.driver.dump().records {
+        for record in self.driver.dump()?.records {
             let Record::Evidence(row) = record else { continue };
             for loss in row.losses.iter().filter(|_| row.queue == queue) {
                 count += loss.count;
@@ -222,19 +222,19 @@ impl World {
                 }
             }
         }
-        (self.driver.now().since(created_at) < LOSS_REPORTED_FOR).then_some(count)
+        Ok((self.driver.now().since(created_at) < LOSS_REPORTED_FOR).then_some(count))
     }
 
     fn check_reader(&mut self, name: &str) -> Verdict {
         let sent = self.view(if name == QUEUE { QUEUE } else { TOPIC })?.counters.total_sent;
         let QueueView { queue, counters, .. } = self.view(name)?;
-        if let Some(lost) = self.lost_by(queue.number, queue.created_at) {
+        if let Some(lost) = self.lost_by(queue.number, queue.created_at)? {
             let accounted = counters.total_acked + counters.messages() + lost;
             demand!(accounted == sent, "{name} got {sent} messages, lost {lost} and counts {counters:?}");
         }
         // Counters include what has expired until the sweep reaches it, and browsing does not.
         let now = self.driver.now();
-        let is_swept = self.driver.dump().deliveries.iter().all(|row| row.expires_at > now);
+        let is_swept = self.driver.dump()?.deliveries.iter().all(|row| row.expires_at > now);
         let states = [DeliveryState::Ready, DeliveryState::Leased, DeliveryState::Dead];
         for (state, count) in states.into_iter().zip([counters.ready, counters.leased, counters.dead]) {
             let rows = self.browse(name, state)?;
@@ -254,7 +254,7 @@ impl World {
         if row.sent_at <= self.started_at {
             return Ok(());
         }
-        let dump = self.driver.dump();
+        let dump = self.driver.dump()?;
         let history = invariants::histories(&dump).find(|(delivery, _)| *delivery == row.sequence);
         let numbers: Vec<_> =
             history.iter().flat_map(|(_, attempts)| *attempts).map(|own| own.number).collect();

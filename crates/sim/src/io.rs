@@ -97,6 +97,11 @@ impl Io {
             && self.answers.is_empty()
     }
 
+    /// Returns whether a commit has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed
+    }
+
     /// Reads at once, past what is under way.
     ///
     /// # Errors

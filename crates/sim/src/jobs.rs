@@ -3,6 +3,8 @@
 //! After each commit, the stored rows must be consistent (`entries.rs`), and every change must have a cause among the
 //! unanswered requests (`history.rs`). Responses must agree with what was stored (`ledger.rs`). From time to time the
 //! clock stops and the server must finish all work that is due (`liveness.rs`).
+//!
+//! It runs on the memory store, or without SQL commands on SQLite with power cuts.
 
 mod commands;
 mod entries;
@@ -20,10 +22,9 @@ use std::collections::BTreeMap;
 
 use millpond_core::{Command, JobOutcome};
 use millpond_engine::environment::{Action, Ticket};
-use millpond_store::MemoryDisk;
 
-use crate::auditor::{Breach, Verdict};
-use crate::driver::{Driver, Request, Simulation};
+use crate::auditor::{Breach, Verdict, demand};
+use crate::driver::{Backup, Driver, Request, Simulation};
 use crate::invariants;
 use history::Commit;
 use ledger::Ledger;
@@ -39,7 +40,7 @@ const CHECK_EVERY: u64 = 50;
 
 pub(crate) struct World {
     driver: Driver,
-    backup: Option<(MemoryDisk, Ledger)>,
+    backup: Option<(Backup, Ledger)>,
     calls: BTreeMap<Ticket, Call>,
     transactions: Vec<Transaction>,
     workload: Workload,
@@ -81,7 +82,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        let after = Stored::read(&self.driver.disk)?;
+        let after = Stored::read(self.driver.dump()?)?;
         entries::check(&after)?;
         statistics::check(&after)?;
         let causes = Causes::new(self.calls.values(), &self.stored, &after);
@@ -91,6 +92,15 @@ impl Simulation for World {
         self.ledger.committed(&commit, &mut self.driver.coverage)?;
         self.transactions.iter().try_for_each(|open| open.check(&after))?;
         self.stored = after;
+        Ok(())
+    }
+
+    fn check_recovery(&mut self) -> Verdict {
+        let mut dump = self.driver.dump()?;
+        // Claims are written outside commits.
+        dump.claims.clone_from(&self.stored.dump.claims);
+        let checked = &self.stored.dump;
+        demand!(dump == *checked, "a restart changed the store from {checked:?} to {dump:?}");
         Ok(())
     }
 
@@ -107,19 +117,19 @@ impl Simulation for World {
 
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
         self.calls.retain(|ticket, _| !is_lost(*ticket));
-        self.stored = Stored::read(&self.driver.disk)?;
+        self.stored = Stored::read(self.driver.dump()?)?;
         Ok(())
     }
 
     fn back_up(&mut self) {
-        self.backup = Some((self.driver.disk.copy(), self.ledger.clone()));
+        self.backup = Some((self.driver.back_up(), self.ledger.clone()));
     }
 
     fn restore(&mut self) -> Verdict {
-        let Some((copy, ledger)) = self.backup.take() else { return Ok(()) };
+        let Some((backup, ledger)) = self.backup.take() else { return Ok(()) };
         self.transactions.clear();
         self.ledger = ledger;
-        self.restore_from(&copy)
+        self.restore_from(backup)
     }
 
     fn abandon(&mut self, nth: usize) {

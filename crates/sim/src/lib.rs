@@ -163,8 +163,17 @@ fn simulate<S: Simulation>(
     test: &str,
 ) -> Result<(EventCounts, Trace), Box<Failure>> {
     let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim {test}");
+    simulate_on::<S>(seed, trace, Ok(Box::new(disk::PlainDisk::default())), replay)
+}
+
+fn simulate_on<S: Simulation>(
+    seed: u64,
+    trace: Trace,
+    disk: Result<Box<dyn Disk>, Breach>,
+    replay: String,
+) -> Result<(EventCounts, Trace), Box<Failure>> {
     let fail = |what: String, trace: Trace| Err(Box::new(Failure { seed, replay, what, trace }));
-    let mut world = match Driver::new(seed, trace) {
+    let mut world = match disk.and_then(|disk| Driver::new(seed, trace, disk)) {
         Ok(driver) => S::new(driver),
         Err(breach) => return fail(breach.0, Trace::default()),
     };
@@ -188,13 +197,40 @@ pub fn run_with_power_cuts(
     trace: Trace,
     synchronous: millpond_store_sqlite::Synchronous,
 ) -> Result<(Coverage, Trace), Box<Failure>> {
-    let replay = format!(
-        "MILLPOND_POWER_CUT_SEED={seed} cargo test --profile sim -p millpond-sim --features power-cut power_cuts"
-    );
+    let replay = power_cut_replay(seed, "every_answered_operation");
+    live(seed, trace, power_cut_disk(seed, synchronous), COMMANDS_OVER_SQLITE, replay)
+}
+
+/// Runs the simulation of jobs for a seed on SQLite with power cuts. With `Synchronous::Off` nothing is flushed,
+/// and the run must fail.
+///
+/// # Errors
+/// The broken guarantee.
+#[cfg(feature = "power-cut")]
+pub fn run_jobs_with_power_cuts(
+    seed: u64,
+    trace: Trace,
+    synchronous: millpond_store_sqlite::Synchronous,
+) -> Result<(EventCounts, Trace), Box<Failure>> {
+    let replay = power_cut_replay(seed, "jobs_survive");
+    simulate_on::<jobs::World>(seed, trace, power_cut_disk(seed, synchronous), replay)
+}
+
+#[cfg(feature = "power-cut")]
+fn power_cut_replay(seed: u64, test: &str) -> String {
+    format!(
+        "MILLPOND_POWER_CUT_SEED={seed} cargo test --profile sim -p millpond-sim --features power-cut {test}"
+    )
+}
+
+#[cfg(feature = "power-cut")]
+fn power_cut_disk(
+    seed: u64,
+    synchronous: millpond_store_sqlite::Synchronous,
+) -> Result<Box<dyn Disk>, Breach> {
     let disk = disk::PowerCutDisk::new(seed, synchronous);
-    let disk = disk.map(|disk| Box::new(disk) as Box<dyn Disk>);
-    let disk = disk.map_err(|error| Breach(format!("the disk cannot be made: {error:?}")));
-    live(seed, trace, disk, COMMANDS_OVER_SQLITE, replay)
+    let disk = disk.map_err(|error| Breach(format!("the disk cannot be created: {error:?}")))?;
+    Ok(Box::new(disk))
 }
 
 fn live(

@@ -1,9 +1,9 @@
-//! Opens an environment on a memory disk, for the simulations that have a model of their own.
+//! Opens an environment for the simulations that have a model of their own.
 
 use millpond_core::time::Timestamp;
 use millpond_engine::clock::StampClock;
 use millpond_engine::environment::{Environment, EnvironmentSettings};
-use millpond_store::{MemoryDisk, StoreFactory};
+use millpond_store::{Lineage, MemoryDisk, Opened, Store, StoreError, StoreFactory};
 
 use crate::auditor::Breach;
 use crate::clock::SimClock;
@@ -16,6 +16,7 @@ pub(crate) struct Opening {
     pub(crate) io: Io,
     pub(crate) environment: Environment,
     pub(crate) stamps: StampClock,
+    pub(crate) lineage: Lineage,
 }
 
 pub(crate) fn open(
@@ -24,13 +25,24 @@ pub(crate) fn open(
     clock: &SimClock,
     settings: EnvironmentSettings,
 ) -> Result<Opening, Breach> {
+    start(disk.open(ENVIRONMENT), next_fault, clock, settings)
+}
+
+/// Starts an environment from the result of opening any store.
+pub(crate) fn start(
+    store: Result<(Box<dyn Store>, Opened), StoreError>,
+    next_fault: &NextFault,
+    clock: &SimClock,
+    settings: EnvironmentSettings,
+) -> Result<Opening, Breach> {
     let refused = |error| Breach(format!("it does not open: {error:?}"));
-    let (mut store, opened) = disk.open(ENVIRONMENT).map_err(refused)?;
+    let (mut store, opened) = store.map_err(refused)?;
     let records = store.records().map_err(refused)?.unwrap_or_default();
     let io = Io::new(Box::new(FaultyStore::new(store, next_fault.clone()))).map_err(refused)?;
     let reading = clock.read();
     let stamps = StampClock::new(opened.environment.stamp, reading);
+    let lineage = opened.lineage;
     let mut environment = Environment::new(settings, opened, Timestamp::from_millis(reading.wall_millis));
     environment.load_records(records);
-    Ok(Opening { io, environment, stamps })
+    Ok(Opening { io, environment, stamps, lineage })
 }

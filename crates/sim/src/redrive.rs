@@ -62,7 +62,7 @@ impl Simulation for World {
         self.set_up()?;
         for _ in 0..STEPS {
             if self.calls.len() < 6 {
-                self.request();
+                self.request()?;
             }
             self.step_with_faults()?;
         }
@@ -70,7 +70,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        let received = received(&self.driver.dump())?;
+        let received = received(&self.driver.dump()?)?;
         let is_whole = self.is_acking || received.is_superset(&self.received);
         demand!(is_whole, "only {received:?} of {:?} are left", self.received);
         self.received = received;
@@ -100,7 +100,7 @@ impl Simulation for World {
 
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
         self.calls.retain(|ticket, _| !is_lost(*ticket));
-        self.received = received(&self.driver.dump())?;
+        self.received = received(&self.driver.dump()?)?;
         Ok(())
     }
 }
@@ -116,7 +116,7 @@ impl World {
         self.submit(command);
         self.run_until_idle()?;
         demand!(self.calls.is_empty(), "a request gets no response: {:?}", self.calls);
-        invariants::check(&self.driver.open.environment, &self.driver.dump(), &self.driver.settings)
+        invariants::check(&self.driver.open.environment, &self.driver.dump()?, &self.driver.settings)
     }
 
     fn set_up(&mut self) -> Verdict {
@@ -149,8 +149,8 @@ impl World {
         Ok(())
     }
 
-    fn request(&mut self) {
-        let ids: Vec<_> = self.driver.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
+    fn request(&mut self) -> Verdict {
+        let ids: Vec<_> = self.driver.dump()?.deliveries.iter().map(DeliveryRow::message_id).collect();
         let random = &mut self.driver.streams.workload;
         let group = random.one_of(&[FAILING, FAILING, OTHER]);
         let command = match (random.below(4), random.pick(&ids)) {
@@ -177,6 +177,7 @@ impl World {
             _ => lease(group),
         };
         self.submit(command);
+        Ok(())
     }
 
     fn settle(&mut self, action: SettleAction) -> Command {
@@ -192,7 +193,7 @@ impl World {
         self.driver.clock.pass(LEASE_MAX);
         self.call(Command::Tick)?;
         self.leases.clear();
-        let messages = self.driver.dump().deliveries.iter().map(DeliveryRow::message_id).collect();
+        let messages = self.driver.dump()?.deliveries.iter().map(DeliveryRow::message_id).collect();
         let before = Tally::default();
         self.call(Command::MoveMessages(MoveMessages { queue: DEAD.into(), messages, to: None, before }))?;
         self.is_acking = true;

@@ -9,9 +9,7 @@ use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber};
 use millpond_core::record::Record;
 use millpond_core::row::{CountersRow, DeliveryRow, DeliveryState, QueueRow};
 use millpond_core::time::Timestamp;
-use millpond_store::{MemoryDisk, MemoryDump};
-
-use crate::opening::ENVIRONMENT;
+use millpond_store::MemoryDump;
 
 /// A batch's queue and number.
 pub(super) type BatchKey = (QueueNumber, u64);
@@ -30,8 +28,8 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    pub(super) fn read(disk: &MemoryDisk) -> Self {
-        let mut stored = Self { dump: disk.dump(ENVIRONMENT), ..Self::default() };
+    pub(super) fn read(dump: MemoryDump) -> Self {
+        let mut stored = Self { dump, ..Self::default() };
         for record in std::mem::take(&mut stored.dump.records) {
             match record {
                 Record::Alert(row) => _ = stored.alerts.insert(row.number, row),

@@ -7,8 +7,9 @@ use millpond_store::{MemoryDump, Opened, Store, StoreError, StoreErrorKind, Stor
 use millpond_store_sqlite::power_cut::{Backup, Disk as Medium};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings, Synchronous};
 
-use super::{Disk, ENVIRONMENT};
+use super::Disk;
 use crate::auditor::{Breach, Verdict};
+use crate::opening::ENVIRONMENT;
 use crate::random::Random;
 
 /// A cut in the middle of something comes within so many writes and flushes: a few commits.
@@ -78,6 +79,10 @@ impl Disk for PowerCutDisk {
             self.medium.restore(copy);
         }
         self.begin()
+    }
+
+    fn loses_power(&self) -> bool {
+        true
     }
 
     fn crash(&mut self) -> Verdict {

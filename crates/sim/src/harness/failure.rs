@@ -11,12 +11,9 @@ use millpond_store::{Lineage, StoreErrorKind};
 use super::{Backup, Planned, World};
 use crate::auditor::{Breach, Submitted, Verdict, demand};
 use crate::clock::SimClock;
-use crate::disk::Disk;
+use crate::disk::{Disk, retry_open};
 use crate::faults::{Fault, FaultyStore, NextFault};
 use crate::io::Io;
-
-/// An opening is tried so often when flushes fail.
-const TRIES: usize = 5;
 
 /// What an opening gives.
 pub(super) struct Opening {
@@ -90,7 +87,8 @@ impl World {
         self.pending_fault = None;
         self.is_fenced = false;
         self.io.release();
-        let opened = self.try_open()?;
+        let disk = &*self.disk;
+        let opened = retry_open(disk, || open(disk, &self.next_fault, &self.clock, self.settings))?;
         self.disk.heal_flushes();
         self.io = opened.io;
         self.stamps = opened.stamps;
@@ -101,19 +99,6 @@ impl World {
         self.index += 1;
         self.trace.note(|| format!("opened as {:?} at {:?}", opened.lineage, self.environment.stamp()));
         Ok((opened.lineage, old.fail(Doubt::First)))
-    }
-
-    /// As a driver, tries again after a flush that failed; whatever else fails is a breach.
-    fn try_open(&self) -> Result<Opening, Breach> {
-        let mut tries = 0;
-        loop {
-            tries += 1;
-            let may_fail = self.disk.flushes_fail() && tries < TRIES;
-            match open(&*self.disk, &self.next_fault, &self.clock, self.settings) {
-                Err(_) if may_fail && !self.disk.has_failed() => {}
-                other => return other,
-            }
-        }
     }
 
     fn compare(&mut self, lost: &[Submitted], now: Timestamp) -> Verdict {

@@ -16,7 +16,6 @@ use super::workload::{PLAIN, QUEUES, delete_queue, settlement, target};
 use crate::auditor::{Breach, Verdict, demand};
 use crate::driver::{Request, Simulation};
 use crate::invariants;
-use crate::opening::ENVIRONMENT;
 
 /// The number of rounds of fetching within which every job must have run.
 const ROUNDS_MAX: u64 = 500;
@@ -63,7 +62,7 @@ impl World {
 
     /// Stops the faults, runs every job, lets retention end, and deletes the queues.
     pub(super) fn drain(&mut self) -> Verdict {
-        self.driver.next_fault.set(None);
+        self.stop_faults()?;
         std::mem::take(&mut self.transactions).into_iter().try_for_each(|open| self.end(open))?;
         self.rest()?;
         self.driver.clock.pass(Duration::from_secs(30));
@@ -93,7 +92,7 @@ impl World {
             demand!(kept.is_none(), "a job outlives its retention: {kept:?}");
         }
         self.call(QUEUES.into_iter().chain([PLAIN]).map(|queue| delete_queue(queue, true)))?;
-        let dump = self.driver.disk.dump(ENVIRONMENT);
+        let dump = self.driver.dump()?;
         let row = dump.deliveries.iter().find(|row| row.queue != QueueNumber::NONE);
         let left = (row, dump.records.first(), dump.claims.first());
         demand!(left == (None, None, None), "deleting the queues left {left:?}");

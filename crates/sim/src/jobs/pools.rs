@@ -13,12 +13,11 @@ use millpond_core::job::{Fetch, JobQueueChange, JobRejection, Policy, Span};
 use millpond_core::spec::QueueSpec;
 use millpond_core::{Command, JobCommand, JobOutcome, Outcome};
 use millpond_engine::environment::{Action, Ticket};
-use millpond_store::MemoryDisk;
 
 use super::entries;
 use super::stored::Stored;
 use crate::auditor::{Breach, Verdict, demand};
-use crate::driver::{Driver, Request, Simulation};
+use crate::driver::{Backup, Driver, Request, Simulation};
 use crate::invariants;
 use model::Model;
 use workload::Workload;
@@ -46,7 +45,7 @@ impl Call {
 
 pub(crate) struct World {
     driver: Driver,
-    backup: Option<(MemoryDisk, Model)>,
+    backup: Option<(Backup, Model)>,
     calls: BTreeMap<Ticket, Call>,
     workload: Workload,
     stored: Stored,
@@ -91,7 +90,7 @@ impl Simulation for World {
     }
 
     fn check_commit(&mut self) -> Verdict {
-        let after = Stored::read(&self.driver.disk)?;
+        let after = Stored::read(self.driver.dump()?)?;
         entries::check(&after)?;
         self.model.committed(&self.stored, &after, &mut self.calls, &mut self.driver.coverage)?;
         self.stored = after;
@@ -112,18 +111,18 @@ impl Simulation for World {
 
     fn reopened(&mut self, is_lost: impl Fn(Ticket) -> bool) -> Verdict {
         self.calls.retain(|ticket, _| !is_lost(*ticket));
-        self.stored = Stored::read(&self.driver.disk)?;
+        self.stored = Stored::read(self.driver.dump()?)?;
         Ok(())
     }
 
     fn back_up(&mut self) {
-        self.backup = Some((self.driver.disk.copy(), self.model.clone()));
+        self.backup = Some((self.driver.back_up(), self.model.clone()));
     }
 
     fn restore(&mut self) -> Verdict {
-        let Some((copy, model)) = self.backup.take() else { return Ok(()) };
+        let Some((backup, model)) = self.backup.take() else { return Ok(()) };
         self.model = model;
-        self.restore_from(&copy)
+        self.restore_from(backup)
     }
 
     fn abandon(&mut self, nth: usize) {

@@ -11,7 +11,6 @@ use super::commands::EVENTS;
 use super::stored::Stored;
 use super::workload::{settlement, target};
 use crate::auditor::{Verdict, demand};
-use crate::opening::ENVIRONMENT;
 
 /// The most transactions that are open at once.
 const OPEN_MAX: usize = 4;
@@ -35,13 +34,15 @@ impl Transaction {
 }
 
 impl World {
-    /// Writes a command in a new or open transaction, and often commits it or rolls it back.
+    /// Writes a command in a new or open transaction, and often commits it or rolls it back. Does nothing
+    /// on SQLite, which accepts no commands from SQL.
     pub(super) fn use_sql(&mut self) -> Verdict {
         let index = self.driver.streams.ids.size(0, OPEN_MAX - 1);
         let mut open = if index < self.transactions.len() {
             self.transactions.swap_remove(index)
         } else {
-            Transaction { beside: self.driver.disk.beside(ENVIRONMENT), claimed: Vec::new() }
+            let Some(beside) = self.driver.disk.begin_transaction() else { return Ok(()) };
+            Transaction { beside, claimed: Vec::new() }
         };
         open.beside.set_now(self.driver.now());
         let written = self.write(&mut open);
@@ -63,7 +64,7 @@ impl World {
         }
         let committed = open.beside.commit();
         demand!(committed.is_ok(), "a transaction did not commit: {committed:?}");
-        self.stored.dump.external = self.driver.disk.dump(ENVIRONMENT).external;
+        self.stored.dump.external = self.driver.dump()?.external;
         self.driver.trace.note(|| format!("SQL: commit; the intake is {:?}", self.stored.dump.external));
         Ok(())
     }

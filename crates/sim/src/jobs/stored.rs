@@ -9,10 +9,9 @@ use millpond_core::job::{JobId, JobQueueRow, JobRow, JobState, JobValue, Policy,
 use millpond_core::record::Record;
 use millpond_core::row::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
 use millpond_core::time::Timestamp;
-use millpond_store::{MemoryDisk, MemoryDump};
+use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Verdict, demand};
-use crate::opening::ENVIRONMENT;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Job {
@@ -74,8 +73,8 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    pub(super) fn read(disk: &MemoryDisk) -> Result<Self, Breach> {
-        let mut stored = Self { dump: disk.dump(ENVIRONMENT), ..Self::default() };
+    pub(super) fn read(dump: MemoryDump) -> Result<Self, Breach> {
+        let mut stored = Self { dump, ..Self::default() };
         for record in &stored.dump.records {
             match record {
                 Record::Job(entry) => _ = stored.entries.insert(entry.key.0.clone(), entry.value.clone()),

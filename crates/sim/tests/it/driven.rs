@@ -18,6 +18,11 @@ pub(crate) fn assert_seeds_pass(run: Run, seeds_min: u64, events: &[&str]) {
         return;
     }
     let seeds = number("SIM_SEEDS").map_or(seeds_min, |seeds| (seeds / SHARE).max(seeds_min));
+    assert_range_passes(run, seeds, events);
+}
+
+/// Runs this many seeds from `SIM_FROM`, with the assertions of [`assert_seeds_pass`].
+pub(crate) fn assert_range_passes(run: Run, seeds: u64, events: &[&str]) {
     let from = number("SIM_FROM").unwrap_or(0);
     let (mut all, mut failures) = (EventCounts::new(), Vec::new());
     for (_, result) in live_through(from..from + seeds, |seed| run(seed, Trace::default())) {

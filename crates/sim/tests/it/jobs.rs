@@ -6,7 +6,7 @@ use crate::driven::{assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
-const EVENTS: [&str; 23] = [
+pub(crate) const EVENTS: [&str; 23] = [
     "SQL settlements",
     "abandoned fetches",
     "clock faults",

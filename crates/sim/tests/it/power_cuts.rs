@@ -3,6 +3,8 @@
 //! `MILLPOND_POWER_CUT_SEED=n` runs one seed and prints its history on failure. `MILLPOND_POWER_CUT_SEEDS=n`
 //! runs n seeds.
 
+mod jobs;
+
 use std::time::Instant;
 
 use millpond_sim::{Coverage, Trace, run_with_power_cuts};
