@@ -171,7 +171,13 @@ impl Store for SqliteStore {
     }
 
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
-        let resolution = self.retry_when_full(|store| store.claim(commit))?;
+        // The claim is itself a write. If its flush fails, the log holds frames that may not be on the disk, so the
+        // store must stay unresolved even if it never attempted this commit.
+        let resolution = self.retry_when_full(|store| store.claim(commit)).inspect_err(|error| {
+            if error.kind == StoreErrorKind::Unknown {
+                self.unresolved.get_or_insert(commit);
+            }
+        })?;
         self.unresolved = None;
         self.after_commit(commit);
         Ok(resolution)

@@ -4,6 +4,7 @@
 //! runs n seeds.
 
 mod jobs;
+mod resolve;
 
 use std::time::Instant;
 
