@@ -82,10 +82,14 @@ fn contents(path: &Path) -> [Vec<u8>; 2] {
 
 #[test]
 fn released_steps_are_unchanged() {
-    let released = ["f4530e8227d081b91bb4e4723edbf86031111ce15c10022699015a2310794477"];
-    for (step, expected) in STEPS.iter().zip(released) {
-        assert_eq!(format!("{:x}", Sha256::digest([step.catalogue, step.environment].concat())), expected);
-    }
+    let released = [
+        (5, "f4530e8227d081b91bb4e4723edbf86031111ce15c10022699015a2310794477"),
+        (6, "5bca1c65c2012373a9d96da1ffe2c3aed84624bdbc6b653ce961b8de544ead4e"),
+        (7, "60d6417e9003be2abb39fcd65ea1842c0ce9e2f891eb4615aa6d317f4fd5ac44"),
+    ];
+    let checksum = |step: &Step| format!("{:x}", Sha256::digest([step.catalogue, step.environment].concat()));
+    let steps: Vec<_> = (FIRST_LAYOUT..).zip(STEPS.iter().map(checksum)).take(released.len()).collect();
+    assert_eq!(steps, released.map(|(layout, checksum)| (layout, checksum.to_owned())));
 }
 
 #[test]
