@@ -1,19 +1,61 @@
-//! Programs and data of released versions keep working. `fixtures/write` records a release's data. Released routes and flags
-//! are checked in the tests of the server and the CLI.
+//! Programs and data of released versions keep working. The scripts in `fixtures` record a release. Released flags, the
+//! router and the npm package are checked in the tests of the CLI, the server and the SDK.
 
 mod contents;
+mod interfaces;
 mod pinned;
+mod server;
+mod shape;
 mod stored;
+mod work;
 
 /// Compiled, not run. If these stop compiling, users' programs do too: change the API, not these files.
 #[expect(dead_code, reason = "compiling is the test")]
 mod released {
+    #[macro_use]
+    mod pins;
+
     mod client;
     mod types;
+
+    mod v0_2 {
+        mod client_functions;
+        mod client_traits;
+        mod client_types;
+        mod embedding_functions;
+        mod embedding_traits;
+        mod embedding_types;
+    }
 }
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/09e60e5");
+/// A release, whose fixtures are in a directory named after its commit.
+#[derive(Clone, Copy, PartialEq, PartialOrd, Debug)]
+enum Release {
+    V0_1,
+    V0_2,
+}
 
-fn fixture(name: &str) -> String {
-    std::fs::read_to_string(format!("{FIXTURES}/{name}")).expect("the fixture exists")
+impl Release {
+    const ALL: [Self; 2] = [Self::V0_1, Self::V0_2];
+
+    fn path(self, name: &str) -> String {
+        let commit = match self {
+            Self::V0_1 => "09e60e5",
+            Self::V0_2 => "4facaf1",
+        };
+        format!("{}/fixtures/{commit}/{name}", env!("CARGO_MANIFEST_DIR"))
+    }
+
+    fn text(self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).expect("the fixture exists")
+    }
+
+    fn json(self, name: &str) -> serde_json::Value {
+        self.text(name).parse().expect("the fixture is JSON")
+    }
+}
+
+/// Returns the path of a file of the repository.
+fn repository(path: &str) -> String {
+    format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"))
 }

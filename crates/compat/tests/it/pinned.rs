@@ -2,11 +2,13 @@
 
 use sha2::{Digest as _, Sha256};
 
+use crate::{Release, repository};
+
 #[test]
 fn released_files_are_unedited() {
-    for line in crate::fixture("SHA256SUMS").lines() {
+    for line in Release::ALL.map(|release| release.text("SHA256SUMS")).concat().lines() {
         let (expected, path) = line.split_once("  ").unwrap();
-        let bytes = std::fs::read(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"))).unwrap();
+        let bytes = std::fs::read(repository(path)).unwrap();
         assert_eq!(
             format!("{:x}", Sha256::digest(bytes)),
             expected,

@@ -1,0 +1,98 @@
+//! Continues the work that 0.2.0 left in its fixtures. Reads alone would not notice a lost index, lock or timer.
+
+mod jobs;
+mod timers;
+
+use millpond_test_wait::eventually;
+use serde_json::{Value, json};
+
+use crate::contents::{Opening, assert_contains};
+use crate::server::Server;
+
+pub(crate) use jobs::assert_intake_applies;
+
+pub(crate) fn assert_continues(server: &Server, opening: Opening) {
+    jobs::assert_continue(server, opening);
+    events_are_deduplicated_and_routed(server);
+    dead_letters_replay(server);
+    batches_continue(server, opening);
+    alerts_are_raised_once(server);
+    if opening.keeps_keys() {
+        keys_authenticate(server);
+    }
+    timers::assert_fire(server, opening);
+}
+
+fn event(id: &str, kind: &str) -> Value {
+    json!({"events": [{"id": id, "source": "/checkout", "type": kind, "data": {"id": id}}]})
+}
+
+fn events_are_deduplicated_and_routed(server: &Server) {
+    let changed = event("paid-1", "order.refunded").to_string();
+    let (_, refusal) = server.call_as("admin_key", "POST", "/v1/topics/default:publish", &[], &changed);
+    assert_contains(&refusal.parse().unwrap(), &json!({"code": "event_conflict"}));
+    for (id, kind) in [("paid-1", "order.paid"), ("viewed-2", "order.viewed"), ("paid-2", "order.paid.late")]
+    {
+        server.post("topics/default:publish", &event(id, kind));
+    }
+    let routed = server.post("queues/receipts:lease", &json!({"max_messages": 10}));
+    assert_contains(&routed["messages"], &json!([{"event": {"id": "paid-1"}}, {"event": {"id": "paid-2"}}]));
+}
+
+fn dead_letters_replay(server: &Server) {
+    let couriers = json!({"group": "couriers"});
+    assert_eq!(server.lease("topics/parcels", &couriers)["event"]["id"], "next");
+    server.post("topics/parcels/groups/couriers:replay", &json!({}));
+    assert_eq!(server.lease("topics/parcels", &couriers)["event"]["id"], "lost");
+    server.post("queues/mail:replay", &json!({}));
+    assert_eq!(server.lease("queues/mail", &json!({}))["event"]["id"], "dead");
+}
+
+fn batches_continue(server: &Server, opening: Opening) {
+    let lease = |queue| {
+        eventually("the queue has a batch", || {
+            let leased = server.post(&format!("app/queues/{queue}:lease"), &json!({"version": 2}));
+            leased["batch"].is_object().then_some(leased)
+        })
+    };
+    let retried = json!({"batch": {"batch": 2}, "messages": [{"text": "page 2", "attempts": 2}]});
+    assert_contains(&lease("pages"), &retried);
+
+    let open = &server.expected["batch"];
+    if opening.keeps_leases() {
+        let settlement = json!({"lease_generation": open["lease_generation"], "outcome": "ok"});
+        let ended = server.post(&format!("app/queues/images/batches/{}:settle", open["batch"]), &settlement);
+        assert_contains(&ended, &json!({"outcome": "ok", "acked": 1}));
+    } else {
+        assert_contains(&lease("images")["messages"], &json!([{"bytes": "AAEC/w==", "attempts": 1}]));
+    }
+
+    assert_eq!(server.get("app")["operations"]["daily_max"], 5_000);
+    let deployed = server.post("app:deploy", &json!({"name": "crawler", "bundle": "export default {}"}));
+    assert_contains(&deployed, &json!({"version": 4, "previous_version": 2}));
+}
+
+/// The release has already raised the day's alert for `crowded`.
+fn alerts_are_raised_once(server: &Server) {
+    for queue in ["crowded", "quiet"] {
+        server.post(&format!("queues/{queue}:send"), &event("more", "order"));
+    }
+    // Backlogs are checked after a delay.
+    server.advance_to(60);
+    let alerts = eventually("the rule raises an alert", || {
+        Some(server.get("alerts")["alerts"].take()).filter(|alerts| alerts[0]["subject"] == "quiet")
+    });
+    assert_contains(&alerts, &json!([{"kind": "backlog"}, {"subject": "crowded"}]));
+}
+
+fn status_as(server: &Server, key: &str, method: &str, path: &str) -> u16 {
+    server.call_as(key, method, &format!("/v1/{path}"), &[], "").0
+}
+
+fn keys_authenticate(server: &Server) {
+    assert_eq!(status_as(server, "read_key", "GET", "queues/mail"), 200);
+    assert_eq!(status_as(server, "read_key", "POST", "queues/mail:lease"), 403);
+    assert_eq!(status_as(server, "read_key", "GET", "orgs/shop/projects/web/envs/staging/queues"), 404);
+    assert_eq!(status_as(server, "revoked_key", "GET", "queues/mail"), 401);
+    assert_eq!(status_as(server, "no key", "GET", "queues/mail"), 401);
+}
