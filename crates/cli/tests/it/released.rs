@@ -3,15 +3,27 @@
 use crate::process::{Ran, millpond, run};
 
 #[test]
-fn every_released_flag_is_still_there() {
-    for line in include_str!("../../../compat/fixtures/09e60e5/commands.txt").lines() {
+fn every_flag_of_0_1_is_still_there() {
+    assert_declared("09e60e5");
+}
+
+#[test]
+fn every_flag_of_0_2_is_still_there() {
+    assert_declared("4facaf1");
+}
+
+fn assert_declared(commit: &str) {
+    let path = format!("{}/../compat/fixtures/{commit}/commands.txt", env!("CARGO_MANIFEST_DIR"));
+    for line in std::fs::read_to_string(path).unwrap().lines() {
         let (command, names) = line.split_once(':').unwrap();
         let help = Ran::of(run(millpond().args(command.split_whitespace()).arg("-h"))).done();
         // Only declarations count, not mentions in descriptions or examples.
         let flags =
             help.lines().flat_map(|line| line.split_whitespace().take_while(|word| word.starts_with('-')));
-        let variables = help.split("[env: ").skip(1).filter_map(|rest| rest.split(['=', ']']).next());
-        let declared: Vec<_> = flags.map(|flag| flag.trim_end_matches(',')).chain(variables).collect();
+        let notes = |label| help.split(label).skip(1).filter_map(|rest| rest.split(['=', ']']).next());
+        let aliases = notes("[alias").flat_map(|list| list.split_whitespace().skip(1));
+        let declared: Vec<_> =
+            flags.chain(aliases).map(|flag| flag.trim_end_matches(',')).chain(notes("[env: ")).collect();
         for name in names.split_whitespace() {
             assert!(declared.contains(&name), "millpond {command} has lost {name}");
         }

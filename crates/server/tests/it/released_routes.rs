@@ -1,11 +1,12 @@
-//! Every method and path of release 09e60e5 is still routed.
+//! Every method and path of a release is still routed. `millpond-compat` checks their fields and error codes.
 //!
-//! `released_routes.txt` is frozen. Never regenerate it from the table of operations, which it checks.
+//! The lists are frozen. Never regenerate them from the table of operations, which they check.
 
 use axum::body::Body;
 use axum::http::{Method, StatusCode};
+use serde_json::Value;
 
-use crate::harness::Server;
+use crate::harness::{Server, strings};
 
 /// A handler may return 404 too, so the router's 404 is recognized by its detail.
 async fn is_routed(server: &Server, method: Method, path: &str) -> bool {
@@ -15,11 +16,25 @@ async fn is_routed(server: &Server, method: Method, path: &str) -> bool {
 }
 
 #[tokio::test]
-async fn every_released_route_is_still_routed() {
+async fn every_route_of_0_1_is_still_routed() {
+    let routes: Vec<_> = include_str!("released_routes.txt").lines().map(str::to_owned).collect();
+    assert_eq!(routes.len(), 138);
+    assert_routed(&routes).await;
+}
+
+#[tokio::test]
+async fn every_route_of_0_2_is_still_routed() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/fixtures/4facaf1/routes.json");
+    let released: Value = std::fs::read_to_string(path).expect("the fixture exists").parse().expect("JSON");
+    let operations = released["operations"].as_array().expect("a list");
+    let routes: Vec<_> = operations.iter().flat_map(|operation| strings(&operation["routes"])).collect();
+    assert_eq!(routes.len(), 279);
+    assert_routed(&routes).await;
+}
+
+async fn assert_routed(routes: &[String]) {
     let server = Server::start().await;
-    let routes = include_str!("released_routes.txt");
-    assert_eq!(routes.lines().count(), 138);
-    for route in routes.lines() {
+    for route in routes {
         let (method, template) = route.split_once(' ').expect("a method and a path");
         let path = template.replace('{', "my-").replace('}', "");
         assert!(is_routed(&server, method.parse().expect("a method"), &path).await, "{route}");

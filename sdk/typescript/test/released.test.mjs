@@ -1,0 +1,75 @@
+// The exports and commands of 0.2.0 still exist, and the work pool tasks that it stored still run.
+
+import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { action, mutation, Queue, Workpool } from 'millpond/workpool'
+
+import { listCommands, listExports } from '../../../crates/compat/fixtures/record/sdk-exports.mjs'
+import { repository, startServer } from './support/server.mjs'
+import { eventually } from './support/wait.mjs'
+
+const fixture = (name) => readFileSync(join(repository, 'crates/compat/fixtures/4facaf1', name), 'utf8')
+
+test('every released export, member, command and flag still exists', async () => {
+  const sdk = join(repository, 'sdk/typescript')
+  const current = new Map([...(await listExports(sdk)), ...listCommands(sdk)])
+  const lost = []
+  for (const line of fixture('sdk.txt').trim().split('\n')) {
+    const [, name, members] = /^(.*?):(.*)$/.exec(line)
+    if (!current.has(name)) lost.push(name)
+    for (const member of members.match(/\S+/g) ?? []) {
+      if (current.get(name)?.includes(member) === false) lost.push(`${name}: ${member}`)
+    }
+  }
+  assert.deepEqual(lost, [])
+})
+
+// The fixture's own data would expire on a real clock, so its queues and its task are sent to a new server.
+test('a task that the release enqueued runs and notifies', async (t) => {
+  const server = await startServer()
+  let workpool
+  t.after(async () => {
+    await workpool?.stop()
+    await server.stop()
+  })
+  async function post(path, body) {
+    const headers = { 'content-type': 'application/json' }
+    const response = await fetch(server.url + path, { method: 'POST', headers, body: JSON.stringify(body) })
+    assert.equal(response.status, 200, await response.text())
+  }
+  const { calls } = JSON.parse(fixture('sqlite.json'))
+  for (const name of ['workpool~failures', 'pool~done', 'pool']) {
+    const { spec } = calls.find(({ path }) => path === `/v1/jobQueues/${name}`).response
+    await post(`/v1/jobQueues?queue_id=${name}`, spec)
+  }
+  const jobs = calls.map(({ response }) => response).filter(({ queue, state }) => queue === 'pool' && state)
+  const [pending, completed, failed] = ['created', 'completed', 'failed'].map((state) =>
+    jobs.find((job) => job.state === state)
+  )
+  for (const [job, verb] of [
+    [completed, 'complete'],
+    [failed, 'fail']
+  ]) {
+    await post('/v1/jobQueues/pool:send', { jobs: [{ id: job.id, data: job.data, retry_limit: 0 }] })
+    await post('/v1/jobQueues/pool:fetch', {})
+    await post(`/v1/jobQueues/pool:${verb}`, { jobs: [{ id: job.id }], output: job.output })
+  }
+  const { id, data, on_complete } = pending
+  await post('/v1/jobQueues/pool:send', { jobs: [{ id, data, on_complete }] })
+
+  const reports = []
+  const functions = {
+    double: action((_, { n }) => n * 2),
+    report: mutation((_, args) => void reports.push(args))
+  }
+  workpool = await Workpool.connect({ url: server.url, functions, log() {} })
+  const status = (job) => new Queue('pool').status(workpool.ctx, job.id)
+  assert.deepEqual(await status(completed), { state: 'success', attempts: 1, returnValue: 2 })
+  assert.deepEqual(await status(failed), { state: 'failed', attempts: 1, error: 'exploded' })
+  workpool.start()
+  await eventually('onComplete has run', () => reports.length > 0)
+  const result = { kind: 'success', returnValue: 42 }
+  assert.deepEqual(reports, [{ workId: pending.id, context: { order: 7 }, result }])
+})
