@@ -11,7 +11,7 @@ BINARY = $(or $(CARGO_TARGET_DIR),target)/release/millpond
 # Builds, packs the archives if they are out of date, prints a quick start, and serves.
 run:
 	@scripts/build > /dev/null
-	@$(MAKE) --silent dist/SHA256SUMS || echo "The npm archives were not written. The server and the CLI work without them."
+	@$(MAKE) --silent dist/SHA256SUMS || echo "Not all archives were written. The server and the CLI work without them."
 	@scripts/first-minute $(LISTEN)
 	@exec $(BINARY) serve --listen $(LISTEN) --data-dir $(DATA_DIR)
 

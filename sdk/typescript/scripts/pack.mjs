@@ -1,16 +1,16 @@
-// Packs the built SDK and a millpond binary into two npm archives.
+// Packs the built SDK, and a millpond binary for Linux if one is given, into npm archives.
 
 import { execFileSync } from 'node:child_process'
 import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
-if (process.argv.length !== 8) {
-  console.error('usage: node scripts/pack.mjs VERSION PLATFORM ARCH BINARY LICENSE_FILE OUTPUT_DIRECTORY')
+if (![5, 7].includes(process.argv.length)) {
+  console.error('usage: node scripts/pack.mjs VERSION LICENSE_FILE OUTPUT_DIRECTORY [ARCH LINUX_BINARY]')
   process.exit(2)
 }
-const [version, platform, arch, ...paths] = process.argv.slice(2)
-const [binary, licenseFile, output] = paths.map((path) => resolve(path))
+const [version, licenseFile, directory, arch, binary] = process.argv.slice(2)
+const output = resolve(directory)
 const sdk = resolve(import.meta.dirname, '..')
 const manifest = JSON.parse(readFileSync(join(sdk, 'package.json'), 'utf8'))
 
@@ -36,20 +36,16 @@ function pack(packageJson, files) {
 }
 
 mkdirSync(output, { recursive: true })
-pack(
-  {
-    name: `millpond-${platform}-${arch}`,
-    version,
-    description: `The Millpond server and CLI for ${platform} on ${arch}`,
-    license: manifest.license,
-    os: [platform],
-    cpu: [arch],
-    preferUnplugged: true
-  },
-  { millpond: binary }
-)
+if (binary) {
+  const description = `The Millpond server and CLI for Linux on ${arch}`
+  const platform = { os: ['linux'], cpu: [arch], preferUnplugged: true }
+  pack(
+    { name: `millpond-linux-${arch}`, version, description, license: manifest.license, ...platform },
+    { millpond: binary }
+  )
+}
 // The SDK's archive lists every platform, so that one copy of it serves them all.
-const platformPackages = ['linux-x64', 'linux-arm64', 'darwin-x64', 'darwin-arm64'].map((name) => `millpond-${name}`)
+const platformPackages = ['millpond-linux-x64', 'millpond-linux-arm64']
 const peers = (value) => Object.fromEntries(platformPackages.map((name) => [name, value]))
 // No name is published. npm would install an entry of optionalDependencies from the registry, whoever owns
 // the name there, but it never installs an optional peer.

@@ -13,10 +13,11 @@ import { MillpondError } from './errors.js'
  */
 const PROBING = 'MILLPOND_PROBING_PATH'
 const PROBE_TIMEOUT_MS = 30_000
+/** The version in package.json, which a bundled copy of this module cannot read. */
+const VERSION = '0.3.0'
 /** Platforms whose archives are tested. */
 const PACKAGED = ['linux-x64', 'linux-arm64']
 
-const require = createRequire(import.meta.url)
 let lastFound: { path: string | undefined; program: string } | undefined
 
 /**
@@ -28,7 +29,7 @@ export function binaryPath(): string {
   if (process.env.MILLPOND_BINARY) return process.env.MILLPOND_BINARY
   const platform = `${process.platform}-${process.arch}`
   try {
-    return require.resolve(`millpond-${platform}/millpond`)
+    return createRequire(import.meta.url).resolve(`millpond-${platform}/millpond`)
   } catch (cause) {
     return searchPath(platform, cause)
   }
@@ -39,22 +40,21 @@ function searchPath(platform: string, cause: unknown): string {
   const path = process.env.PATH
   // A restart of the attached server must not block the event loop with another search.
   if (lastFound && lastFound.path === path && existsSync(lastFound.program)) return lastFound.program
-  const { version } = require('../package.json') as { version: string }
   let other = ''
   // A relative entry would run a program from whichever directory the application is in.
   for (const directory of (path ?? '').split(delimiter).filter(isAbsolute)) {
     const program = join(directory, 'millpond')
     const found = versionOf(program)
-    if (found === version) {
+    if (found === VERSION) {
       lastFound = { path, program }
       return program
     }
     if (found !== undefined) other ||= ` (${program} is version ${found})`
   }
-  const install = PACKAGED.includes(platform) ? `install the archive millpond-${platform}-${version}.tgz, or ` : ''
+  const install = PACKAGED.includes(platform) ? `install the archive millpond-${platform}-${VERSION}.tgz, or ` : ''
   const message =
-    `millpond ${version} for ${platform} is not installed or on the PATH${other}: ${install}build it with ` +
-    `\`cargo install --locked --path crates/cli\` in a checkout of Millpond ${version}, or set MILLPOND_BINARY`
+    `millpond ${VERSION} for ${platform} is not installed or on the PATH${other}: ${install}build it with ` +
+    `\`cargo install --locked --path crates/cli\` in a checkout of Millpond ${VERSION}, or set MILLPOND_BINARY`
   throw new MillpondError('attach_failed', message, { cause })
 }
 

@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import { cpSync, existsSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve } from 'node:path'
 import { before, describe, test } from 'node:test'
+import { build } from 'esbuild'
 
 import { exerciseCrawler } from './app/example-crawler.mjs'
 import { exerciseEmails } from './convex/example-emails.mjs'
@@ -91,6 +92,16 @@ describe('the packed SDK', () => {
         await millpond.close()`
       assert.equal((await node(directories, '--input-type=module', '-e', script)).stdout, 'true\n')
     })
+
+    for (const [format, file] of [['cjs', 'bundle.cjs'], ['esm', 'bundle.mjs']]) {
+      test(`finds it from a bundle in ${format}`, async () => {
+        const contents = "import { binaryPath } from './node_modules/millpond/dist/binary.js'; console.log(binaryPath())"
+        const options = { bundle: true, platform: 'node', format, outfile: join(alone, 'out', file), logLevel: 'error' }
+        await build({ stdin: { contents, resolveDir: alone }, ...options })
+        const directory = directoryWith('millpond', binary)
+        assert.equal((await node([directory], `out/${file}`)).stdout, `${directory}/millpond\n`)
+      })
+    }
 
     test('refuses another version and a relative entry, and says how to build one', async () => {
       const relativeEntry = relative(alone, directoryWith('millpond', binary))

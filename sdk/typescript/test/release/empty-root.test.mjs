@@ -15,7 +15,7 @@ import { assertJobSurvivesKill } from './restart.mjs'
 
 const HOST = 'database.millpond.test'
 const isRoot = process.getuid() === 0
-const unshare = isRoot ? ['unshare'] : ['unshare', '--map-root-user']
+const chroot = isRoot ? 'chroot' : 'unshare --map-root-user chroot'
 const canChangeRoot = isRoot || spawnSync('unshare', ['--map-root-user', 'true']).status === 0
 
 /** Resolves every name to 127.0.0.1, on a loopback address of its own: `resolv.conf` cannot name a port. */
@@ -45,7 +45,7 @@ describe('in an empty root', { skip: !canChangeRoot && 'needs root or user names
   function rootWith(files) {
     const root = writeProject(files)
     copyFileSync(join(release, 'millpond'), join(root, 'millpond'))
-    const script = `#!/bin/sh\nexec ${unshare.join(' ')} --root='${root}' --wd=/ /millpond "$@"\n`
+    const script = `#!/bin/sh\nPATH=$PATH:/usr/sbin exec ${chroot} '${root}' /millpond "$@"\n`
     const program = join(writeProject({ millpond: script }), 'millpond')
     chmodSync(program, 0o755)
     return { root, program }

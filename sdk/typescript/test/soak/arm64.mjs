@@ -11,7 +11,7 @@ import { dist, offlineProject, run, unpackRelease, version } from '../support/ar
 import { startPostgres } from '../support/postgres.mjs'
 import { writeProject } from '../support/project.mjs'
 
-const archives = join(dist, 'aarch64-unknown-linux-gnu')
+const archives = process.arch === 'arm64' ? dist : join(dist, 'aarch64-unknown-linux-gnu')
 const binary = join(await unpackRelease(archives), 'millpond')
 // Without a library directory, qemu can run only a static binary.
 const program = join(writeProject({ millpond: `#!/bin/sh\nexec qemu-aarch64 '${binary}' "$@"\n` }), 'millpond')
@@ -21,8 +21,8 @@ test('the server runs on SQLite', (t) => assertJobSurvivesKill(t, { program }))
 
 test('the server runs on PostgreSQL, reached by name', async (t) => {
   const postgres = await startPostgres()
-  await assertJobSurvivesKill(t, { program, databaseUrl: postgres.url.replace('127.0.0.1', 'localhost') })
   t.after(() => postgres.stop())
+  await assertJobSurvivesKill(t, { program, databaseUrl: postgres.url.replace('127.0.0.1', 'localhost') })
 })
 
 test('the demo runs', (t) => assertDemoRuns(t, program))
