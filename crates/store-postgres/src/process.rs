@@ -46,7 +46,9 @@ fn parts(described: &str) -> Option<(&str, u32, u64)> {
 
 /// Whether a process lives, or only waits to be buried, and when it began, in ticks since the machine did. `None`: that is not told.
 fn state_of(number: u32) -> Option<(bool, u64)> {
-    let status = fs::read_to_string(format!("/proc/{number}/stat")).ok()?;
+    // The main thread's file has the same values as the process's. qemu-user fakes the process's with the start of the
+    // calling thread, so a server would take itself for a process that has exited.
+    let status = fs::read_to_string(format!("/proc/{number}/task/{number}/stat")).ok()?;
     // The name, in parentheses, may hold anything.
     let mut fields = status.rsplit_once(')')?.1.split_whitespace();
     let lives = fields.next()? != "Z";
