@@ -4,13 +4,14 @@ import { spawnSync } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { chmodSync, copyFileSync, mkdirSync } from 'node:fs'
+import { chmodSync, copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 
 import { run, unpackRelease } from '../support/archives.mjs'
-import { startPostgres } from '../support/postgres.mjs'
+import { query, startPostgres } from '../support/postgres.mjs'
 import { writeProject } from '../support/project.mjs'
+import { eventually } from '../support/wait.mjs'
 import { assertJobSurvivesKill } from './restart.mjs'
 
 const HOST = 'database.millpond.test'
@@ -38,6 +39,17 @@ describe('in an empty root', { skip: !canChangeRoot && 'needs root or user names
   before(async () => {
     release = await unpackRelease()
     postgres = await startPostgres()
+    // A password login needs random numbers, and the root has no /dev/urandom.
+    await query(postgres.url, "create role app superuser login password 'secret'")
+    const [{ hba_file: rules }] = await query(postgres.url, 'show hba_file')
+    writeFileSync(rules, 'host all app all scram-sha-256\nhost all postgres all trust\n')
+    await query(postgres.url, 'select pg_reload_conf()')
+    await eventually('the role needs its password', () =>
+      query(postgres.url.replace('postgres@', 'app:wrong@'), 'select 1').then(
+        () => false,
+        (error) => error.code === '28P01'
+      )
+    )
   })
   after(() => postgres.stop())
 
@@ -50,7 +62,7 @@ describe('in an empty root', { skip: !canChangeRoot && 'needs root or user names
     chmodSync(program, 0o755)
     return { root, program }
   }
-  const databaseByName = async () => (await postgres.createDatabase()).replace('127.0.0.1', HOST)
+  const databaseByName = async () => (await postgres.createDatabase()).replace('postgres@127.0.0.1', `app:secret@${HOST}`)
 
   test('the server runs on SQLite', (t) => assertJobSurvivesKill(t, { program: rootWith({}).program }))
 
