@@ -1,168 +1,217 @@
-/** One call of a worker's handler: its timeout, its heartbeats and the settlement of its jobs. */
+/**
+ * One call of a handler: the check of its leases, its timeout, its heartbeats, its signals and the settlement of its
+ * jobs. The native worker, work pools and the pg-boss adapter differ only in their `Rules` and their `Task`.
+ */
 
-import { setTimeout as sleep } from 'node:timers/promises'
-import { serializeError } from 'serialize-error'
-
-import type { FencedJob, JobBatcher } from './batching.js'
-import { errorText } from './error-text.js'
-import { messageOf, MillpondError } from './errors.js'
-import type { JobQueue } from './job-queue.js'
-import type { ActiveJob } from './types.js'
+import { clearTimeout, now, setTimer } from './clock.js'
+import { MillpondError } from './errors.js'
+import { GRACE_MS, Lease, leaseLost, type Holder, type LeasedJob, type Settlement } from './lease.js'
 
 /** Heartbeats per heartbeat interval, so that one late heartbeat does not end the lease. */
 const HEARTBEATS = 3
-const SETTLE_RETRY_MS = 1000
+const RELEASE: Settlement = { verb: 'release' }
 
 /** Thrown by a handler, fails the job without using its remaining retries. */
 export class TerminalError extends Error {
   override readonly name: string = 'TerminalError'
 }
 
-/** Returned by a handler that has settled its job itself, or that lets the lease expire. */
-export const NO_SETTLEMENT = Symbol('no settlement')
-
-export type Outcomes = PromiseSettledResult<unknown>[]
-
-export interface AttemptSettings {
-  queue: Pick<JobQueue, 'name' | 'touch' | 'release' | 'fail'>
-  batcher: JobBatcher
-  complete(job: FencedJob): Promise<unknown>
-  /** Returns the outcome of each job, or undefined if all succeeded without output. */
-  handle(jobs: ActiveJob[], context: { signal: AbortSignal }): Promise<Outcomes | void>
-  timeoutMs: number
-  report(error: unknown): void
+/** How a kind of worker treats its handlers. */
+export interface Rules<J extends LeasedJob> extends Holder {
+  /** Returns how long the handler may take for one of its jobs. It is aborted when no job has time left. */
+  timeoutMs(job: J): number
+  timeoutError(timeoutMs: number): Error
+  /** Returns the settlement of a job whose handler threw or timed out. */
+  failure(reason: unknown): Settlement
+  /** Returns the settlement of a job whose handler outlasts a stop's timeout. */
+  stopped(job: J): Settlement
+  /** Default: a third of the shortest heartbeat. */
+  heartbeatIntervalMs?: number
+  /**
+   * `call`: one signal, which aborts when the attempt ends before the handler does, as it does once every lease is
+   * lost. `job`: a signal per job, which aborts when its lease is lost and when the attempt ends in any way.
+   */
+  signals: 'call' | 'job'
 }
 
-export class Attempt {
+export interface Task<J extends LeasedJob> {
+  /** Runs first, with heartbeats but before the timeout starts. */
+  prepare?(): Promise<unknown>
+  /** Calls the handler with the jobs that are still held, and returns a settlement for each. */
+  run(leases: Lease<J>[], attempt: Attempt<J>): Promise<Settlement[]>
+  /** Runs when the handler has ended or was aborted, and returns the settlements to send. It must not reject. */
+  conclude?(leases: Lease<J>[], settlements: Settlement[]): Promise<Settlement[]>
+}
+
+export class Attempt<J extends LeasedJob = LeasedJob> {
+  readonly leases: Lease<J>[]
   /** Resolves when the handler has ended or was aborted. */
   readonly handled: Promise<unknown>
   /** Resolves when the jobs are settled, or settling has failed and was reported. */
   readonly settled: Promise<void>
-  readonly #settings: AttemptSettings
-  readonly #controller = new AbortController()
-  readonly #expires: number
-  /** The jobs whose leases are still held. */
-  #jobs: ActiveJob[]
-  #end!: (outcomes: Outcomes | 'release') => void
-  #running = true
-  #abandoned = false
+  /** The handler's promise while it runs, which may be after its jobs have failed. It never rejects. */
+  running: Promise<void> | undefined
+  readonly #rules: Rules<J>
+  readonly #task: Task<J>
+  readonly #controllers = new Map<Lease<J> | undefined, AbortController>()
+  /** The shortest heartbeat of the jobs, or infinity. */
+  readonly #heartbeatMs: number
+  /** The settlements of jobs that timed out before the rest of their batch. */
+  readonly #early = new Map<Lease<J>, Promise<void>>()
+  #resolve!: (settlementOf: (lease: Lease<J>) => Settlement) => void
+  #state: 'starting' | 'running' | 'ended' = 'starting'
+  #abortReason: Error | undefined
+  #timeout: NodeJS.Timeout | undefined
+  #heartbeat: NodeJS.Timeout | undefined
 
-  constructor(settings: AttemptSettings, jobs: ActiveJob[]) {
-    this.#settings = settings
-    this.#jobs = jobs
-    const expireInMs = Math.min(...jobs.map((job) => job.expireInMs))
-    this.#expires = performance.now() + expireInMs
-    const ended = new Promise<Outcomes | 'release'>((resolve) => (this.#end = resolve))
-    const rejectAll = (reason: unknown): Outcomes => jobs.map(() => ({ status: 'rejected', reason }))
-
-    const timeoutMs = Math.min(settings.timeoutMs, expireInMs)
-    const timeout = setTimeout(() => {
-      const error = new MillpondError('handler_timeout', `the handler timed out after ${timeoutMs} ms`)
-      this.#abort(error, rejectAll(error))
-    }, timeoutMs)
-    const heartbeatMs = Math.min(...jobs.map((job) => job.heartbeatMs ?? Infinity))
-    const heartbeat = heartbeatMs < Infinity ? this.#startHeartbeats(heartbeatMs / HEARTBEATS) : undefined
-
-    // The handler gets a copy, because it may reorder or empty the array.
-    settings.handle([...jobs], contextOf(this.#controller)).then(
-      (outcomes) => this.#end(outcomes ?? jobs.map(() => ({ status: 'fulfilled', value: undefined }))),
-      (reason) => this.#end(rejectAll(reason))
-    )
+  /** `fetchedAt` is when the fetch was sent. Without a task, the jobs are released. */
+  constructor(rules: Rules<J>, jobs: J[], fetchedAt: number, task?: Task<J>) {
+    this.#rules = rules
+    this.#task = task ?? { run: () => Promise.resolve([]) }
+    this.leases = jobs.map((job) => new Lease(rules, job))
+    this.#heartbeatMs = jobs.reduce((least, job) => Math.min(least, job.heartbeatMs ?? least), Infinity)
+    const ended = new Promise<(lease: Lease<J>) => Settlement>((resolve) => (this.#resolve = resolve))
     this.handled = ended
-    this.settled = ended.then(async (outcomes) => {
-      this.#running = false
-      clearTimeout(timeout)
-      clearInterval(heartbeat)
-      if (outcomes === 'release')
-        await settings.queue.release(this.#jobs).catch((error) => settings.report(error))
-      else
-        await Promise.all(outcomes.map((outcome, index) => this.#settle(jobs[index] as ActiveJob, outcome)))
+    this.settled = ended.then((settlementOf) => this.#settle(settlementOf))
+    if (this.#heartbeatMs < Infinity) this.#scheduleHeartbeat(fetchedAt)
+    if (!task) this.#end(() => RELEASE)
+    else if (task.prepare || this.#mayBeEnding(fetchedAt)) void this.#prepare(fetchedAt)
+    else this.#start()
+  }
+
+  /** Returns the signal of the call, or of one job. It is created on first use, since that costs more than a short job. */
+  signal(lease?: Lease<J>): AbortSignal {
+    // Without heartbeats, no job can be found lost before the others.
+    const key = this.#heartbeatMs < Infinity ? lease : undefined
+    let controller = this.#controllers.get(key)
+    if (!controller) {
+      this.#controllers.set(key, (controller = new AbortController()))
+      if (this.#abortReason) controller.abort(this.#abortReason)
+    }
+    return controller.signal
+  }
+
+  /** Aborts a handler that is still running, because a stop's timeout has passed. */
+  interrupt(): void {
+    const started = this.#state === 'running'
+    const reason = new MillpondError('worker_stopped', 'the worker stopped before the handler finished')
+    this.#end(({ job }) => (started ? this.#rules.stopped(job) : RELEASE), reason)
+  }
+
+  /** Stops trying to reach the server, and reports the jobs that are not settled. */
+  giveUp(): void {
+    this.interrupt()
+    clearTimeout(this.#heartbeat)
+    for (const lease of this.leases) lease.giveUp()
+  }
+
+  /** Returns whether `share` of the shortest lease may have passed, if it was granted or renewed at `since`. */
+  #mayBeEnding(since: number, share = 0.5): boolean {
+    const elapsed = now() - since
+    return (
+      elapsed >= this.#heartbeatMs * share ||
+      this.leases.some(({ job }) => elapsed >= (job.expireInMs + GRACE_MS) * share)
+    )
+  }
+
+  /** Starts the handler only once the leases are known to be held, asking the server if the clock cannot tell. */
+  async #prepare(fetchedAt: number): Promise<void> {
+    try {
+      await this.#task.prepare?.()
+    } catch (reason) {
+      return this.#end(() => this.#rules.failure(reason))
+    }
+    try {
+      for (let ask = this.#mayBeEnding(fetchedAt); ask && this.#state === 'starting';) {
+        const askedAt = now()
+        await Promise.all(this.#held().map((lease) => lease.renew()))
+        ask = this.#mayBeEnding(askedAt, 1)
+      }
+    } catch (error) {
+      if (this.#state === 'starting') this.#rules.report(error)
+      return this.#end(() => RELEASE)
+    }
+    if (this.#state === 'starting') this.#start()
+  }
+
+  #start(): void {
+    const leases = this.#held()
+    if (leases.length === 0) return this.#end(() => RELEASE)
+    this.#state = 'running'
+    this.#scheduleTimeout(now())
+    const finish = (settlementOf: (lease: Lease<J>) => Settlement) => {
+      this.running = undefined
+      this.#end(settlementOf)
+    }
+    this.running = this.#task.run(leases, this).then(
+      (settlements) => {
+        const byLease = new Map(leases.map((lease, index) => [lease, settlements[index]]))
+        finish((lease) => byLease.get(lease) ?? RELEASE)
+      },
+      (reason: unknown) => {
+        let failure: Settlement | undefined
+        finish(() => (failure ??= this.#rules.failure(reason)))
+      }
+    )
+  }
+
+  #held(): Lease<J>[] {
+    return this.leases.filter((lease) => lease.state === 'held')
+  }
+
+  /** Fails each job at its own timeout, so that a short one does not cut off the rest of its batch. */
+  #scheduleTimeout(startedAt: number): void {
+    const rest = this.leases.filter((lease) => !this.#early.has(lease))
+    const timeoutMs = rest.reduce((least, { job }) => Math.min(least, this.#rules.timeoutMs(job)), Infinity)
+    this.#timeout = setTimer(startedAt + timeoutMs, () => {
+      const error = this.#rules.timeoutError(timeoutMs)
+      const failure = this.#rules.failure(error)
+      const due = rest.filter(({ job }) => this.#rules.timeoutMs(job) <= timeoutMs)
+      const hasTimeLeft = (lease: Lease<J>) => this.#rules.timeoutMs(lease.job) > timeoutMs
+      if (!this.#held().some(hasTimeLeft)) return this.#end(() => failure, error)
+      for (const lease of due) this.#early.set(lease, lease.settle(failure))
+      this.#scheduleTimeout(startedAt)
     })
   }
 
-  /** Aborts a handler that is still running and returns its jobs to the queue. */
-  abandon(): void {
-    this.#abandoned = true
-    this.#abort(
-      new MillpondError('worker_stopped', 'the worker stopped before the handler finished'),
-      'release'
-    )
-  }
-
-  #abort(reason: MillpondError, outcomes: Outcomes | 'release'): void {
-    if (!this.#running) return
-    this.#end(outcomes)
-    this.#controller.abort(reason)
-  }
-
-  #startHeartbeats(intervalMs: number): NodeJS.Timeout {
-    let inFlight = false
-    return setInterval(() => {
-      if (inFlight) return
-      inFlight = true
-      this.#touch()
-        .catch((error) => this.#settings.report(error))
-        .finally(() => (inFlight = false))
-    }, intervalMs)
-  }
-
-  async #touch(): Promise<void> {
-    const active = new Set(await this.#settings.queue.touch(this.#jobs))
-    this.#jobs = this.#jobs.filter((job) => active.has(job.id))
-    if (this.#jobs.length > 0) return
-    this.#abort(
-      new MillpondError('lease_lost', 'the job expired, or was cancelled, deleted or settled elsewhere'),
-      []
-    )
-  }
-
-  async #settle(job: ActiveJob, outcome: PromiseSettledResult<unknown>): Promise<void> {
-    if (outcome.status === 'fulfilled' && outcome.value === NO_SETTLEMENT) return
-    const reason: unknown = outcome.status === 'rejected' ? outcome.reason : undefined
-    const verb =
-      outcome.status === 'fulfilled' ? 'complete' : reason instanceof TerminalError ? 'terminal' : 'fail'
-    try {
-      await this.#store(job, verb, outcome.status === 'fulfilled' ? outcome.value : storedError(reason))
-    } catch (error) {
-      this.#settings.report(error)
-      // An output that is too large or not JSON must not make a finished job run again.
-      const invalidOutput = !(error instanceof MillpondError) || error.status === 400 || error.status === 413
-      if (!invalidOutput) return
-      const output = outcome.status === 'rejected' ? { message: errorText(reason) } : undefined
-      await this.#store(job, verb, output).catch((error) => this.#settings.report(error))
-    }
-  }
-
-  /** Settles one job. Outlasts a server outage for as long as the lease could. */
-  async #store(job: ActiveJob, verb: 'complete' | 'fail' | 'terminal', output: unknown): Promise<unknown> {
-    const { queue, batcher } = this.#settings
-    const fenced = { id: job.id, lease_generation: job.leaseGeneration, output }
-    for (;;) {
-      try {
-        if (verb === 'terminal') return await queue.fail(job, { output, terminal: true })
-        return await (verb === 'fail' ? batcher.fail(queue.name, fenced) : this.#settings.complete(fenced))
-      } catch (error) {
-        const retryable = error instanceof MillpondError && error.retryable
-        if (!retryable || this.#abandoned || performance.now() > this.#expires) throw error
-        await sleep(SETTLE_RETRY_MS)
+  /** Heartbeats continue until the jobs are settled, because a settlement can be held up for longer than a lease. */
+  #scheduleHeartbeat(last: number): void {
+    const intervalMs = this.#rules.heartbeatIntervalMs ?? this.#heartbeatMs / HEARTBEATS
+    this.#heartbeat = setTimer(last + intervalMs, () => {
+      this.#scheduleHeartbeat(now())
+      for (const lease of this.leases) {
+        if (lease.state === 'ended' || lease.isRenewing) continue
+        lease.renew().then(
+          (held) => held || this.#onLost(lease),
+          (error: unknown) => lease.state === 'held' && this.#rules.report(error)
+        )
       }
-    }
+    })
   }
-}
 
-/** Node creates a controller's signal on first use. That costs more than a short job, and most handlers never use it. */
-function contextOf(controller: AbortController): { signal: AbortSignal } {
-  return {
-    get signal() {
-      return controller.signal
-    }
+  #onLost(lease: Lease<J>): void {
+    if (this.#state !== 'running' || lease.state !== 'ended' || this.#early.has(lease)) return
+    const reason = leaseLost(lease.job.id)
+    if (this.#rules.signals === 'job') this.#controllers.get(lease)?.abort(reason)
+    else if (!this.leases.some(({ state }) => state === 'held')) this.#end(() => RELEASE, reason)
   }
-}
 
-function storedError(reason: unknown): unknown {
-  // A failed connection to a host with several addresses has no message of its own.
-  if (reason instanceof AggregateError) return { ...serializeError(reason), message: messageOf(reason) }
-  return typeof reason === 'object' && reason !== null
-    ? serializeError(reason)
-    : { message: messageOf(reason) }
+  #end(settlementOf: (lease: Lease<J>) => Settlement, abortReason?: Error): void {
+    if (this.#state === 'ended') return
+    this.#state = 'ended'
+    this.#abortReason = abortReason
+    clearTimeout(this.#timeout)
+    this.#resolve(settlementOf)
+    if (this.#rules.signals === 'job') for (const controller of this.#controllers.values()) controller.abort()
+    else if (abortReason) this.#controllers.get(undefined)?.abort(abortReason)
+  }
+
+  async #settle(settlementOf: (lease: Lease<J>) => Settlement): Promise<void> {
+    const leases = this.#early.size > 0 ? this.leases.filter((lease) => !this.#early.has(lease)) : this.leases
+    let settlements = leases.map(settlementOf)
+    if (this.#task.conclude) settlements = await this.#task.conclude(leases, settlements)
+    const settling = leases.map((lease, index) => lease.settle(settlements[index] as Settlement))
+    await Promise.all([...settling, ...this.#early.values()])
+    clearTimeout(this.#heartbeat)
+  }
 }

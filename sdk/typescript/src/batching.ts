@@ -1,94 +1,120 @@
 /** Coalesces single sends and settlements of jobs into shared requests, one of each kind for a queue at a time. */
 
+import { now } from './clock.js'
 import { bodyOf, Coalescer, countThatFits, type Item, type Limits } from './coalescer.js'
-import type { Connection } from './connection.js'
+import { isRefusedByProxy, type Connection } from './connection.js'
 import { newJobId } from './ids.js'
 import { jobQueuePath } from './paths.js'
+import { tryTimeoutMs } from './retry.js'
 import { BYTES_PER_REQUEST, JOBS_PER_REQUEST } from './wire.js'
-import type { JobInput, JobReference, SendResult, SettleResponse, SettleVerb } from './wire.js'
+import type { JobInput, JobReference, SendResult, SettleResponse } from './wire.js'
 
 export const JOB_LIMITS: Limits = { items: JOBS_PER_REQUEST, bytes: BYTES_PER_REQUEST }
+
+/** What a worker reports about a job. `terminal` is a failure that skips the remaining retries. */
+export type Verb = 'complete' | 'fail' | 'terminal' | 'release' | 'touch'
+
+/** A job in one attempt. The fence makes it safe to repeat the settlement. */
+export type FencedJob = JobReference & { lease_generation: string }
 
 interface NewJob extends Item {
   generatedId: boolean
 }
 
-/** A job in one attempt. The fence makes it safe to repeat the settlement. */
-export type FencedJob = JobReference & ({ lease_generation: string } | { retry_count: number })
+interface Report extends Item {
+  verb: Verb
+  queue: string
+  timeoutMs: number | undefined
+}
 
 export class JobBatcher {
   readonly #connection: Connection
   readonly #sends: Coalescer<NewJob, SendResult>
-  readonly #completes: Coalescer<Item, boolean>
-  readonly #fails: Coalescer<Item, boolean>
-  readonly #touches: Coalescer<Item, boolean>
+  readonly #reports: Coalescer<Report, boolean>
 
   constructor(connection: Connection) {
     this.#connection = connection
-    this.#sends = new Coalescer(JOB_LIMITS, (queue, jobs) => this.#postSend(queue, jobs))
-    this.#completes = new Coalescer(JOB_LIMITS, (queue, jobs) => this.#postSettle(queue, 'complete', jobs))
-    this.#fails = new Coalescer(JOB_LIMITS, (queue, jobs) => this.#postSettle(queue, 'fail', jobs))
-    this.#touches = new Coalescer(JOB_LIMITS, (queue, jobs) => this.#postSettle(queue, 'touch', jobs))
+    const limits = JOB_LIMITS
+    this.#sends = new Coalescer({ limits, regroups: true, post: (...request) => this.#postSend(...request) })
+    this.#reports = new Coalescer({
+      limits,
+      regroups: false,
+      post: (_, reports) => this.#postReports(reports)
+    })
   }
 
   /** Sends one job. Leave `id` unset to get a generated one, which makes retries after a lost response exact. */
-  async send(queue: string, job: JobInput): Promise<SendResult> {
-    return this.#sends.add(queue, newJob(job))
+  async send(
+    queue: string,
+    job: JobInput,
+    timeoutMs = this.#connection.requestTimeoutMs
+  ): Promise<SendResult> {
+    return this.#sends.add(queue, newJob(job), timeoutMs)
   }
 
-  /** Sends jobs in requests of their own. Each request, of up to 1,000 jobs and 16 MiB, is atomic. */
-  async sendAll(queue: string, jobs: readonly JobInput[]): Promise<SendResult[]> {
+  /**
+   * Sends jobs in requests of their own, each of which is atomic. A request has up to 1,000 jobs and 16 MiB, or less
+   * if a proxy refuses that. `timeoutMs` covers all of them.
+   */
+  async sendAll(queue: string, jobs: readonly JobInput[], timeoutMs = this.#connection.requestTimeoutMs) {
     const rest = jobs.map(newJob)
     const results: SendResult[] = []
-    while (rest.length > 0)
-      results.push(...(await this.#postSend(queue, rest.splice(0, countThatFits(rest, JOB_LIMITS)))))
+    const deadline = timeoutMs === undefined ? undefined : now() + timeoutMs
+    for (let limits = JOB_LIMITS; rest.length > 0;) {
+      const page = rest.slice(0, countThatFits(rest, limits))
+      try {
+        results.push(...(await this.#postSend(queue, page, deadline)))
+        rest.splice(0, page.length)
+      } catch (error) {
+        if (!isRefusedByProxy(error) || page.length === 1) throw error
+        limits = { ...limits, bytes: Buffer.byteLength(bodyOf('jobs', page)) / 2 }
+      }
+    }
     return results
   }
 
-  /** Completes one attempt. Returns false if that attempt is not active. */
-  async complete(queue: string, job: FencedJob): Promise<boolean> {
-    return this.#completes.add(queue, reference(job))
+  /** Tries once to settle or touch one attempt. Returns false if that attempt is not active. */
+  async settle(verb: Verb, queue: string, job: FencedJob, timeoutMs?: number): Promise<boolean> {
+    return this.#reports.add(`${verb} ${queue}`, {
+      id: job.id,
+      json: JSON.stringify(job),
+      verb,
+      queue,
+      timeoutMs
+    })
   }
 
-  /** Fails one attempt. Returns false if that attempt is not active. */
-  async fail(queue: string, job: FencedJob): Promise<boolean> {
-    return this.#fails.add(queue, reference(job))
+  /** Waits for the coalesced sends made so far. Call it before closing the connection. */
+  drain(): Promise<void> {
+    return this.#sends.drain()
   }
 
-  /** Renews one attempt's lease. Returns false if that attempt is not active. */
-  async touch(queue: string, job: FencedJob): Promise<boolean> {
-    return this.#touches.add(queue, reference(job))
-  }
-
-  /** Waits for the coalesced calls made so far. Call it before closing the connection. */
-  async drain(): Promise<void> {
-    await Promise.all([this.#sends.drain(), this.#completes.drain(), this.#fails.drain()])
-  }
-
-  async #postSend(queue: string, jobs: NewJob[]): Promise<SendResult[]> {
-    const { results } = await this.#post<{ results: SendResult[] }>(queue, 'send', jobs)
+  async #postSend(queue: string, jobs: NewJob[], deadline: number | undefined): Promise<SendResult[]> {
+    const request = { json: bodyOf('jobs', jobs), idempotent: true, deadline }
+    const path = `${jobQueuePath(queue)}:send`
+    const { results } = await this.#connection.request<{ results: SendResult[] }>('POST', path, request)
     // Only an earlier attempt of this request can have stored an ID that was generated for it.
     return results.map((result, index) =>
       result.reason === 'duplicate_id' && jobs[index]?.generatedId ? { id: result.id, created: true } : result
     )
   }
 
-  async #postSettle(queue: string, verb: SettleVerb, jobs: Item[]): Promise<boolean[]> {
-    const settled = new Set((await this.#post<SettleResponse>(queue, verb, jobs)).ids)
-    return jobs.map((job) => settled.has(job.id))
-  }
-
-  #post<T>(queue: string, verb: string, items: Item[]): Promise<T> {
-    const json = bodyOf('jobs', items)
-    return this.#connection.request('POST', `${jobQueuePath(queue)}:${verb}`, { json, idempotent: true })
+  async #postReports(reports: Report[]): Promise<boolean[]> {
+    const { verb, queue } = reports[0] as Report
+    const jobs = bodyOf('jobs', reports)
+    const json = verb === 'terminal' ? `{"terminal":true,${jobs.slice(1)}` : jobs
+    const timeoutMs = reports.reduce(
+      (least, own) => Math.min(least, own.timeoutMs ?? least),
+      tryTimeoutMs(json.length)
+    )
+    const path = `${jobQueuePath(queue)}:${verb === 'terminal' ? 'fail' : verb}`
+    const request = { json, deadline: now() + timeoutMs, retry: false }
+    const settled = new Set((await this.#connection.request<SettleResponse>('POST', path, request)).ids)
+    return reports.map(({ id }) => settled.has(id))
   }
 }
 
 function newJob(job: JobInput): NewJob {
   const id = job.id ?? newJobId()
   return { id, json: JSON.stringify({ ...job, id }), generatedId: id !== job.id }
-}
-
-function reference(job: FencedJob): Item {
-  return { id: String(job.id).toLowerCase(), json: JSON.stringify(job) }
 }

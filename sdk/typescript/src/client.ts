@@ -1,17 +1,28 @@
 /** The native client. */
 
 import { call, pages } from './api.js'
-import { JobBatcher } from './batching.js'
-import { connect, type Connection, type ConnectOptions } from './connection.js'
+import { now, until } from './clock.js'
+import { connect, warnIfOverridden, type Connection, type ConnectOptions } from './connection.js'
 import { rethrowWithClientField, toWire } from './convert.js'
 import { refuseUnknown } from './errors.js'
-import { JobQueue, type Session } from './job-queue.js'
+import { JobQueue } from './job-queue.js'
 import { MessageBatcher } from './message-batching.js'
 import { Queue } from './queue.js'
+import { STOP_MARGIN_MS } from './retry.js'
+import { Session } from './session.js'
 import type * as T from './types.js'
-import type { StopOptions } from './worker.js'
+import { stopTimeoutMs, type StopOptions } from './worker.js'
 
-const OPTIONS = ['url', 'apiKey', 'environment', 'dataDir', 'database', 'databaseSchema', 'onWarning']
+const OPTIONS = [
+  'url',
+  'apiKey',
+  'environment',
+  'dataDir',
+  'database',
+  'databaseSchema',
+  'requestTimeoutMs',
+  'onWarning'
+]
 
 export class Millpond {
   readonly #connection: Connection
@@ -20,13 +31,14 @@ export class Millpond {
 
   private constructor(connection: Connection) {
     this.#connection = connection
-    this.#session = { connection, batcher: new JobBatcher(connection), workers: new Set() }
+    this.#session = new Session(connection)
     this.#messages = new MessageBatcher(connection)
   }
 
   /** Connects to `url`, or to an attached server on `database` or `dataDir`, or else to 127.0.0.1:8400. */
   static async connect(options: ConnectOptions = {}): Promise<Millpond> {
     refuseUnknown(options, OPTIONS)
+    warnIfOverridden(options, 'database')
     return new Millpond(await connect(options))
   }
 
@@ -59,6 +71,13 @@ export class Millpond {
     )
   }
 
+  /** Yields the workers of one queue or of all, with the jobs that they hold. */
+  workers(queue?: string): AsyncGenerator<T.WorkerInfo, void, undefined> {
+    return pages('workers', (pageToken) =>
+      call(this.#connection, 'GET', '/workers', { query: { queue, pageToken } })
+    )
+  }
+
   /** Sends up to 1,000 jobs that depend on each other, all or none. Returns their IDs by `ref`. */
   async flow<Ref extends string>(jobs: readonly (T.FlowJob & { ref: Ref })[]): Promise<Record<Ref, string>> {
     // The keys of the response are the caller's refs, so it bypasses the conversion of names.
@@ -80,10 +99,11 @@ export class Millpond {
     await call(this.#connection, 'POST', '/jobs:supervise', { body: options, idempotent: true })
   }
 
-  /** Stops the workers gracefully, waits for pending sends, and closes the connection. */
+  /** Stops the workers gracefully, waits for pending sends, and closes the connection, all within the timeout. */
   async close(options: StopOptions = {}): Promise<void> {
+    const deadline = now() + stopTimeoutMs(options) + STOP_MARGIN_MS
     await Promise.all([...this.#session.workers].map((worker) => worker.stop(options)))
-    await Promise.all([this.#session.batcher.drain(), this.#messages.drain()])
-    await this.#connection.close()
+    await until(deadline, Promise.all([this.#session.drain(), this.#messages.drain()]))
+    await until(deadline, this.#connection.close())
   }
 }

@@ -1,8 +1,11 @@
 /**
  * Combines concurrent calls into shared requests. Calls with the same key have one request in flight, so they reach
- * the server in the order they were made. A call on an idle key leaves at the end of the tick.
+ * the server in the order they were made. A call on an idle key leaves at the end of the tick. Each call keeps its
+ * own deadline, however many failing requests are ahead of it.
  */
 
+import { endOfTick, now, setDeadline } from './clock.js'
+import { isTransient, REQUEST_TIMEOUT_MS } from './connection.js'
 import { MillpondError } from './errors.js'
 
 /** Serialized when the call is made, so that later changes to the caller's objects are not sent. */
@@ -37,71 +40,141 @@ export function bodyOf(field: string, items: readonly Item[]): string {
 
 interface Call<I, Result> extends Item {
   item: I
+  madeAt: number
+  /** The caller's own timeout. */
+  timeoutMs: number | undefined
+  /** Whether an earlier request may have stored the item. */
+  uncertain: boolean
+  cancelTimer?: () => void
   resolve(result: Result): void
   reject(error: unknown): void
 }
 
-export class Coalescer<I extends Item, Result> {
-  readonly #post: (key: string, items: I[]) => Promise<Result[]>
-  readonly #limits: Limits
-  readonly #lanes = new Map<string, { waiting: Call<I, Result>[]; last?: Promise<Result> }>()
+interface Lane<I, Result> {
+  key: string
+  waiting: Call<I, Result>[]
+  /** When a request last succeeded. The default timeout starts again then, so that a long backlog does not fail. */
+  progressAt: number
+  done?: Promise<void>
+}
 
-  constructor(limits: Limits, post: (key: string, items: I[]) => Promise<Result[]>) {
-    this.#limits = limits
-    this.#post = post
+export interface CoalescerSettings<I, Result> {
+  limits: Limits
+  /** Whether an item whose outcome is unknown can be sent again in another request. */
+  regroups: boolean
+  post(key: string, items: I[], deadline: number): Promise<Result[]>
+}
+
+export class Coalescer<I extends Item, Result> {
+  readonly #settings: CoalescerSettings<I, Result>
+  readonly #lanes = new Map<string, Lane<I, Result>>()
+
+  constructor(settings: CoalescerSettings<I, Result>) {
+    this.#settings = settings
   }
 
-  add(key: string, item: I): Promise<Result> {
+  add(key: string, item: I, timeoutMs?: number): Promise<Result> {
     let lane = this.#lanes.get(key)
     if (!lane) {
-      this.#lanes.set(key, (lane = { waiting: [] }))
-      void this.#run(key, lane.waiting)
+      this.#lanes.set(key, (lane = { key, waiting: [], progressAt: 0 }))
+      lane.done = this.#run(lane)
     }
-    const { waiting } = lane
-    return (lane.last = new Promise((resolve, reject) => {
-      waiting.push({ id: item.id, json: item.json, item, resolve, reject })
-    }))
+    return new Promise((resolve, reject) => {
+      const { id, json } = item
+      const call = { id, json, item, madeAt: now(), timeoutMs, uncertain: false, resolve, reject }
+      lane.waiting.push(call)
+      this.#expireWhileWaiting(lane, call)
+    })
   }
 
   async drain(): Promise<void> {
-    await Promise.allSettled([...this.#lanes.values()].flatMap((lane) => lane.last ?? []))
+    await Promise.all([...this.#lanes.values()].flatMap((lane) => lane.done ?? []))
   }
 
-  async #run(key: string, waiting: Call<I, Result>[]): Promise<void> {
-    for (await endOfTick(); waiting.length > 0; await endOfTick()) {
-      await this.#submit(
-        key,
-        waiting.splice(0, countWithoutRepeat(waiting, countThatFits(waiting, this.#limits)))
-      )
+  /** A call with the default timeout needs no timer: the requests ahead of it end before its deadline. */
+  #expireWhileWaiting(lane: Lane<I, Result>, call: Call<I, Result>): void {
+    const { madeAt, timeoutMs } = call
+    if (timeoutMs === undefined) return
+    call.cancelTimer = setDeadline(madeAt + timeoutMs, () => {
+      lane.waiting.splice(lane.waiting.indexOf(call), 1)
+      const message = `the Millpond server did not respond to earlier calls within ${timeoutMs} ms`
+      expire(call, new MillpondError('unreachable', message, { retryable: true }))
+    })
+  }
+
+  async #run(lane: Lane<I, Result>): Promise<void> {
+    await endOfTick()
+    for (lane.progressAt = now(); lane.waiting.length > 0; await endOfTick()) {
+      const { waiting } = lane
+      const calls = waiting.splice(0, countOfOneKind(waiting, countThatFits(waiting, this.#settings.limits)))
+      for (const call of calls) call.cancelTimer?.()
+      const again = await this.#submit(lane, calls)
+      for (const call of again) this.#expireWhileWaiting(lane, call)
+      if (again.length > 0) lane.waiting = again.concat(lane.waiting)
     }
-    this.#lanes.delete(key)
+    this.#lanes.delete(lane.key)
   }
 
-  async #submit(key: string, calls: Call<I, Result>[]): Promise<void> {
+  /** Sends one request, which ends at the first call's deadline. Returns the calls that have time for another. */
+  async #submit(lane: Lane<I, Result>, calls: Call<I, Result>[]): Promise<Call<I, Result>[]> {
+    const deadline = deadlineOf(lane, calls[0] as Call<I, Result>)
     try {
-      const results = await this.#post(
-        key,
-        calls.map((call) => call.item)
-      )
+      const items = calls.map((call) => call.item)
+      const results = await this.#settings.post(lane.key, items, deadline)
+      lane.progressAt = now()
       calls.forEach((call, index) => call.resolve(results[index] as Result))
+      return []
     } catch (error) {
       if (calls.length > 1 && mayConcernOneItem(error)) {
         // One invalid item fails a whole request. Bisecting confines the error to its caller and keeps the order.
         const half = calls.length >> 1
-        await this.#submit(key, calls.slice(0, half))
-        await this.#submit(key, calls.slice(half))
-      } else {
-        for (const call of calls) call.reject(error)
+        const again = await this.#submit(lane, calls.slice(0, half))
+        return again.length > 0 ? again.concat(calls.slice(half)) : this.#submit(lane, calls.slice(half))
       }
+      if (isTransient(error) && now() >= deadline) return this.#timeOut(lane, calls, error)
+      for (const call of calls) expire(call, error)
+      return []
     }
+  }
+
+  /** Fails every call of the lane whose deadline has passed, and returns the rest of `calls`. */
+  #timeOut(lane: Lane<I, Result>, calls: Call<I, Result>[], error: MillpondError): Call<I, Result>[] {
+    const time = now()
+    const uncertain = error.effect === 'unknown'
+    const survives = (call: Call<I, Result>, mayRepeat: boolean): boolean => {
+      if (mayRepeat && deadlineOf(lane, call) > time) return true
+      call.cancelTimer?.()
+      expire(
+        call,
+        new MillpondError(error.code, error.message, { ...error, effect: 'none', cause: error.cause })
+      )
+      return false
+    }
+    for (const call of calls) call.uncertain ||= uncertain
+    lane.waiting = lane.waiting.filter((call) => survives(call, true))
+    return calls.filter((call) => survives(call, !uncertain || this.#settings.regroups))
   }
 }
 
-/** Ends a batch before a repeated ID, because a settlement's response cannot say which of the two succeeded. */
-function countWithoutRepeat(items: readonly Item[], maximum: number): number {
+function deadlineOf<I, Result>(lane: Lane<I, Result>, { madeAt, timeoutMs }: Call<I, Result>): number {
+  return timeoutMs === undefined ? Math.max(madeAt, lane.progressAt) + REQUEST_TIMEOUT_MS : madeAt + timeoutMs
+}
+
+function expire<I, Result>(call: Call<I, Result>, error: unknown): void {
+  if (!call.uncertain || !(error instanceof MillpondError)) return call.reject(error)
+  call.reject(
+    new MillpondError(error.code, error.message, { ...error, effect: 'unknown', cause: error.cause })
+  )
+}
+
+/**
+ * Ends a batch before a repeated ID, because a settlement's response cannot say which of the two succeeded, and
+ * before another timeout, so that a short one does not cancel the request of other calls.
+ */
+function countOfOneKind<I, Result>(calls: readonly Call<I, Result>[], maximum: number): number {
   const seen = new Set<string>()
-  for (const { id } of items) {
-    if (seen.size === maximum || seen.has(id)) break
+  for (const { id, timeoutMs } of calls) {
+    if (seen.size === maximum || seen.has(id) || timeoutMs !== calls[0]?.timeoutMs) break
     seen.add(id)
   }
   return seen.size
@@ -113,9 +186,4 @@ function mayConcernOneItem(error: unknown): boolean {
     [400, 404, 409, 413, 422].includes(error.status ?? 0) ||
     ['byte_limit', 'message_limit'].includes(error.code)
   )
-}
-
-/** Resolves after all pending promise callbacks, which may add calls, and before any I/O or timer. */
-export function endOfTick(): Promise<void> {
-  return new Promise((resolve) => queueMicrotask(() => process.nextTick(resolve)))
 }

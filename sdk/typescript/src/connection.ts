@@ -1,17 +1,20 @@
 /** Chooses a server and sends requests to it. A call is repeated only if that cannot apply it twice. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
-
 import type { Attachment } from './attached/index.js'
-import { hasCode, invalidField, messageOf, MillpondError } from './errors.js'
+import { now, sleep, TIMER_MAX_MS } from './clock.js'
+import { checkInteger, hasCode, invalidField, messageOf, MillpondError } from './errors.js'
 import { Transport, type Method, type Request, type Response } from './transport.js'
 import type { Problem } from './wire.js'
 
 const DEFAULT_URL = 'http://127.0.0.1:8400'
-const RETRY_FOR_MS = 30_000
+/** The default time for a call, including its retries. */
+export const REQUEST_TIMEOUT_MS = 30_000
+/** The same for calls whose work grows with the size of a queue or a payload. */
+const SLOW_TIMEOUT_MS = 60_000
+const SLOW = /:(purge|redrive|supervise|find|deploy)$/
 const RETRY_DELAY_MIN_MS = 20
 const RETRY_DELAY_MAX_MS = 500
-/** Failures that usually pass within seconds. Quota errors are retryable too, but the caller should see them. */
+/** Quota errors are retryable too, but the caller should see them. */
 const TRANSIENT = new Set([
   'unreachable',
   'connection_lost',
@@ -52,7 +55,12 @@ export interface ConnectOptions {
   database?: string | DatabaseConfig
   /** PostgreSQL schema of the attached server. Default: `millpond`. */
   databaseSchema?: string
-  /** Called when the attached server crashes or cannot be restarted. Default: a process warning. */
+  /** How long a call may take, including its retries. A long poll's wait is added. Default: 30 s. */
+  requestTimeoutMs?: number
+  /**
+   * Called when the attached server crashes or cannot be restarted, and when `MILLPOND_URL` overrides an option.
+   * Default: a process warning.
+   */
   onWarning?: (message: string, data: Record<string, unknown>) => void
 }
 
@@ -67,6 +75,8 @@ export interface RequestOptions {
    * with a signal get their own connection.
    */
   signal?: AbortSignal
+  /** The monotonic time at which the call fails. Default: `deadline()` of the connection. */
+  deadline?: number
   /** Whether to repeat the call when its outcome is unknown. Default: only for GET or with `idempotencyKey`. */
   idempotent?: boolean
   idempotencyKey?: string
@@ -81,7 +91,11 @@ export interface Connection {
   readonly environment: string | undefined
   /** Whether the server is an attached server, started by this process or another. */
   readonly attached: boolean
-  /** Sends a request to a path below the environment. Retries transient failures for 30 s. */
+  /** The timeout that the application chose, if any. */
+  readonly requestTimeoutMs: number | undefined
+  /** Returns the deadline of a call that starts now. */
+  deadline(timeoutMs?: number): number
+  /** Sends a request to a path below the environment. Retries transient failures until its deadline. */
   request<T>(method: Method, path: string, options?: RequestOptions): Promise<T>
   /** Returns the payload at a message's `data_url`. */
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer>
@@ -96,7 +110,8 @@ export interface Connection {
  * certificate authorities to trust, as PEM.
  */
 export async function connect(options: ConnectOptions = {}, ca?: string): Promise<Connection> {
-  const { environment } = options
+  const { environment, requestTimeoutMs } = options
+  checkRequestTimeout(requestTimeoutMs)
   if (environment !== undefined && !ENVIRONMENT.test(environment)) {
     throw invalidField('environment', environment, 'orgs/ORG/projects/PROJECT/envs/ENV')
   }
@@ -110,16 +125,12 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
   if (options.databaseSchema !== undefined && options.database === undefined) {
     throw invalidField('databaseSchema', options.databaseSchema, 'database to be set too')
   }
+  warnIfOverridden(options, 'dataDir')
+  const settings = { environment, apiKey, requestTimeoutMs }
   if (url === undefined && (options.database !== undefined || options.dataDir !== undefined)) {
     // Imported here so that clients of a separate server do not load node-postgres.
     const attachment = await (await import('./attached/index.js')).attach(options)
-    return new HttpConnection(
-      new Transport('http://localhost', attachment.server),
-      '',
-      environment,
-      apiKey,
-      attachment
-    )
+    return new HttpConnection(new Transport('http://localhost', attachment.server), '', settings, attachment)
   }
   const socketPath = /^unix:(.+)$/s.exec(url ?? '')?.[1]
   const { origin, pathname } = parseUrl(socketPath ? 'http://localhost' : (url ?? DEFAULT_URL))
@@ -127,13 +138,38 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
   const socket = socketPath ? { socketPath, failure: undefined, recheck() {} } : undefined
   const transport = new Transport(origin, socket, ca)
   try {
-    await transport.send({ method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined })
+    const request: Request = { method: 'GET', path: `${base}/healthz`, headers: {}, body: undefined }
+    await transport.send(request, now() + (requestTimeoutMs ?? REQUEST_TIMEOUT_MS))
   } catch (cause) {
-    await transport.close()
+    transport.close()
     const remedy = `start it with \`millpond serve\`${url === undefined ? ', or pass url, database or dataDir' : ''}`
     throw new MillpondError('unreachable', `${messageOf(cause)}; ${remedy}`, { retryable: true, cause })
   }
-  return new HttpConnection(transport, base, environment, apiKey)
+  return new HttpConnection(transport, base, settings)
+}
+
+/** Warns if `MILLPOND_URL` takes the place of a store that the options name: a test could write to production. */
+export function warnIfOverridden(options: ConnectOptions, option: 'dataDir' | 'database'): void {
+  if (options[option] === undefined || options.url !== undefined || !process.env.MILLPOND_URL) return
+  const message =
+    `${option} is not used, because MILLPOND_URL selects a running server. Unset the variable to use ${option}, ` +
+    'or pass it as url to silence this warning.'
+  if (options.onWarning) options.onWarning(message, { type: 'url_override', option })
+  else process.emitWarning(message)
+}
+
+export function checkRequestTimeout(timeoutMs: number | undefined): void {
+  if (timeoutMs !== undefined) checkInteger('requestTimeoutMs', timeoutMs, 1, TIMER_MAX_MS)
+}
+
+/** Returns whether a failure usually passes within seconds. */
+export function isTransient(error: unknown): error is MillpondError {
+  return error instanceof MillpondError && error.retryable && TRANSIENT.has(error.code)
+}
+
+/** Returns whether a proxy refused a request for its size, so that a smaller one may pass. */
+export function isRefusedByProxy(error: unknown): boolean {
+  return hasCode(error, 'unexpected_response') && error.status === 413
 }
 
 function parseUrl(text: string): URL {
@@ -147,6 +183,7 @@ function parseUrl(text: string): URL {
 class HttpConnection implements Connection {
   readonly environment: string | undefined
   readonly attached: boolean
+  readonly requestTimeoutMs: number | undefined
   readonly #attachment: Attachment | undefined
   readonly #transport: Transport
   readonly #base: string
@@ -159,11 +196,15 @@ class HttpConnection implements Connection {
   constructor(
     transport: Transport,
     base: string,
-    environment?: string,
-    apiKey?: string,
+    {
+      environment,
+      apiKey,
+      requestTimeoutMs
+    }: Pick<ConnectOptions, 'environment' | 'apiKey' | 'requestTimeoutMs'>,
     attachment?: Attachment
   ) {
     this.environment = environment
+    this.requestTimeoutMs = requestTimeoutMs
     this.attached = attachment !== undefined
     this.#attachment = attachment
     this.#transport = transport
@@ -174,12 +215,16 @@ class HttpConnection implements Connection {
     this.#jsonHeaders = { ...this.#headers, 'content-type': 'application/json' }
   }
 
+  deadline(timeoutMs = this.requestTimeoutMs ?? REQUEST_TIMEOUT_MS): number {
+    return now() + timeoutMs
+  }
+
   request<T>(method: Method, path: string, options: RequestOptions = {}): Promise<T> {
     return this.#call(method, this.#prefix + path, options)
   }
 
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {
-    return this.#call('GET', this.#base + dataUrl, { raw: true, signal })
+    return this.#call('GET', this.#base + dataUrl, { raw: true, signal, deadline: this.#slowDeadline() })
   }
 
   async ensureEnvironment(): Promise<void> {
@@ -195,7 +240,12 @@ class HttpConnection implements Connection {
   }
 
   close(): Promise<void> {
-    return (this.#closing ??= this.#transport.close().then(() => this.#attachment?.release()))
+    this.#transport.close()
+    return (this.#closing ??= this.#attachment?.release() ?? Promise.resolve())
+  }
+
+  #slowDeadline(): number {
+    return this.deadline(this.requestTimeoutMs ?? SLOW_TIMEOUT_MS)
   }
 
   async #call<T>(method: Method, path: string, options: RequestOptions): Promise<T> {
@@ -206,29 +256,26 @@ class HttpConnection implements Connection {
     if (idempotencyKey !== undefined) headers = { ...headers, 'idempotency-key': keyHeader(idempotencyKey) }
     const request: Request = { method, path: path + queryString(options.query), headers, body }
 
-    let deadline: number | undefined
+    const deadline = options.deadline ?? (SLOW.test(path) ? this.#slowDeadline() : this.deadline())
     let uncertain = false
     for (let delay = RETRY_DELAY_MIN_MS; ; delay = Math.min(delay * 2, RETRY_DELAY_MAX_MS)) {
       signal?.throwIfAborted()
       if (this.#closing) throw closed(uncertain)
       try {
-        const response = await this.#transport.send(request, signal)
+        const response = await this.#transport.send(request, deadline, signal)
         return (options.raw && response.status < 300 ? response.body : decode(response)) as T
       } catch (error) {
         signal?.throwIfAborted()
         if (!(error instanceof MillpondError)) throw error
         uncertain ||= error.effect === 'unknown'
         if (this.#closing) throw closed(uncertain)
-        deadline ??= performance.now() + RETRY_FOR_MS
-        const transient = options.retry !== false && error.retryable && TRANSIENT.has(error.code)
-        if (!transient || (uncertain && !idempotent) || performance.now() >= deadline) {
-          // An earlier attempt may have been applied even if the last one was not.
-          throw uncertain ? Object.assign(error, { effect: 'unknown' }) : error
+        if (options.retry !== false && isTransient(error) && (idempotent || !uncertain)) {
+          const pause = error.status === 429 ? (error.retryAfterMs ?? delay) : delay
+          await sleep(Math.min(pause * (1 + Math.random() / 2), deadline - now()), signal)
+          if (now() < deadline) continue
         }
-        const pause = error.status === 429 ? (error.retryAfterMs ?? delay) : delay
-        await sleep(Math.min(pause, RETRY_FOR_MS) * (1 + Math.random() / 2), undefined, { signal }).catch(
-          () => {}
-        )
+        // An earlier attempt may have been applied even if the last one was not.
+        throw uncertain ? Object.assign(error, { effect: 'unknown' }) : error
       }
     }
   }
@@ -266,6 +313,10 @@ function decode(response: Response): unknown {
   if (status < 300 && body !== undefined) return body
   const problem = body as Partial<Problem> | null | undefined
   if (typeof problem?.code !== 'string') {
+    if (status === 413) {
+      const message = 'a proxy refused the request as too large (status 413); let it accept bodies of 16 MiB'
+      throw new MillpondError('unexpected_response', message, { status })
+    }
     const message = `the response is not from a Millpond server: status ${status}, ${JSON.stringify(text.slice(0, 200))}`
     // A proxy returns 502 to 504 while the server behind it restarts.
     const retryable = status >= 502 && status <= 504

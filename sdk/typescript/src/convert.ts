@@ -8,7 +8,7 @@ import { invalidField, MillpondError } from './errors.js'
 
 /** Fields whose values, including their keys, belong to the user. */
 const VERBATIM = new Set(['data', 'output', 'annotations', 'tiers', 'extensions'])
-const TIME = /^(time|.*_time|start_at|keep_until|since|until)$/
+const TIME = /^(time|.*_time|start_at|seen_at|started_at|keep_until|since|until)$/
 const DURATIONS = new Set([
   ...[
     'retry_delay',

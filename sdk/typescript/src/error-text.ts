@@ -1,8 +1,9 @@
 /** The error that a failed attempt records. The server rejects an invalid one, so this always returns a valid one. */
 
-import { inspect, types } from 'node:util'
+import { inspect } from 'node:util'
 
 import { messageOf } from './errors.js'
+import { isError, redactText } from './stored-error.js'
 
 /** The server's limit. */
 const ERROR_BYTES_MAX = 2048
@@ -14,7 +15,7 @@ const ERROR_BYTES_MAX = 2048
 export function errorText(thrown: unknown): string | undefined {
   let text: string
   try {
-    text = describe(thrown)
+    text = redactText(describe(thrown))
   } catch {
     // A getter or a proxy threw.
     text = 'the thrown value cannot be read'
@@ -39,9 +40,4 @@ function describe(thrown: unknown): string {
 function summary(error: Error): string {
   const message = error.message || (error instanceof AggregateError ? messageOf(error) : '')
   return message ? `${error.name}: ${message}` : error.name
-}
-
-/** Also recognizes the errors of another realm, such as a `vm` context. */
-function isError(value: unknown): value is Error {
-  return value instanceof Error || types.isNativeError(value)
 }

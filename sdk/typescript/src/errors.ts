@@ -70,9 +70,8 @@ export function refuseUnknown(options: object, known: readonly string[]): void {
     throw invalidField('typeof options', typeof options, 'an object')
   const field = Object.keys(options).find((name) => !known.includes(name))
   if (field === undefined) return
-  throw new MillpondError('unknown_field', `${field} is not an option; known options: ${known.join(', ')}`, {
-    field
-  })
+  const hint = known.length > 0 ? `known options: ${known.join(', ')}` : 'this call has none'
+  throw new MillpondError('unknown_field', `${field} is not an option; ${hint}`, { field })
 }
 
 /** Returns whether `error` is a {@link MillpondError} with this code. */

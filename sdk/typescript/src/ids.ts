@@ -4,13 +4,14 @@ import { randomUUID } from 'node:crypto'
 
 const COUNTER_MAX = 0xfff
 
-let millisecond = 0
+let millisecond = -1
 let counter = 0
 let prefix = ''
 
 /** Returns a UUIDv7 that sorts after all earlier ones of this process, even if the clock steps back. */
 export function newJobId(): string {
-  const now = Date.now()
+  // A test's fake clock can be at or before the epoch.
+  const now = Math.max(Math.floor(Date.now()) || 0, 0)
   if (now > millisecond || counter === COUNTER_MAX) {
     millisecond = Math.max(now, millisecond + 1)
     counter = 0

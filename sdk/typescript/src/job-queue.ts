@@ -1,13 +1,14 @@
 /** The calls on one job queue. */
 
 import { call, pages, type CallOptions } from './api.js'
-import type { JobBatcher } from './batching.js'
-import type { Connection } from './connection.js'
+import { checkRequestTimeout, type Connection } from './connection.js'
 import { fromWire, rethrowWithClientField, toWire } from './convert.js'
-import { hasCode, invalidField } from './errors.js'
+import { hasCode, invalidField, refuseUnknown } from './errors.js'
 import { jobQueuePath, segment } from './paths.js'
+import type { Session } from './session.js'
+import { isError, storedError } from './stored-error.js'
 import type * as T from './types.js'
-import { JOBS_PER_REQUEST, type JobInput, type SettleVerb } from './wire.js'
+import { JOBS_PER_REQUEST, type FetchRequest, type JobInput, type SettleVerb } from './wire.js'
 import {
   Worker,
   type BatchHandler,
@@ -16,13 +17,8 @@ import {
   type WorkerOptions
 } from './worker.js'
 
-/** What the handles of one client share. */
-export interface Session {
-  connection: Connection
-  batcher: JobBatcher
-  workers: Set<Worker>
-}
-
+/** Declared so that an option which the call does not have is refused instead of ignored. */
+type NoOptions = Record<string, never>
 type Targets = T.JobTarget | readonly T.JobTarget[]
 
 /** A handle to a job queue. Creating the handle sends no request. */
@@ -95,50 +91,47 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Sends one job. Concurrent sends to a queue share requests and are stored in the order of the calls. */
-  async send(data: Data, options: T.SendOptions = {}): Promise<T.SendResult> {
-    const job = toWire<JobInput>(options)
+  async send(data: Data, options: T.SendOptions & T.RequestTimeout = {}): Promise<T.SendResult> {
+    const { request_timeout_ms: timeoutMs, ...job } = toWire<JobInput & { request_timeout_ms?: number }>(
+      options
+    )
+    checkRequestTimeout(timeoutMs)
     if (job.data !== undefined) throw invalidField('options.data', job.data, 'data as the first argument')
     job.data = data
     try {
-      return fromWire(await this.#session.batcher.send(this.name, job))
+      return fromWire(await this.#session.batcher.send(this.name, job, timeoutMs))
     } catch (error) {
       rethrowWithClientField(error, /^jobs\[\d+\]\./)
     }
   }
 
   /** Sends any number of jobs. Each request, of up to 1,000 jobs and 16 MiB, is atomic. */
-  async sendAll(jobs: readonly T.NewJob<Data>[]): Promise<T.SendResult[]> {
+  async sendAll(jobs: readonly T.NewJob<Data>[], options: T.RequestTimeout = {}): Promise<T.SendResult[]> {
+    refuseUnknown(options, ['requestTimeoutMs'])
+    checkRequestTimeout(options.requestTimeoutMs)
     const inputs = jobs.map((job) => toWire<JobInput>(job))
-    return fromWire(await this.#session.batcher.sendAll(this.name, inputs).catch(rethrowWithClientField))
+    const sending = this.#session.batcher.sendAll(this.name, inputs, options.requestTimeoutMs)
+    return fromWire(await sending.catch(rethrowWithClientField))
   }
 
   /** Starts a worker that calls `handler` for each job. Fails if the queue is missing or an option is invalid. */
   work(handler: Handler<Data, Output>, options: WorkerOptions = {}): Promise<Worker> {
-    return Worker.forJobs(this.#session, this, handler, options)
+    return Worker.forJobs(this.#session, this.name, handler, options)
   }
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
   workBatches(handler: BatchHandler<Data, Output>, options: BatchWorkerOptions): Promise<Worker> {
-    return Worker.forBatches(this.#session, this, handler, options)
+    return Worker.forBatches(this.#session, this.name, handler, options)
   }
 
   /** Leases jobs. Complete, fail or release each one before it expires. */
   async fetch({ signal, ...options }: T.FetchOptions = {}): Promise<T.ActiveJob<Data>[]> {
     // A signal gives a long poll its own connection, so that it does not delay other calls.
     signal ??= options.waitMs ? new AbortController().signal : undefined
-    const body = { ...options, includeMetadata: true }
-    return (await this.#post<{ jobs: T.ActiveJob<Data>[] }>('fetch', body, { signal, idempotent: true })).jobs
-  }
-
-  /** @internal Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
-  async completeAndFetch(
-    completions: string[],
-    { signal, ...options }: T.FetchOptions
-  ): Promise<T.ActiveJob<Data>[]> {
-    const fields = JSON.stringify(toWire({ ...options, includeMetadata: true })).slice(1)
-    const request = { json: `{"complete":[${completions.join()}],${fields}`, signal, retry: false }
-    const response = await this.#connection.request('POST', `${this.#path}:fetch`, request)
-    return fromWire<{ jobs: T.ActiveJob<Data>[] }>(response).jobs
+    const request = toWire<FetchRequest>({ ...options, includeMetadata: true })
+    if (request.wait === '0s') delete request.wait
+    const fetching = this.#session.watchers.fetcher.fetch(this.name, request, { signal })
+    return fromWire((await fetching.catch(rethrowWithClientField)).jobs)
   }
 
   /** Completes active jobs, and with `includeQueued` also waiting ones. Returns the IDs of the affected jobs. */
@@ -148,17 +141,21 @@ export class JobQueue<Data = unknown, Output = unknown> {
 
   /** Fails jobs; `terminal` skips their remaining retries. Returns the IDs of the affected jobs. */
   fail(jobs: Targets, options: { output?: unknown; terminal?: boolean } = {}): Promise<string[]> {
-    return this.#settle('fail', jobs, options)
+    return this.#settle(
+      'fail',
+      jobs,
+      isError(options?.output) ? { ...options, output: storedError(options.output) } : options
+    )
   }
 
   /** Sends a heartbeat. Returns the IDs of the jobs that are still active. */
-  touch(jobs: Targets): Promise<string[]> {
-    return this.#settle('touch', jobs)
+  touch(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
+    return this.#settle('touch', jobs, options, [])
   }
 
   /** Returns active jobs to the queue without using an attempt. */
-  release(jobs: Targets): Promise<string[]> {
-    return this.#settle('release', jobs)
+  release(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
+    return this.#settle('release', jobs, options, [])
   }
 
   /** Cancels jobs. With `finishActive`, an active job keeps its lease and is cancelled only instead of a retry. */
@@ -167,17 +164,17 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Queues cancelled jobs again. */
-  resumeJobs(jobs: Targets): Promise<string[]> {
-    return this.#settle('resume', jobs)
+  resumeJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
+    return this.#settle('resume', jobs, options, [])
   }
 
   /** Queues failed jobs again. */
-  retryJobs(jobs: Targets): Promise<string[]> {
-    return this.#settle('retry', jobs)
+  retryJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
+    return this.#settle('retry', jobs, options, [])
   }
 
-  deleteJobs(jobs: Targets): Promise<string[]> {
-    return this.#settle('delete', jobs)
+  deleteJobs(jobs: Targets, options: NoOptions = {}): Promise<string[]> {
+    return this.#settle('delete', jobs, options, [])
   }
 
   /** Changes waiting jobs. */
@@ -263,12 +260,21 @@ export class JobQueue<Data = unknown, Output = unknown> {
     return (await call<{ jobs: T.JobAddress[] }>(this.#connection, 'GET', path)).jobs
   }
 
-  async #settle(verb: SettleVerb, targets: Targets, options: object = {}): Promise<string[]> {
+  async #settle(
+    verb: SettleVerb,
+    targets: Targets,
+    options: object = {},
+    known?: string[]
+  ): Promise<string[]> {
+    if (known) refuseUnknown(options, known)
     const rest = [targets].flat().map((job) => {
       if (typeof job === 'string') return { id: job }
       if (typeof job?.id !== 'string') throw invalidField('jobs', job, 'job IDs or jobs')
       return { id: job.id, leaseGeneration: job.leaseGeneration }
     })
+    const endsLease =
+      !['touch', 'resume', 'retry'].includes(verb) && !(options as { finishActive?: boolean }).finishActive
+    if (endsLease) this.#session.noteSettled(this.name, rest)
     // Without a fence, a repeated call could hit the job's next attempt.
     const idempotent = rest.every((job) => job.leaseGeneration !== undefined)
     const ids: string[] = []

@@ -8,30 +8,43 @@ import { retryKey } from './ids.js'
 const LIMITS: Limits = { items: 100, bytes: 512 * 1024 }
 
 export class MessageBatcher {
+  readonly #connection: Connection
   readonly #sends: Coalescer<Item, string>
   readonly #acks: Coalescer<Item, boolean>
   readonly #keyedSends = new Set<Promise<unknown>>()
   #sendCount = 0
 
   constructor(connection: Connection) {
-    this.#sends = new Coalescer(LIMITS, async (target, events) => {
-      const request = { json: bodyOf('events', events), idempotencyKey: retryKey() }
-      return (await connection.request<{ message_ids: string[] }>('POST', target, request)).message_ids
+    this.#connection = connection
+    this.#sends = new Coalescer({
+      limits: LIMITS,
+      // The idempotency key belongs to the request.
+      regroups: false,
+      async post(target, events, deadline) {
+        const request = { json: bodyOf('events', events), idempotencyKey: retryKey(), deadline }
+        return (await connection.request<{ message_ids: string[] }>('POST', target, request)).message_ids
+      }
     })
-    this.#acks = new Coalescer(LIMITS, async (target, leases) => {
-      const request = { json: bodyOf('leases', leases), idempotent: true }
-      const response = await connection.request<{ stale_leases: WireLease[] }>('POST', target, request)
-      const stale = new Set(response.stale_leases.map((lease) => lease.message_id))
-      return leases.map((lease) => !stale.has(lease.id))
+    this.#acks = new Coalescer({
+      limits: LIMITS,
+      regroups: true,
+      async post(target, leases, deadline) {
+        const request = { json: bodyOf('leases', leases), idempotent: true, deadline }
+        const response = await connection.request<{ stale_leases: WireLease[] }>('POST', target, request)
+        const stale = new Set(response.stale_leases.map((lease) => lease.message_id))
+        return leases.map((lease) => !stale.has(lease.id))
+      }
     })
   }
 
   /** Sends one event and returns its message ID. Sends share a request only if their queries are equal. */
-  send(path: string, query: RequestOptions['query'], event: object): Promise<string> {
-    return this.#sends.add(`${path}:send${queryString(query)}`, {
-      id: String(this.#sendCount++),
-      json: JSON.stringify(event)
-    })
+  send(path: string, query: RequestOptions['query'], event: object, timeoutMs?: number): Promise<string> {
+    const item = { id: String(this.#sendCount++), json: JSON.stringify(event) }
+    return this.#sends.add(
+      `${path}:send${queryString(query)}`,
+      item,
+      timeoutMs ?? this.#connection.requestTimeoutMs
+    )
   }
 
   /** Makes `drain` wait for a send that has its own request. */
@@ -42,7 +55,8 @@ export class MessageBatcher {
 
   /** Acks one message. Returns false if the lease was stale. */
   ack(path: string, lease: WireLease): Promise<boolean> {
-    return this.#acks.add(`${path}:ack`, { id: lease.message_id, json: JSON.stringify(lease) })
+    const item = { id: lease.message_id, json: JSON.stringify(lease) }
+    return this.#acks.add(`${path}:ack`, item, this.#connection.requestTimeoutMs)
   }
 
   /** Waits for the calls made so far. Call it before closing the connection. */

@@ -3,13 +3,14 @@
 import { randomUUID } from 'node:crypto'
 
 import { call, type CallOptions } from './api.js'
-import type { Connection, RequestOptions } from './connection.js'
+import { checkRequestTimeout, type Connection, type RequestOptions } from './connection.js'
 import { rethrowWithClientField, toWire } from './convert.js'
 import { errorText } from './error-text.js'
 import { hasCode } from './errors.js'
 import { retryKey } from './ids.js'
 import type { MessageBatcher, WireLease } from './message-batching.js'
 import { segment } from './paths.js'
+import type { RequestTimeout } from './types.js'
 
 export interface QueueOptions {
   /** Default lease duration, 1 s to 12 hours. Default: 30 s. */
@@ -28,7 +29,7 @@ export interface QueueOptions {
   delayMs?: number
 }
 
-export interface MessageOptions {
+export interface MessageOptions extends RequestTimeout {
   /** CloudEvents attributes. Defaults: the idempotency key or a random UUID, `millpond-sdk` and `message`. */
   id?: string
   source?: string
@@ -112,25 +113,32 @@ export class Queue<Data = unknown> {
 
   /** Sends a JSON payload of up to 256 KiB and returns its message ID. Concurrent sends share requests. */
   async send(data: Data, options: MessageOptions = {}): Promise<string> {
-    const { delayMs, priority, ttlMs, idempotencyKey, ...attributes } = options
+    const { delayMs, priority, ttlMs, idempotencyKey, requestTimeoutMs, ...attributes } = options
+    checkRequestTimeout(requestTimeoutMs)
     const { id = idempotencyKey ?? randomUUID(), source = 'millpond-sdk', type = 'message' } = attributes
     const event = { ...attributes, id, source, type, data }
     const query = { delayMs, priority, ttlMs }
     const fieldPrefix = /^events\[\d+\]\./
     if (idempotencyKey !== undefined) {
-      const request = { query, idempotencyKey, fieldPrefix }
+      const request = {
+        query,
+        idempotencyKey,
+        fieldPrefix,
+        deadline: this.#connection.deadline(requestTimeoutMs)
+      }
       const sent = this.#post<{ messageIds: [string] }>('send', { events: [event] }, request)
       return (await this.#batcher.track(sent)).messageIds[0]
     }
     return this.#batcher
-      .send(this.#path, toWire<RequestOptions['query']>(query), toWire(event))
+      .send(this.#path, toWire<RequestOptions['query']>(query), toWire(event), requestTimeoutMs)
       .catch((error) => rethrowWithClientField(error, fieldPrefix))
   }
 
   async lease({ signal, ...options }: LeaseOptions = {}): Promise<Message<Data>[]> {
     // A signal gives a long poll its own connection, so that it does not delay other calls.
     signal ??= options.waitMs ? new AbortController().signal : undefined
-    return (await this.#post<{ messages: Message<Data>[] }>('lease', options, { signal })).messages
+    const deadline = this.#connection.deadline() + (Number(options.waitMs) || 0)
+    return (await this.#post<{ messages: Message<Data>[] }>('lease', options, { signal, deadline })).messages
   }
 
   /** Deletes the messages. Concurrent acks of single messages share requests. */

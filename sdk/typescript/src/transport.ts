@@ -9,12 +9,14 @@ import { rootCertificates } from 'node:tls'
 import { buildConnector, Client, Pool, type Dispatcher } from 'undici/index.js'
 
 import type { Attachment } from './attached/index.js'
+import { clearTimeout, globalTimersAreFake, setDeadline, setTimeout } from './clock.js'
 import { MillpondError, messageOf } from './errors.js'
 
 /** Maximum connections for calls without a signal; further calls wait for a free one. */
 const SHARED_CONNECTIONS = 64
-/** Longer than the longest long poll, which is 20 s. */
-const RESPONSE_TIMEOUT_MS = 60_000
+const CONNECT_TIMEOUT_MS = 10_000
+/** Each request has a deadline. undici's own timeouts run on the global timers, which a test can fake. */
+const NO_TIMEOUTS: Client.Options = { headersTimeout: 0, bodyTimeout: 0 }
 /** How long a cancelled request waits for the server to respond or to close the connection. */
 const CANCEL_TIMEOUT_MS = 2000
 
@@ -25,6 +27,8 @@ export interface Request {
   path: string
   headers: Record<string, string>
   body: string | undefined
+  /** Closes the connection after the response. */
+  reset?: boolean
 }
 
 export interface Response {
@@ -41,7 +45,6 @@ interface Dedicated {
 export class Transport {
   readonly #origin: string
   readonly #attached: Attachment['server'] | undefined
-  readonly #options: Client.Options
   readonly #connector: buildConnector.connector
   readonly #shared: Pool
   readonly #dedicated: Dedicated[] = []
@@ -54,25 +57,35 @@ export class Transport {
   constructor(origin: string, attached?: Attachment['server'], ca?: string) {
     this.#origin = origin
     this.#attached = attached
-    this.#options = { headersTimeout: RESPONSE_TIMEOUT_MS, bodyTimeout: RESPONSE_TIMEOUT_MS }
-    this.#connector = attached
-      ? (options, done) => buildConnector({ socketPath: attached.socketPath })(options, done)
-      : buildConnector(ca === undefined ? {} : { ca: [...rootCertificates, ca] })
+    const trust = ca === undefined ? {} : { ca: [...rootCertificates, ca] }
+    this.#connector = withTimeout(
+      attached
+        ? (options, done) => buildConnector({ socketPath: attached.socketPath, timeout: 0 })(options, done)
+        : buildConnector({ ...trust, timeout: 0 })
+    )
     this.#shared = new Pool(origin, {
-      ...this.#options,
+      ...NO_TIMEOUTS,
       connect: this.#connector,
       connections: SHARED_CONNECTIONS
     })
   }
 
-  /** Rejects with `unreachable` if the request was not sent, and with `connection_lost` if it may have been. */
-  send(request: Request, signal?: AbortSignal): Promise<Response> {
-    return signal ? this.#sendCancellable(request, signal) : this.#dispatch(this.#shared, request)
+  /**
+   * Rejects with `unreachable` if the request was not sent, and with `connection_lost` if it may have been. It does
+   * so at `deadline` at the latest.
+   */
+  send(request: Request, deadline: number, signal?: AbortSignal): Promise<Response> {
+    // undici waits for the global `setImmediate` before it reuses a connection, and a fake one never fires.
+    if (globalTimersAreFake())
+      return this.#sendDedicated(this.#open(), { ...request, reset: true }, deadline, signal)
+    if (signal) return this.#sendDedicated(this.#idle.pop() ?? this.#open(), request, deadline, signal)
+    return this.#dispatch(this.#shared, request, deadline)
   }
 
   /** Closes all connections, which fails the requests in flight. */
-  async close(): Promise<void> {
-    await Promise.all([this.#shared.destroy(), ...this.#dedicated.map(({ client }) => client.destroy())])
+  close(): void {
+    for (const dispatcher of [this.#shared, ...this.#dedicated.map(({ client }) => client)])
+      void dispatcher.destroy()
   }
 
   /**
@@ -80,28 +93,35 @@ export class Transport {
    * has already responded, and the response is returned. Closing outright could discard a response with leased
    * jobs, which would stay active until they expire.
    */
-  async #sendCancellable(request: Request, signal: AbortSignal): Promise<Response> {
-    const connection = this.#idle.pop() ?? this.#open()
+  async #sendDedicated(
+    connection: Dedicated,
+    request: Request,
+    deadline: number,
+    signal?: AbortSignal
+  ): Promise<Response> {
+    let reusable = false
     let sent = false
     let timer: NodeJS.Timeout | undefined
     const cancel = () => {
       if (sent) connection.socket?.end()
       timer = setTimeout(() => void connection.client.destroy(), sent ? CANCEL_TIMEOUT_MS : 0)
     }
-    signal.addEventListener('abort', cancel)
+    signal?.addEventListener('abort', cancel)
     try {
-      return await this.#dispatch(connection.client, request, (abort) => {
-        if (signal.aborted) abort()
+      const response = await this.#dispatch(connection.client, request, deadline, (abort) => {
+        if (signal?.aborted) abort()
         else sent = true
       })
+      reusable = !request.reset && !signal?.aborted
+      return response
     } finally {
-      signal.removeEventListener('abort', cancel)
+      signal?.removeEventListener('abort', cancel)
       clearTimeout(timer)
-      if (signal.aborted) {
+      if (reusable) {
+        this.#idle.push(connection)
+      } else {
         this.#dedicated.splice(this.#dedicated.indexOf(connection), 1)
         void connection.client.destroy()
-      } else {
-        this.#idle.push(connection)
       }
     }
   }
@@ -113,7 +133,7 @@ export class Transport {
         done(...result)
       })
     }
-    const connection: Dedicated = { client: new Client(this.#origin, { ...this.#options, connect }) }
+    const connection: Dedicated = { client: new Client(this.#origin, { ...NO_TIMEOUTS, connect }) }
     this.#dedicated.push(connection)
     return connection
   }
@@ -121,15 +141,24 @@ export class Transport {
   #dispatch(
     dispatcher: Dispatcher,
     request: Request,
+    deadline: number,
     onSend?: (abort: () => void) => void
   ): Promise<Response> {
     return new Promise((resolve, reject) => {
       const chunks: Buffer[] = []
       let status = 0
-      let sent = false
+      let expired: Error | undefined
+      /** Set once the request is being written. */
+      let cancel: ((cause?: Error) => void) | undefined
+      const clearDeadline = setDeadline(deadline, () => {
+        expired = new Error('the call timed out')
+        reject(this.#failure(expired, cancel !== undefined))
+        cancel?.(expired)
+      })
       dispatcher.dispatch(request, {
         onConnect(abort) {
-          sent = true
+          if (expired) return abort(expired)
+          cancel = abort
           onSend?.(abort)
         },
         onHeaders(code) {
@@ -141,12 +170,14 @@ export class Transport {
           return true
         },
         onComplete() {
+          clearDeadline()
           resolve({ status, body: Buffer.concat(chunks) })
         },
         onError: (cause: NodeJS.ErrnoException) => {
+          clearDeadline()
           if (cause.code === 'ENOENT') this.#attached?.recheck()
           // A write that fails with EPIPE means that the server never received the whole request.
-          reject(this.#failure(cause, sent && cause.code !== 'EPIPE'))
+          reject(this.#failure(cause, cancel !== undefined && cause.code !== 'EPIPE'))
         }
       })
     })
@@ -161,5 +192,20 @@ export class Transport {
       effect: sent ? 'unknown' : 'none',
       cause
     })
+  }
+}
+
+/** Ends a connection attempt that gets no answer, which would otherwise occupy a place in the pool for minutes. */
+function withTimeout(connector: buildConnector.connector): buildConnector.connector {
+  return (options, done) => {
+    const timer = setTimeout(
+      () => socket.destroy(new Error('connecting timed out')),
+      CONNECT_TIMEOUT_MS
+    ).unref()
+    // undici returns the socket, although its types do not say so.
+    const socket = connector(options, (...result) => {
+      clearTimeout(timer)
+      done(...result)
+    }) as unknown as Socket
   }
 }

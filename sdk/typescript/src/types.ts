@@ -65,6 +65,11 @@ export interface SendOptions extends JobOptions {
   group?: Group
 }
 
+export interface RequestTimeout {
+  /** How long this call may take, including its retries. Default: the client's. */
+  requestTimeoutMs?: number
+}
+
 export interface NewJob<Data> extends SendOptions {
   /** Any JSON value, up to 4 MiB. */
   data?: Data
@@ -135,6 +140,30 @@ export interface FailedAttempt {
   endTime: Date
   /** A summary on the first line, then any detail such as a stack. */
   error?: string
+  /** The worker that made the attempt, as `HOST:PID`. */
+  worker?: string
+}
+
+/** A client that works queues, as the server sees it. */
+export interface WorkerInfo {
+  id: string
+  /** `HOST:PID`. */
+  name: string
+  host: string
+  processId: number
+  /** `missing` if it has stopped renewing its watch, because it is blocked, disconnected or gone. */
+  state: 'connected' | 'missing'
+  seenAt: Date
+  queues: {
+    queue: string
+    /** Its concurrency. */
+    slots: number
+    /** Whether it is waiting for a job. */
+    waiting: boolean
+    activeCount: number
+    /** The oldest 100 jobs that it holds. */
+    jobs: { id: string; startedAt: Date }[]
+  }[]
 }
 
 /** A serialized error. A `Worker` stores `name`, `message`, `stack` and the error's own properties. */

@@ -4,6 +4,9 @@
 export const JOBS_PER_REQUEST = 1000
 /** The maximum size of one request body. */
 export const BYTES_PER_REQUEST = 16 * 1024 * 1024
+/** The longest wait of a fetch or a watch. */
+export const LONG_POLL_MS = 20_000
+export const LONG_POLL = `${LONG_POLL_MS / 1000}s`
 /** The maximum steps in one `jobs:commit`. */
 export const STEPS_PER_COMMIT = 10_000
 
@@ -116,6 +119,7 @@ export interface FailedAttempt {
   start_time: Time
   end_time: Time
   error?: string
+  worker?: string
 }
 
 export interface QueueInput extends Options {
@@ -211,17 +215,30 @@ export interface PublishResult extends SendResult {
   queue: string
 }
 
-export interface FetchRequest {
-  max_jobs?: number
-  wait?: Duration
-  include_metadata?: boolean
+/** Which jobs a fetch takes, or a watch waits for. */
+export interface JobFilter {
   ignore_start_at?: boolean
   min_priority?: number
   max_priority?: number
   group_limit?: { default: number; tiers?: Record<string, number> }
   ignore_groups?: string[]
+}
+
+export interface FetchRequest extends JobFilter {
+  max_jobs?: number
+  wait?: Duration
+  include_metadata?: boolean
   grace?: Duration
   settled_by_sql?: boolean
+}
+
+/** The queue of an app has the host's `version` in place of filters. */
+export type WatchFilter = JobFilter & { version?: number }
+
+export interface WorkerIdentity {
+  id: string
+  host: string
+  process_id: number
 }
 
 export type SettleVerb = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retry' | 'delete' | 'release'

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
+import { Millpond } from 'millpond'
+import { PgBoss } from 'millpond/pg-boss'
 
 import { JobBatcher } from '../dist/batching.js'
 import { connect } from '../dist/connection.js'
@@ -94,7 +96,7 @@ test('retries end after 30 s, and an earlier unknown outcome is not reported as 
   )
   t.mock.method(performance, 'now', () => requests.length * 10_000)
   await assert.rejects(connection.request('GET', '/x'), { code: 'storage_unavailable', effect: 'unknown' })
-  assert.equal(requests.length, 4)
+  assert.equal(requests.length, 3)
 })
 
 test('a quota error reaches the caller at once, with its fields', async (t) => {
@@ -196,10 +198,12 @@ test('a send whose response was lost is repeated with the same ID and reported a
 
 test('two completions of one job get separate results', async (t) => {
   const { batcher } = await connectToMock(t, ({ body }) => ({
-    ids: body.jobs.filter((job) => job.retry_count === 1).map((job) => job.id)
+    ids: body.jobs.filter((job) => job.lease_generation === '1').map((job) => job.id)
   }))
   const id = newJobId()
-  const results = [0, 1].map((attempt) => batcher.complete('q', { id, retry_count: attempt }))
+  const results = ['0', '1'].map((lease_generation) =>
+    batcher.settle('complete', 'q', { id, lease_generation })
+  )
   assert.deepEqual(await Promise.all(results), [false, true])
 })
 
@@ -217,4 +221,50 @@ test('plain sends fill requests, and a retry repeats the key of its request', as
   )
   const [lost, repeated, next] = requests.map(({ headers }) => headers['idempotency-key'])
   assert.deepEqual([lost === repeated, lost === next], [true, false])
+})
+
+test('a send behind a failing one fails 30 s after its own start, and until then is tried again', async (t) => {
+  let time = 0
+  t.mock.method(performance, 'now', () => time)
+  const { batcher, requests } = await connectToMock(t, (request, response) =>
+    time < 40_000 ? problem(response, 503, 'storage_unavailable') : created(request)
+  )
+  const results = []
+  const send = (data) =>
+    batcher.send('q', { data }).then(
+      () => results.push(`${data} sent at ${time}`),
+      (error) => results.push(`${data} ${error.code} at ${time}`)
+    )
+  send('first')
+  await eventually('the first request arrives', () => requests.length > 0)
+  time = 200
+  send('second')
+  time = 20_000
+  send('third')
+  time = 30_200
+  await eventually('two sends fail', () => results.length === 2)
+  time = 40_000
+  await batcher.drain()
+  assert.deepEqual(results.sort(), [
+    'first storage_unavailable at 30200',
+    'second storage_unavailable at 30200',
+    'third sent at 40000'
+  ])
+})
+
+test('MILLPOND_URL overrides a data directory or database only with a warning', async (t) => {
+  const { url } = await startMock(t, () => ({}))
+  process.env.MILLPOND_URL = url
+  t.after(() => delete process.env.MILLPOND_URL)
+  const warnings = []
+  t.mock.method(process, 'emitWarning', (message) => warnings.push(message.split(',')[0]))
+  for (const options of [
+    { dataDir: '/unused' },
+    { database: 'postgres://unused' },
+    { url, dataDir: '/unused' },
+    {}
+  ])
+    await (await Millpond.connect(options)).close()
+  await (await new PgBoss({ dataDir: '/unused' }).start()).stop()
+  assert.deepEqual(warnings, ['dataDir is not used', 'database is not used', 'dataDir is not used'])
 })

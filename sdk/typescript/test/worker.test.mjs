@@ -106,14 +106,18 @@ describe('a worker', () => {
     const queue = await newQueue({ heartbeatMs: 1500, retryLimit: 1000 })
     const { id } = await queue.send({})
     const blocking = blockingHandler()
-    await queue.work(blocking.handler)
+    const errors = []
+    await queue.work(blocking.handler, { onError: (error) => errors.push(error.code) })
     await eventually('a heartbeat arrives', async () => {
       const job = await queue.getJob(id)
       return job.heartbeatTime > job.startTime
     })
-    await queue.cancelJobs(id)
+    const operator = await Millpond.connect({ url: fixture.server.url })
+    await operator.jobQueue(queue.name).cancelJobs(id)
+    await operator.close()
     await eventually('the handler is aborted', () => blocking.aborted.length === blocking.started.length)
     assert.deepEqual([blocking.aborted[0], (await queue.getJob(id)).state], ['lease_lost', 'cancelled'])
+    await eventually('the loss is reported', () => errors.includes('lease_lost'))
   })
 
   test('lets running handlers finish when its signal aborts, and takes no more jobs', async () => {
@@ -187,47 +191,157 @@ describe('a worker', () => {
       assert.equal((await untilState(queue, id, 'completed')).retryCount, 0)
   })
 
-  for (const refused of [false, true]) {
-    const name = refused
-      ? 'completes separately if a combined request fails'
-      : 'completes with the next fetch'
-    test(`${name} when all slots are busy`, async (t) => {
-      const job = (id) => ({ id, lease_generation: '1', expire_in: '900s' })
-      const { url, requests } = await startMock(t, ({ url, body }, response) => {
-        if (requests.length === 1) return { jobs: [job('a')] }
-        if (url.endsWith(':complete')) return { ids: ['a'] }
-        if (!body.complete) return
-        if (refused) return problem(response, 503, 'storage_unavailable')
-        return { jobs: body.complete[0].id === 'a' ? [job('b')] : [] }
-      })
-      const millpond = await Millpond.connect({ url })
-      const errors = []
-      const handler = ({ id }) => (id === 'a' ? { doneBy: id } : setImmediate({ doneBy: id }))
-      await millpond.jobQueue('q').work(handler, { onError: (error) => errors.push(error) })
-      await eventually('the worker polls again', () => requests.length === 4)
-      await millpond.close()
-      const done = (id) => [{ id, lease_generation: '1', output: { doneBy: id } }]
-      assert.deepEqual(
-        [
-          requests.flatMap(({ body }) => body.complete ?? []),
-          requests.flatMap(({ body }) => body.jobs ?? [])
-        ],
-        refused ? [done('a'), done('a')] : [[...done('a'), ...done('b')], []]
-      )
-      assert.deepEqual(errors, [])
-    })
-  }
+  test('fails only the job of a batch whose time has passed', async () => {
+    const queue = await newQueue({ retryLimit: 0 })
+    const [short, long] = await queue.sendAll([{ expireInMs: 1000 }, { expireInMs: 600_000 }])
+    let aborted
+    const handler = async (_, { signal }) => {
+      await untilState(queue, short.id, 'failed')
+      aborted = signal.aborted
+    }
+    await queue.workBatches(handler, { batchSize: 2, onError() {} })
+    await untilState(queue, long.id, 'completed')
+    assert.equal(aborted, false)
+  })
 
-  test('reports a failed fetch and fetches again', async (t) => {
-    const { url, requests } = await startMock(t, (_, response) => {
-      if (requests.length === 1) return { jobs: [] }
-      if (requests.length === 2) return problem(response, 500, 'internal')
+  test('reports a lost lease, unless the handler settled the job itself', async () => {
+    const queue = await newQueue()
+    const operator = await Millpond.connect({ url: fixture.server.url })
+    const [, ...lost] = await queue.sendAll(['own', 'returns', 'throws'].map((data) => ({ data })))
+    const errors = []
+    const handler = async (job) => {
+      await (job.data === 'own' ? queue : operator.jobQueue(queue.name)).cancelJobs(job.id)
+      if (job.data === 'throws') throw new Error('late')
+    }
+    await queue.work(handler, { onError: (error) => errors.push([error.code, error.value]) })
+    await eventually('both are reported', () => errors.length >= 2)
+    assert.deepEqual(
+      errors.sort(),
+      lost.map(({ id }) => ['lease_lost', id])
+    )
+    await operator.close()
+  })
+
+  test('stores an error without its credentials, and shortens one that is too large', async () => {
+    const queue = await newQueue({ retryLimit: 0 })
+    const config = { headers: { Authorization: 'Bearer hunter2', Accept: 'text/plain' } }
+    const errors = [{ config }, { body: 'x'.repeat(2 << 20) }].map((fields) =>
+      Object.assign(new RangeError('upstream'), fields)
+    )
+    const sent = await queue.sendAll([{ data: 0 }, { data: 1 }])
+    await queue.work(({ data }) => Promise.reject(errors[data]), { onError() {} })
+    const [redacted, shortened] = await Promise.all(sent.map(({ id }) => untilState(queue, id, 'failed')))
+    assert.deepEqual(redacted.output.config.headers, { Authorization: '[redacted]', Accept: 'text/plain' })
+    assert.deepEqual(shortened.output, { name: 'RangeError', message: 'upstream', stack: errors[1].stack })
+  })
+
+  test('refuses an option that a call does not have', async () => {
+    const queue = await newQueue()
+    await queue.send({})
+    const [job] = await queue.fetch()
+    for (const method of ['release', 'touch', 'resumeJobs', 'retryJobs', 'deleteJobs'])
+      await assert.rejects(queue[method](job, { delayMs: 5 }), { code: 'unknown_field', field: 'delayMs' })
+    assert.equal((await queue.getJob(job.id)).state, 'active')
+  })
+})
+
+describe('a worker on a mock server', () => {
+  const job = (id, fields) => ({ id, lease_generation: '1', retry_count: 0, expire_in: '900s', ...fields })
+
+  /** Starts a worker. `respond` gets the requests other than watches, which wait unless `onWatch` responds. */
+  async function work(t, handler, respond, onWatch) {
+    const calls = []
+    const { url } = await startMock(t, (request, response) => {
+      const verb = request.url.split(':')[1]
+      if (verb === 'watch')
+        return onWatch ? onWatch(request.body, response) : request.body.queues[0] ? undefined : { ready: [] }
+      calls.push({ verb, ...request.body })
+      return respond(calls.at(-1), response, calls.length)
     })
     const millpond = await Millpond.connect({ url })
+    t.after(() => millpond.close({ timeoutMs: 0 }))
     const errors = []
-    await millpond.jobQueue('q').work(() => {}, { onError: (error) => errors.push(error.code) })
-    await eventually('the worker fetches again', () => requests.length === 3)
-    await millpond.close()
-    assert.deepEqual(errors, ['internal'])
+    const worker = await millpond.jobQueue('q').work(handler, { onError: (error) => errors.push(error.code) })
+    return { calls, errors, worker }
+  }
+
+  for (const refused of [false, true]) {
+    test(
+      refused ? 'completes separately if a combined request fails' : 'completes with the next fetch',
+      async (t) => {
+        const handler = ({ id }) => (id === 'a' ? { doneBy: id } : setImmediate({ doneBy: id }))
+        const { calls, errors, worker } = await work(t, handler, ({ verb, complete }, response, count) => {
+          if (count === 1) return { jobs: [job('a')] }
+          if (verb === 'complete') return { ids: ['a'] }
+          if (!complete) return { jobs: [] }
+          if (refused) return problem(response, 429, 'server_overloaded')
+          return { jobs: complete[0].id === 'a' ? [job('b')] : [], completed_ids: [complete[0].id] }
+        })
+        await eventually('the jobs are completed', () => calls.length >= (refused ? 4 : 3))
+        await worker.stop()
+        const done = (id) => [{ id, lease_generation: '1', output: { doneBy: id } }]
+        assert.deepEqual(
+          [calls.flatMap((call) => call.complete ?? []), calls.flatMap((call) => call.jobs ?? [])],
+          refused ? [done('a'), done('a')] : [[...done('a'), ...done('b')], []]
+        )
+        assert.deepEqual(errors, [])
+      }
+    )
+  }
+
+  test('abandons and reports a failed fetch, and fetches again under a new number', async (t) => {
+    const respond = ({ verb }, response, count) =>
+      count === 2
+        ? problem(response, 500, 'internal')
+        : verb === 'fetch'
+          ? { jobs: count === 1 ? [] : [job('a')] }
+          : {}
+    const onWatch = ({ queues }) => ({ ready: queues[0]?.max_jobs ? [0] : [] })
+    const blocking = blockingHandler()
+    const { calls, errors } = await work(t, blocking.handler, respond, onWatch)
+    await eventually('the job starts', () => blocking.started.length > 0)
+    assert.deepEqual(
+      calls.map((call) => call.fetch_number ?? call.fetch_numbers),
+      [1, 2, [2], 3]
+    )
+    assert.deepEqual([errors, calls[2].worker_id], [['internal'], calls[0].worker.id])
   })
+
+  test('long-polls on a server without watches', async (t) => {
+    const blocking = blockingHandler()
+    const respond = ({ verb, worker, wait }, response) => {
+      if (worker) return problem(response, 400, 'unknown_field', { field: 'worker' })
+      return verb === 'fetch' ? { jobs: wait ? [job('a')] : [] } : { ids: ['a'] }
+    }
+    const { calls, errors } = await work(t, blocking.handler, respond, (_, response) =>
+      problem(response, 404, 'not_found')
+    )
+    await eventually('the job starts', () => blocking.started.length > 0)
+    assert.deepEqual([calls.map((call) => call.wait), errors], [[undefined, undefined, '20s'], []])
+  })
+
+  for (const held of [true, false]) {
+    test(`asks the server about a lease that may have ended, and ${held ? 'starts' : 'skips'} the handler`, async (t) => {
+      const now = performance.now.bind(performance)
+      let blockedMs = 0
+      t.mock.method(performance, 'now', () => now() + blockedMs)
+      const started = []
+      const { calls, errors, worker } = await work(
+        t,
+        ({ id }) => void started.push(id),
+        ({ verb, complete }, _, count) => {
+          if (verb !== 'fetch') return { ids: held ? ['a'] : [] }
+          if (count > 1) return { jobs: [], completed_ids: complete && ['a'] }
+          blockedMs = 7000
+          return { jobs: [job('a', { expire_in: '1s' })] }
+        }
+      )
+      await eventually('the attempt ends', () => started.length + errors.length > 0)
+      await worker.stop()
+      assert.deepEqual(
+        [calls[1].verb, started, errors],
+        held ? ['touch', ['a'], []] : ['touch', [], ['lease_lost']]
+      )
+    })
+  }
 })

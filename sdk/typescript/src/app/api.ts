@@ -1,8 +1,11 @@
 /** The calls under `/v1/app`, with the field names of the HTTP API. Durations are strings such as `"1.5s"`. */
 
+import { now } from '../clock.js'
 import type { Connection, RequestOptions } from '../connection.js'
 import { retryKey } from '../ids.js'
 import { segment } from '../paths.js'
+import { TRY_TIMEOUT_MS } from '../retry.js'
+import { Watchers } from '../watcher.js'
 
 export interface Producer {
   binding: string
@@ -117,6 +120,8 @@ export type LeaseResponse = (LeasedBatch | { batch?: undefined }) & {
   current_version: number
   /** The whole response as JSON text. */
   text: string
+  /** The monotonic time at which the request was sent. */
+  sentAt: number
 }
 
 export interface Settlement {
@@ -128,10 +133,12 @@ export interface Settlement {
 }
 
 export class AppApi {
+  readonly watchers: Watchers
   readonly #connection: Connection
 
   constructor(connection: Connection) {
     this.#connection = connection
+    this.watchers = new Watchers(connection)
   }
 
   /** Returns the current version and the state of its queues. */
@@ -164,22 +171,25 @@ export class AppApi {
     return (await this.#connection.request<{ message_ids: string[] }>('POST', path, request)).message_ids
   }
 
-  /** Waits for a batch, unless `version` is not the current one. */
+  /** Leases a batch. It waits up to `wait` for one, unless `version` is not the current one. */
   async lease(queue: string, version: number, wait: string, signal?: AbortSignal): Promise<LeaseResponse> {
-    const request = { body: { version, wait }, raw: true, signal }
+    const sentAt = now()
+    const deadline = this.#connection.deadline() + parseFloat(wait) * 1000
+    const request = { body: { version, wait }, raw: true, signal, deadline, retry: false }
     const body = await this.#connection.request<Buffer>('POST', `${queuePath(queue)}:lease`, request)
     const text = body.toString()
-    return { ...(JSON.parse(text) as LeaseResponse), text }
+    return { ...(JSON.parse(text) as LeaseResponse), text, sentAt }
   }
 
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {
     return this.#connection.download(dataUrl, signal)
   }
 
-  settle(batch: LeasedBatch['batch'], settlement: Settlement, signal?: AbortSignal): Promise<Batch> {
+  /** Tries once. It is safe to repeat. */
+  settle(batch: LeasedBatch['batch'], settlement: Settlement): Promise<Batch> {
     const path = `${queuePath(batch.queue)}/batches/${batch.batch}:settle`
     const body = { lease_generation: batch.lease_generation, ...settlement }
-    return this.#connection.request('POST', path, { body, idempotent: true, signal })
+    return this.#connection.request('POST', path, { body, retry: false, deadline: now() + TRY_TIMEOUT_MS })
   }
 }
 

@@ -1,10 +1,11 @@
 /** Leasing jobs, for `fetch()` and for workers. */
 
 import assert from 'node:assert'
+import type { Fetched, FetchControls, Fetcher } from '../fetcher.js'
 import type * as wire from '../wire.js'
 import { JOBS_PER_REQUEST } from '../wire.js'
 import { fromFetchedJob, fromJob } from './job-mapping.js'
-import { queuePath } from './names.js'
+import { queueId } from './names.js'
 import type { Session } from './session.js'
 import { refuseDb } from './sql.js'
 import type { FetchOptions, Job } from './types/index.js'
@@ -14,7 +15,7 @@ export async function fetch<T>(session: Session, name: string, options: FetchOpt
   assert(name, 'missing queue name')
   checkFetchOptions(options)
   refuseDb('fetch', options)
-  const jobs = await lease(session, name, toFetchRequest(options))
+  const { jobs } = await lease(session.watchers.fetcher, name, toFetchRequest(options))
   return jobs.map((job) => fromLeasedJob(name, job, options))
 }
 
@@ -35,26 +36,23 @@ export function fromLeasedJob<T>(name: string, job: wire.FetchedJob, options: Fe
   return options.includeMetadata ? fromJob(name, job as wire.Job) : fromFetchedJob(name, job)
 }
 
-/** Leases up to `max_jobs`, in several requests if necessary. Only the first waits, and `signal` cancels its wait. */
+/** Leases up to `max_jobs`, in several requests if necessary. Only the first waits. */
 export async function lease(
-  session: Session,
+  fetcher: Fetcher,
   name: string,
   request: wire.FetchRequest,
-  signal?: AbortSignal
-): Promise<wire.FetchedJob[]> {
-  const next = async (count: number, wait?: string): Promise<wire.FetchedJob[]> => {
-    const body = { ...request, max_jobs: Math.min(count, JOBS_PER_REQUEST), wait }
-    const options = { body, idempotent: true, signal: wait === undefined ? undefined : signal }
-    return (await session.connection.request<{ jobs: wire.FetchedJob[] }>('POST', `${queuePath(name)}:fetch`, options))
-      .jobs
-  }
+  controls?: FetchControls
+): Promise<Fetched> {
+  const next = (count: number, wait?: string): Promise<Fetched> =>
+    fetcher.fetch(queueId(name), { ...request, max_jobs: Math.min(count, JOBS_PER_REQUEST), wait }, controls)
   const wanted = request.max_jobs ?? 1
-  let page = await next(wanted, request.wait)
-  const jobs = [...page]
-  while (page.length === JOBS_PER_REQUEST && jobs.length < wanted) {
+  const fetched = await next(wanted, request.wait)
+  const { jobs } = fetched
+  for (let count = jobs.length; count === JOBS_PER_REQUEST && jobs.length < wanted;) {
     // Failing here would strand the jobs that are already leased. The next fetch reports a lasting error.
-    page = await next(wanted - jobs.length).catch(() => [])
-    jobs.push(...page)
+    const page = await next(wanted - jobs.length).catch(() => ({ jobs: [] }))
+    jobs.push(...page.jobs)
+    count = page.jobs.length
   }
-  return jobs
+  return fetched
 }

@@ -1,6 +1,7 @@
 /** Conversion between pg-boss's job options and records and the bodies of the HTTP API. */
 
 import { serializeError } from 'serialize-error'
+import { isError, storedError } from '../stored-error.js'
 import type * as wire from '../wire.js'
 import { queueId, queueName } from './names.js'
 import { duration, startFields } from './start-after.js'
@@ -8,6 +9,9 @@ import type { Job, JobWithMetadata, SendOptions, UpdateQueueOptions } from './ty
 import { checkId } from './validation/jobs.js'
 
 type Settings = Omit<UpdateQueueOptions, 'notify' | 'warningQueueSize'>
+
+/** The lease generation of each active job that the application was given. pg-boss's jobs have no field for it. */
+export const generations = new WeakMap<object, string>()
 
 const toDuration = (value: number | null | undefined): string | undefined =>
   value === undefined || value === null ? undefined : duration(value)
@@ -55,7 +59,18 @@ export function toJobInput(data: unknown, options: SendOptions): wire.JobInput {
 /** Converts a result or an error to the stored output: always an object, without cycles. */
 export function toOutput(value: unknown): object | undefined {
   if (value === undefined || value === null || typeof value === 'function') return undefined
-  return serializeError(typeof value === 'object' && !Array.isArray(value) ? value : { value })
+  return isError(value) ? storedError(value) : serializeError(boxed(value))
+}
+
+/** Converts what a handler threw. Unlike a result, it is redacted even if it is not an `Error`. */
+export function toFailureOutput(thrown: unknown): object | undefined {
+  return thrown === undefined || thrown === null || typeof thrown === 'function'
+    ? undefined
+    : storedError(boxed(thrown))
+}
+
+function boxed(value: unknown): unknown {
+  return typeof value === 'object' && !Array.isArray(value) ? value : { value }
 }
 
 export function fromSettings(stored: wire.StoredOptions) {
@@ -73,7 +88,7 @@ export function fromSettings(stored: wire.StoredOptions) {
 
 /** Converts a job. As in pg-boss, `signal` is in the type but is set only for handlers. */
 export function fromFetchedJob<T>(name: string, job: wire.FetchedJob): Job<T> {
-  return {
+  const converted = {
     id: job.id,
     name,
     data: job.data,
@@ -83,6 +98,8 @@ export function fromFetchedJob<T>(name: string, job: wire.FetchedJob): Job<T> {
     groupId: job.group?.id ?? null,
     groupTier: job.group?.tier ?? null
   } as Job<T>
+  if (job.lease_generation !== undefined) generations.set(converted, job.lease_generation)
+  return converted
 }
 
 /** Converts a job with its metadata. As in pg-boss, unset fields are `null` even where the type omits that. */

@@ -3,7 +3,9 @@
 import assert, { AssertionError } from 'node:assert'
 import type { EventEmitter } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { now, until } from '../clock.js'
 import { hasCode, messageOf } from '../errors.js'
+import { STOP_MARGIN_MS } from '../retry.js'
 import { translateError } from './errors.js'
 import { warnOfOldJobs } from './old-tables.js'
 import { databaseSettings, Pool } from './pool.js'
@@ -62,9 +64,11 @@ export class Lifecycle {
     return this.#enqueue('stop', async () => {
       const { workers } = this
       clearInterval(this.#superviseTimer)
-      await workers?.stop(graceful ? Math.max(timeout, 1000) : 0)
+      const timeoutMs = graceful ? Math.max(timeout, 1000) : 0
+      const deadline = now() + timeoutMs + STOP_MARGIN_MS
+      await workers?.stop(timeoutMs)
       this.workers = undefined
-      if (close) await this.#close()
+      if (close) await this.#close(deadline)
       if (workers) this.host.events.emit('stopped')
     })
   }
@@ -85,7 +89,7 @@ export class Lifecycle {
       try {
         return await this.#open()
       } catch (error) {
-        await this.#close()
+        await this.#close(Infinity)
         const misconfigured = error instanceof AssertionError || hasCode(error, 'invalid_field')
         if (attempt === attempts || misconfigured || cancelled.aborted) throw error
         if (attempt === 1) {
@@ -121,10 +125,11 @@ export class Lifecycle {
     }, superviseIntervalSeconds * 1000)
   }
 
-  async #close(): Promise<void> {
+  /** Waits for the calls in flight until `deadline`, and then fails them. */
+  async #close(deadline: number): Promise<void> {
     const session = this.#session
     this.#session = undefined
-    await Promise.allSettled(this.#calls)
-    await Promise.all([session?.connection.close(), this.#pool?.close()])
+    await until(deadline, Promise.allSettled([...this.#calls, session?.drain()]))
+    await until(deadline, Promise.all([session?.connection.close(), this.#pool?.close()]))
   }
 }

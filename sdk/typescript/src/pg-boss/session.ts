@@ -2,8 +2,8 @@
 
 import assert from 'node:assert'
 import type { EventEmitter } from 'node:events'
-import { JobBatcher } from '../batching.js'
 import { connect, type Connection } from '../connection.js'
+import { Session as ClientSession } from '../session.js'
 import type * as wire from '../wire.js'
 import { environmentOf, queuePath } from './names.js'
 import { databaseSettings } from './pool.js'
@@ -20,14 +20,12 @@ export interface Host {
   db: Db | undefined
 }
 
-export class Session {
+export class Session extends ClientSession {
   readonly host: Host
-  readonly connection: Connection
-  readonly batcher: JobBatcher
   readonly #queues = new Map<string, { queue: wire.JobQueue; expires: number }>()
 
   static async open(host: Host): Promise<Session> {
-    const { url, apiKey, dataDir, databaseSchema, schema, db, backend = 'postgres' } = host.config
+    const { url, apiKey, dataDir, requestTimeoutMs, databaseSchema, schema, db, backend = 'postgres' } = host.config
     const database = dataDir === undefined ? databaseSettings(host.config) : undefined
     if (!(url ?? process.env.MILLPOND_URL) && dataDir === undefined) {
       assert(
@@ -40,10 +38,10 @@ export class Session {
       )
     }
     const connection = await connect({
-      ...{ url, apiKey, dataDir, database },
+      ...{ url, apiKey, dataDir, database, requestTimeoutMs },
       databaseSchema: database && databaseSchema,
       environment: host.config.environment ?? environmentOf(schema),
-      onWarning: (message, data) => host.events.emit('warning', { message, data })
+      onWarning: (message, data) => alert(host, message, data)
     })
     try {
       await connection.ensureEnvironment()
@@ -55,9 +53,8 @@ export class Session {
   }
 
   private constructor(host: Host, connection: Connection) {
+    super(connection)
     this.host = host
-    this.connection = connection
-    this.batcher = new JobBatcher(connection)
   }
 
   /** Calls `POST /jobQueues/NAME:VERB`. An `idempotent` call is repeated if its response is lost. */
@@ -88,4 +85,13 @@ export class Session {
   warn(type: string, message: string, data: object): void {
     this.host.events.emit('warning', { message, data: { type, ...data } })
   }
+
+  /** Like `warn`, for a warning that must be seen even if the application has no listener. */
+  alert(type: string, message: string, data: object): void {
+    alert(this.host, message, { type, ...data })
+  }
+}
+
+function alert({ events }: Host, message: string, data: object): void {
+  if (!events.emit('warning', { message, data })) process.emitWarning(message)
 }

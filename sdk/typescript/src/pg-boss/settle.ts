@@ -1,8 +1,10 @@
 /** Commands on jobs by ID: complete, fail, touch, cancel, resume, retry and delete. */
 
 import assert from 'node:assert'
+import { SQL_RENEWALS_MAX, type Lease } from '../lease.js'
 import type * as wire from '../wire.js'
-import { toOutput } from './job-mapping.js'
+import { generations, toOutput } from './job-mapping.js'
+import { queueId } from './names.js'
 import { chunks } from './paging.js'
 import { findWireJobs } from './read.js'
 import type { Session } from './session.js'
@@ -18,7 +20,7 @@ export type Method = 'complete' | 'fail' | 'touch' | 'cancel' | 'resume' | 'retr
  * The jobs that a transactional handler holds, by the `db` it was given. They fence the handler's calls by bare ID.
  * A job that the handler settles is removed, so that the worker does not settle it again.
  */
-export const heldByTransaction = new WeakMap<Db, { name: string; jobs: Map<string, wire.JobReference> }>()
+export const heldByTransaction = new WeakMap<Db, { name: string; leases: Map<string, Lease> }>()
 
 /** The queues, by `uid`, on which this process has allowed settlement from SQL. */
 const sqlSettlementAllowed = new WeakMap<Session, Set<string>>()
@@ -34,6 +36,7 @@ export async function settle(
   const { ids, jobs } = readTargets(method, targets)
   const output = toOutput(data)
   const verb = method === 'deleteJob' ? 'delete' : method
+  if (verb !== 'touch' && verb !== 'resume' && verb !== 'retry') session.noteSettled(queueId(name), jobs)
   let settled: string[] = []
   if (verb === 'resume' || verb === 'retry') {
     refuseDb(method, options)
@@ -61,8 +64,13 @@ function readTargets(method: Method, targets: JobTargets): { ids: string[]; jobs
     `${method}() requires either ids or jobs with an id and an integer retryCount, not a mix`
   )
   const attempts = (fenced ? items : items.map((id) => ({ id }))) as JobAttempt[]
-  const jobs = new Map(attempts.map(({ id, retryCount }) => [checkId(id), retryCount]))
-  return { ids: attempts.map(({ id }) => id), jobs: Array.from(jobs, ([id, retry_count]) => ({ id, retry_count })) }
+  const jobs = new Map(attempts.map((attempt) => [checkId(attempt.id), fenceOf(attempt)]))
+  return { ids: attempts.map(({ id }) => id), jobs: Array.from(jobs, ([id, fence]) => ({ id, ...fence })) }
+}
+
+/** A retry count can repeat after `rerun_lost`, a release or a restore, so a known generation is used with it. */
+function fenceOf(attempt: JobAttempt): Omit<wire.JobReference, 'id'> {
+  return { retry_count: attempt.retryCount, lease_generation: generations.get(attempt) }
 }
 
 function isFenced(job: wire.JobReference): boolean {
@@ -80,13 +88,26 @@ export async function settleInTransaction(
 ): Promise<string[]> {
   const queue = await session.cachedQueue(name)
   const handler = heldByTransaction.get(db)
-  const held = handler?.name === name ? handler.jobs : undefined
-  const jobs = targets.map((job) => (isFenced(job) ? job : (held?.get(job.id) ?? job)))
-  const run = async (call: typeof verb, subjects: wire.JobReference[]): Promise<wire.JobReference[]> => {
+  const held = handler?.name === name ? handler.leases : undefined
+  const leaseOf = ({ id, retry_count, lease_generation }: wire.JobReference): Lease | undefined => {
+    const lease = held?.get(id)
+    if (!lease || (retry_count ?? lease.job.retryCount) !== lease.job.retryCount) return undefined
+    return (lease_generation ?? lease.job.leaseGeneration) === lease.job.leaseGeneration ? lease : undefined
+  }
+  const jobs = targets.map((job) => ({
+    ...job,
+    lease_generation: leaseOf(job)?.job.leaseGeneration ?? job.lease_generation
+  }))
+  const run = async (call: typeof verb, subjects: wire.JobReference[], renewals = 0): Promise<wire.JobReference[]> => {
     if (subjects.length === 0) return []
     const items = subjects.map(({ id, ...fence }) => ({ id, fence, output }))
     const results = await runSql(session, db, call, queue, items)
-    return subjects.filter((_, index) => results[index] !== 'false')
+    const settled = subjects.filter((_, index) => results[index] !== 'false')
+    const refused = subjects.filter((_, index) => results[index] === 'false')
+    if (refused.length === 0 || renewals === SQL_RENEWALS_MAX) return settled
+    // After an outage, a lease is overdue in SQL until the server has extended it.
+    const renewed = await Promise.all(refused.map(async (job) => ((await leaseOf(job)?.renew()) ? [job] : [])))
+    return [...settled, ...(await run(call, renewed.flat(), renewals + 1))]
   }
   const [fenced, bare] = [jobs.filter(isFenced), jobs.filter((job) => !isFenced(job))]
   let affected: wire.JobReference[]
@@ -111,10 +132,12 @@ async function currentAttempts(
 ): Promise<wire.JobReference[]> {
   const attempts: wire.JobReference[] = []
   for (const chunk of chunks(jobs)) {
-    for (const { id, state, retry_count } of await findWireJobs(session, name, { ids: chunk.map((job) => job.id) })) {
+    for (const { id, state, lease_generation } of await findWireJobs(session, name, {
+      ids: chunk.map((job) => job.id)
+    })) {
       const waiting = state === 'created' || state === 'retry'
       if (state === 'active') {
-        attempts.push({ id, retry_count })
+        attempts.push({ id, lease_generation })
       } else if (verb === 'delete' || (verb === 'fail' && waiting)) {
         const method = verb === 'delete' ? 'deleteJob' : verb
         throw unsupported(`${method}() with db on a job that is not active`, `job ${id} is in the state ${state}`)

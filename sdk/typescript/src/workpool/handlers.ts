@@ -2,8 +2,9 @@
 
 import { setMaxListeners } from 'node:events'
 
-import { NO_SETTLEMENT, TerminalError } from '../attempt.js'
+import { TerminalError } from '../attempt.js'
 import { messageOf } from '../errors.js'
+import { SQL_RENEWALS_MAX, type Lease, type Settlement } from '../lease.js'
 import type { ActiveJob } from '../types.js'
 import { Interrupted, type Call, type Invoker } from './invoker.js'
 import type { OnCompleteArgs } from './queue.js'
@@ -21,22 +22,24 @@ export class Handlers {
     this.#log = log
   }
 
-  async runTask(job: ActiveJob, signal: AbortSignal): Promise<unknown> {
+  async runTask(lease: Lease<ActiveJob>, signal: AbortSignal): Promise<Settlement> {
     // Every concurrent ctx.runMutation of an action listens to the signal.
     setMaxListeners(0, signal)
     try {
-      const task = taskOf(job)
+      const task = taskOf(lease.job)
       const fn = this.#invoker.find(task.function, task.kind)
       const call = { fn, args: () => deserialize(this.#values, task.args), signal }
       const output = (result: unknown) => this.#output(result)
-      if (task.kind === 'action') return output(await this.#invoker.invoke(call))
-      return await this.#commit(job, call, output)
+      if (task.kind === 'action')
+        return { verb: 'complete', output: output(await this.#invoker.invoke(call)) }
+      return await this.#commit(lease, call, output)
     } catch (error) {
       throw storedError(error)
     }
   }
 
-  async notify(job: ActiveJob, signal: AbortSignal): Promise<unknown> {
+  async notify(lease: Lease<ActiveJob>, signal: AbortSignal): Promise<Settlement> {
+    const { job } = lease
     const { onComplete, context } = taskOf(job)
     const { source } = job
     if (!source || onComplete === undefined) throw new Error('the job is not the notification of a task')
@@ -46,7 +49,7 @@ export class Handlers {
       result: resultOf(this.#values, source)
     })
     try {
-      return await this.#commit(job, { fn: this.#invoker.find(onComplete, 'mutation'), args, signal })
+      return await this.#commit(lease, { fn: this.#invoker.find(onComplete, 'mutation'), args, signal })
     } catch (thrown) {
       const error = storedError(thrown)
       const subject = `queue ${source.queue}: onComplete of task ${source.id} (${forLog(onComplete)})`
@@ -57,7 +60,7 @@ export class Handlers {
   }
 
   /** Logs a task's failure, and fails the record with the same line. */
-  reportFailure({ data, source }: ActiveJob): never {
+  reportFailure({ job: { data, source } }: Lease<ActiveJob>): never {
     if (!source) throw new Error('the job is not the failure record of a task')
     const name = forLog(String((data as Partial<TaskData> | null)?.function ?? 'unknown'))
     const line =
@@ -76,22 +79,34 @@ export class Handlers {
     }
   }
 
-  /** Runs a mutation that completes `job` when it commits. */
-  async #commit(job: ActiveJob, call: Call, output?: (result: unknown) => unknown): Promise<symbol> {
-    const { id, queue, leaseGeneration } = job
-    const completion = (result: unknown) => ({
-      queue,
-      complete: { id, lease_generation: leaseGeneration, output: output?.(result) }
-    })
-    try {
-      await this.#invoker.invoke({ ...call, completion })
-    } catch (error) {
-      if (!(error instanceof Interrupted)) throw error
-      // Unless the commit went through, the lease expires and the server reruns the job, up to its limit.
-      const { reason, error: cause } = error.interruption
-      if (reason === 'disconnected')
-        this.#log(`queue ${queue}: ${id} was interrupted: ${forLog(messageOf(cause))}`)
+  /** Runs a mutation that completes the job when it commits. */
+  async #commit(
+    lease: Lease<ActiveJob>,
+    call: Call,
+    output?: (result: unknown) => unknown
+  ): Promise<Settlement> {
+    const { id, queue, leaseGeneration } = lease.job
+    const completion = (result: unknown) => {
+      lease.committing = true
+      return { queue, complete: { id, lease_generation: leaseGeneration, output: output?.(result) } }
     }
-    return NO_SETTLEMENT
+    for (let renewals = 0; ; renewals++) {
+      try {
+        await this.#invoker.invoke({ ...call, completion })
+        return { verb: 'none' }
+      } catch (error) {
+        if (!(error instanceof Interrupted)) throw error
+        const { reason, error: cause } = error.interruption
+        if (reason === 'disconnected') {
+          // Unless the commit went through, the lease expires and the server reruns the job, up to its limit.
+          this.#log(`queue ${queue}: ${id} was interrupted: ${forLog(messageOf(cause))}`)
+          return { verb: 'none' }
+        }
+        // After an outage, a lease is overdue in SQL until the server has extended it. A serializable transaction
+        // cannot see that, so the mutation runs again.
+        const held = reason === 'overdue' && renewals < SQL_RENEWALS_MAX && (await lease.renew())
+        if (!held) return { verb: 'refused', uncertain: reason === 'lease_lost' }
+      }
+    }
   }
 }

@@ -1,7 +1,6 @@
 /** Calls functions by name: builds their `ctx`, and runs mutations and queries in transactions. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
-
+import { sleep } from '../clock.js'
 import type { ActionCtx, FunctionKind, FunctionReference, MutationCtx, PoolFunction } from './functions.js'
 import { RUNTIME } from './queue.js'
 import { MutationRuntime, queryRuntime, type ActionRuntime } from './runtime.js'
@@ -109,7 +108,7 @@ export class Invoker {
       const result = await new Scope(transaction, call.fn.kind === 'query').run((scope) =>
         this.#enter(scope, call)
       )
-      await transaction.commit(call.completion?.(result))
+      await transaction.commit(signal, call.completion?.(result))
       return result
     } finally {
       signal.removeEventListener('abort', abort)

@@ -2,8 +2,9 @@
 
 import { call } from '../api.js'
 import { hasCode, MillpondError } from '../errors.js'
-import { JobQueue, type Session } from '../job-queue.js'
+import { JobQueue } from '../job-queue.js'
 import { segment } from '../paths.js'
+import type { Session } from '../session.js'
 import type { JobQueueInfo } from '../types.js'
 import { LEASE_MAX_MS, SPAN_MAX_MS, type PoolSettings } from './options.js'
 

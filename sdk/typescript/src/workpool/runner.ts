@@ -1,12 +1,13 @@
 /** Discovers the pools of the environment and keeps a worker on each of their queues. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
-
 import { call, pages } from '../api.js'
+import { now, sleep, until } from '../clock.js'
 import { hasCode, messageOf } from '../errors.js'
-import type { Session } from '../job-queue.js'
+import type { Lease } from '../lease.js'
+import { STOP_MARGIN_MS } from '../retry.js'
+import type { Session } from '../session.js'
 import type { ActiveJob, JobQueueInfo } from '../types.js'
-import { Worker, type Source } from '../worker.js'
+import { Worker, type Program } from '../worker.js'
 import type { Handlers } from './handlers.js'
 import { PARALLELISM_MAX } from './options.js'
 import { FAILURE_QUEUE, isPool, notificationQueue } from './pools.js'
@@ -47,7 +48,7 @@ export class Runner {
     this.#stopping.abort()
     this.wake()
     await Promise.all([
-      this.#discovery,
+      until(now() + timeoutMs + STOP_MARGIN_MS, this.#discovery),
       ...[...this.#session.workers].map((worker) => worker.stop({ timeoutMs }))
     ])
   }
@@ -56,7 +57,7 @@ export class Runner {
     while (!this.#stopping.signal.aborted) {
       const { signal } = (this.#wake = new AbortController())
       await this.#discover().catch((error) => this.#report('cannot list the work pools', error))
-      await sleep(DISCOVERY_INTERVAL_MS, undefined, { signal }).catch(() => {})
+      await sleep(DISCOVERY_INTERVAL_MS, signal)
     }
   }
 
@@ -89,32 +90,16 @@ export class Runner {
   }
 
   #work(name: string, role: Role): Promise<Worker> {
-    const queue = this.#stores.pools.queue(name)
-    const settledBySql = (this.#stores.database && role !== 'reportFailure') || undefined
-    const started = new WeakSet<object>()
-    const source: Source = {
-      name,
-      fetch: (options) => queue.fetch({ ...options, settledBySql }),
-      touch: async (jobs) => {
-        const [{ id, leaseGeneration }] = jobs as [ActiveJob]
-        return (await this.#session.batcher.touch(name, { id, lease_generation: leaseGeneration }))
-          ? [id]
-          : []
-      },
-      fail: (jobs, options) => queue.fail(jobs, options),
+    const program: Program = {
+      settledBySql: (this.#stores.database && role !== 'reportFailure') || undefined,
+      run: async ([lease], attempt) => [
+        await this.#handlers[role](lease as Lease<ActiveJob>, attempt.signal())
+      ],
       // An action that a stop abandons may have had its effect, so it uses its attempt.
-      release: async (jobs) => {
-        const all = [jobs].flat() as ActiveJob[]
-        const used = all.filter((job) => started.has(job) && !job.rerunLost)
-        await queue.fail(used, { output: STOPPED })
-        return queue.release(all.filter((job) => !used.includes(job)))
-      }
+      stopped: (job) => (job.rerunLost ? { verb: 'release' } : { verb: 'fail', output: STOPPED })
     }
-    const handler = (job: ActiveJob, { signal }: { signal: AbortSignal }) => {
-      started.add(job)
-      return this.#handlers[role](job, signal)
-    }
-    return Worker.forJobs(this.#session, source, handler, {
+    return Worker.start(this.#session, name, program, {
+      batchSize: 1,
       // The server enforces each pool's parallelism, so a change needs no new worker.
       concurrency: role === 'runTask' ? PARALLELISM_MAX : COMPANION_CONCURRENCY,
       onError: (error) => this.#report(`queue ${name}`, error)
@@ -122,6 +107,7 @@ export class Runner {
   }
 
   #report(subject: string, error: unknown): void {
+    if (this.#stopping.signal.aborted && hasCode(error, 'closed')) return
     // The next discovery stops the worker of a deleted queue.
     if (hasCode(error, 'queue_not_found') || (error as Error).name === 'AbortError') return
     this.#log(`${subject}: ${forLog(messageOf(error))}`)

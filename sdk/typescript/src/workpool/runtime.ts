@@ -2,7 +2,7 @@
 
 import { call } from '../api.js'
 import { newJobId } from '../ids.js'
-import type { Session } from '../job-queue.js'
+import type { Session } from '../session.js'
 import type { CommitStep } from '../wire.js'
 import type { PoolSettings } from './options.js'
 import { unlessMissing, type Pools } from './pools.js'

@@ -4,10 +4,11 @@
  */
 
 import type { FencedJob, JobBatcher } from '../batching.js'
-import type { Connection } from '../connection.js'
+import { isTransient, type Connection, type RequestOptions } from '../connection.js'
 import { hasCode, MillpondError } from '../errors.js'
 import type { PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
+import { persist, tryTimeoutMs } from '../retry.js'
 import { BYTES_PER_REQUEST, STEPS_PER_COMMIT, type CommitStep } from '../wire.js'
 import type { Database } from './database.js'
 import type { PoolSettings } from './options.js'
@@ -33,9 +34,12 @@ export interface Completion extends CommitStep {
   complete: FencedJob
 }
 
-/** Why a run cannot commit through no fault of the function. `stale` is a snapshot that predates a pool. */
+/**
+ * Why a run cannot commit through no fault of the function. `stale` is a snapshot that predates a pool. `overdue` is
+ * a completion that SQL refused, and `lease_lost` one that the server refused, perhaps as a repeat.
+ */
 export interface Interruption {
-  reason: 'conflict' | 'stale' | 'disconnected' | 'lease_lost'
+  reason: 'conflict' | 'stale' | 'disconnected' | 'overdue' | 'lease_lost'
   error: unknown
 }
 
@@ -72,19 +76,22 @@ export class Transaction {
   }
 
   /** Commits the writes and the steps, and with them the `completion` of the task that is running. */
-  async commit(completion?: Completion): Promise<void> {
+  async commit(signal: AbortSignal, completion?: Completion): Promise<void> {
     if (this.interruption) throw this.interruption.error
     this.#checkOpen()
     const steps = completion ? [...this.steps, completion] : this.steps
     const { connection, database } = this.#stores
     if (!this.#handle) {
-      if (this.steps.length === 0) return completion && this.#completeOnly(completion)
+      if (this.steps.length === 0) return completion && this.#completeOnly(completion, signal)
       const json = JSON.stringify({ steps })
       const bytes = Buffer.byteLength(json)
       if (steps.length <= STEPS_PER_COMMIT && bytes <= BYTES_PER_REQUEST) {
+        const post = (options: RequestOptions) =>
+          connection.request('POST', '/jobs:commit', { json, ...options })
+        const tryOnce = () => post({ retry: false, deadline: connection.deadline(tryTimeoutMs(json.length)) })
         // A repeated cancel_all would cancel later tasks, unless the completion's fence stops the repeat.
-        const idempotent = completion !== undefined || !steps.some((step) => step.cancel_all)
-        await this.watch(() => connection.request('POST', '/jobs:commit', { json, idempotent }))
+        if (completion) await this.#settle(tryOnce, signal)
+        else await this.watch(() => post({ idempotent: !steps.some((step) => step.cancel_all) }))
         return
       }
       if (!database) throw tooLarge(steps.length, bytes)
@@ -112,8 +119,18 @@ export class Transaction {
   }
 
   /** A completion with nothing else to commit can share a request with others. */
-  async #completeOnly({ queue, complete }: Completion): Promise<void> {
-    if (!(await this.watch(() => this.#stores.batcher.complete(queue, complete)))) throw this.#leaseLost()
+  async #completeOnly({ queue, complete }: Completion, signal: AbortSignal): Promise<void> {
+    const stored = await this.#settle(() => this.#stores.batcher.settle('complete', queue, complete), signal)
+    if (!stored) throw this.#refused('lease_lost')
+  }
+
+  /** Repeats a request that completes the task through an outage, until the task is aborted. */
+  #settle<T>(request: () => Promise<T>, signal: AbortSignal): Promise<T> {
+    return this.watch(() =>
+      persist(request, (error) => {
+        if (signal.aborted || !isTransient(error)) throw error
+      })
+    )
   }
 
   async #commitInSql(database: Database, steps: CommitStep[]): Promise<void> {
@@ -125,7 +142,7 @@ export class Transaction {
             new Error(`the pool ${name} was created after the transaction began`)
           )
       }
-      if (!(await database.apply(this.db, steps))) throw this.#leaseLost()
+      if (!(await database.apply(this.db, steps))) throw this.#refused('overdue')
     } catch (cause) {
       if ((cause as { code?: string }).code !== TRANSACTION_ABORTED) throw cause
       throw new Error('a statement of the mutation failed: let its error propagate, or use ctx.runMutation', {
@@ -157,8 +174,8 @@ export class Transaction {
     if (this.#ended) throw new Error('the transaction has already ended')
   }
 
-  #leaseLost(): unknown {
-    return this.#interrupt('lease_lost', new MillpondError('lease_lost', 'the lease of the task has ended'))
+  #refused(reason: 'overdue' | 'lease_lost'): unknown {
+    return this.#interrupt(reason, new MillpondError('lease_lost', 'the lease of the task has ended'))
   }
 
   #interrupt(reason: Interruption['reason'], error: unknown): unknown {
@@ -171,7 +188,7 @@ function interruptionOf(error: unknown): Interruption['reason'] | undefined {
   if (hasCode(error, 'lease_stale')) return 'lease_lost'
   if (error instanceof MillpondError) return error.retryable ? 'disconnected' : undefined
   const { code = '', message } = error as NodeJS.ErrnoException
-  if (code === ATTEMPT_NOT_VISIBLE) return 'lease_lost'
+  if (code === ATTEMPT_NOT_VISIBLE) return 'overdue'
   if (CONFLICT.test(code)) return 'conflict'
   return DISCONNECTED_CODE.test(code) || DISCONNECTED_MESSAGE.test(message) ? 'disconnected' : undefined
 }

@@ -3,10 +3,11 @@
 import { setMaxListeners } from 'node:events'
 
 import { call } from '../api.js'
-import { JobBatcher } from '../batching.js'
+import { clearTimeout, now, setTimeout, until } from '../clock.js'
 import { connect, type Connection, type ConnectOptions } from '../connection.js'
 import { checkInteger, invalidField, MillpondError, refuseUnknown } from '../errors.js'
-import type { Session } from '../job-queue.js'
+import { STOP_MARGIN_MS } from '../retry.js'
+import { Session } from '../session.js'
 import { Database } from './database.js'
 import { mutation, type ActionCtx, type FunctionReference, type PoolFunction } from './functions.js'
 import { Handlers } from './handlers.js'
@@ -21,7 +22,15 @@ import { JSON_VALUES, type Values } from './values.js'
 
 const GRACE_MS = 30_000
 const DATABASE_CONNECTIONS = 10
-const SERVER_OPTIONS = ['url', 'apiKey', 'environment', 'dataDir', 'database', 'onWarning']
+const SERVER_OPTIONS = [
+  'url',
+  'apiKey',
+  'environment',
+  'dataDir',
+  'database',
+  'requestTimeoutMs',
+  'onWarning'
+]
 const OWN_OPTIONS = ['databaseUrl', 'databaseSchema', 'databaseConnections', 'functions', 'values', 'log']
 
 export interface WorkpoolOptions extends ConnectOptions {
@@ -52,14 +61,24 @@ export class Workpool {
   readonly #graceEnded = new AbortController()
   #runner: Runner | undefined
   #stopped: Promise<void> | undefined
+  #closed: Promise<unknown> | undefined
 
   /** Connects as `Millpond.connect` does. Fails if `databaseUrl` is not the server's database. */
   static async connect(options: WorkpoolOptions = {}): Promise<Workpool> {
     checkOptions(options)
-    const { url, apiKey, environment, dataDir, onWarning } = options
+    const { url, apiKey, environment, dataDir, requestTimeoutMs, onWarning } = options
     const database = options.database ?? (dataDir === undefined ? options.databaseUrl : undefined)
     const databaseSchema = database === undefined ? undefined : options.databaseSchema
-    const server = { url, apiKey, environment, dataDir, database, databaseSchema, onWarning }
+    const server = {
+      url,
+      apiKey,
+      environment,
+      dataDir,
+      database,
+      databaseSchema,
+      requestTimeoutMs,
+      onWarning
+    }
     const workpool = new Workpool(options.connection ?? (await connect(server)), options)
     try {
       await workpool.#session.connection.ensureEnvironment()
@@ -75,10 +94,15 @@ export class Workpool {
     const { values = JSON_VALUES, log = console.error } = options
     this.#log = log
     this.#ownsConnection = options.connection === undefined
-    this.#session = { connection, batcher: new JobBatcher(connection), workers: new Set() }
+    this.#session = new Session(connection)
     const pools = new Pools(this.#session)
     pools.onNewPool = () => this.#runner?.wake()
-    this.#stores = { ...this.#session, pools, database: openDatabase(pools, options, log) }
+    this.#stores = {
+      connection,
+      batcher: this.#session.batcher,
+      pools,
+      database: openDatabase(pools, options, log)
+    }
     const functions = new Map(Object.entries({ 'queue:dispatch': this.#dispatch(), ...options.functions }))
     this.#invoker = new Invoker(functions, this.#stores, new ActionRuntime(this.#session, pools, values))
     this.#handlers = new Handlers(this.#invoker, values, log)
@@ -108,18 +132,24 @@ export class Workpool {
     refuseUnknown(options, ['graceMs'])
     const graceMs = checkInteger('graceMs', options.graceMs ?? GRACE_MS, 0, LEASE_MAX_MS)
     const reason = new MillpondError('worker_stopped', 'the work pool stopped before the function finished')
+    const deadline = now() + graceMs + STOP_MARGIN_MS
     const timer = setTimeout(() => this.#graceEnded.abort(reason), graceMs)
     const tasksEnded = this.#runner?.stop(graceMs)
-    await (this.#stopped ??= this.#close(tasksEnded)).finally(() => clearTimeout(timer))
+    await until(deadline, (this.#stopped ??= this.#drain(tasksEnded)))
+    clearTimeout(timer)
+    await tasksEnded
+    this.#closed ??= Promise.all([
+      this.#stores.database?.close(),
+      this.#ownsConnection && this.#session.connection.close()
+    ])
+    await until(deadline, this.#closed)
   }
 
-  async #close(tasksEnded: Promise<void> | undefined): Promise<void> {
+  async #drain(tasksEnded: Promise<void> | undefined): Promise<void> {
     const graceEnded = new Promise((resolve) => this.#graceEnded.signal.addEventListener('abort', resolve))
     await Promise.all([tasksEnded, Promise.race([Promise.allSettled(this.#calls), graceEnded])])
     this.#graceEnded.abort(closed())
-    await this.#session.batcher.drain()
-    await this.#stores.database?.close()
-    if (this.#ownsConnection) await this.#session.connection.close()
+    await this.#session.drain()
   }
 
   #checkOpen(): void {

@@ -265,6 +265,21 @@ test('a transactional handler that has lost its job is rolled back', async (t) =
   assert.deepEqual([await effectsOf(id), await stateOf(boss, 'q', id)], [0, 'active'])
 })
 
+test('a transactional handler whose lease is overdue in SQL renews it and commits', async (t) => {
+  const boss = await start(t, { q: { retryLimit: 0, heartbeatSeconds: 600 } })
+  const ids = await boss.insert('q', [{ data: { settles: false } }, { data: { settles: true } }], { returnId: true })
+  await boss.work('q', { transactional: true }, async ([job], tx) => {
+    await writeEffect(tx, job)
+    // The stored deadline is in the past after an outage, until the server writes the lease again.
+    await pool.query('update millpond.delivery set due_at = 1 where state = 2')
+    if (job.data.settles) assert.equal((await boss.complete('q', job, null, { db: tx })).affected, 1)
+  })
+  for (const id of ids) {
+    await jobIn(boss, 'q', id, 'completed')
+    assert.equal(await effectsOf(id), 1)
+  }
+})
+
 const BROKEN_HANDLERS = {
   'swallows an SQL error': [{}, /use a savepoint/, (job, tx) => tx.executeSql('select 1 / 0').catch(() => {})],
   'exceeds expireInSeconds': [{ expireInSeconds: 1 }, /exceeded 1s|timed out/, (job) => once(job.signal, 'abort')],

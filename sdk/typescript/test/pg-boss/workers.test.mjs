@@ -4,7 +4,9 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Millpond } from 'millpond'
 
+import { uniqueEnvironment } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 import { gate, HOUR, jobIn, like, stateOf, useServer } from './support.mjs'
 
@@ -151,15 +153,73 @@ test('a handler that times out fails its job and holds its worker until it retur
   await jobIn(boss, 'q', next, 'completed')
 })
 
-test('a result or error that is too large to store is replaced by the reason', async (t) => {
+test('a result that is too large is replaced by the reason, and an error keeps its name, message and stack', async (t) => {
   const boss = await start(t, { q: { retryLimit: 0 } })
-  const ids = await boss.insert('q', [{ data: { throws: false } }, { data: { throws: true } }], { returnId: true })
-  await boss.work('q', async ([{ data }]) => {
-    if (data.throws) throw new Error('x'.repeat(2 << 20))
-    return 'x'.repeat(2 << 20)
-  })
+  const large = 'x'.repeat(2 << 20)
+  const handlers = [
+    () => large,
+    () => Promise.reject(Object.assign(new RangeError('upstream 502'), { body: large })),
+    () => Promise.reject(new Error(large))
+  ]
+  const jobs = handlers.map((_, index) => ({ data: { index } }))
+  const ids = await boss.insert('q', jobs, { returnId: true })
+  await boss.work('q', ([{ data }]) => handlers[data.index]())
   assert.match((await jobIn(boss, 'q', ids[0], 'completed')).output.message, /output/)
-  assert.match((await jobIn(boss, 'q', ids[1], 'failed')).output.message, /output/)
+  const { name, message, stack } = (await jobIn(boss, 'q', ids[1], 'failed')).output
+  assert.deepEqual([name, message], ['RangeError', 'upstream 502'])
+  assert.match(stack, /workers\.test\.mjs/)
+  assert.match((await jobIn(boss, 'q', ids[2], 'failed')).output.message, /^x{16000}$/)
+})
+
+test('retries without a delay are 2 s apart, also with several loops, and do not hold up other jobs', async (t) => {
+  for (const localConcurrency of [1, 3]) {
+    const boss = await start(t, { q: { retryLimit: 1 } })
+    const sentAt = performance.now()
+    const [flaky, healthy] = await boss.insert('q', [{}, {}], { returnId: true })
+    let retriedAt
+    await boss.work('q', { localConcurrency }, async ([job]) => {
+      if (job.id === healthy) return
+      if (job.retryCount === 0) throw new Error('hiccup')
+      retriedAt = performance.now()
+    })
+    for (const id of [healthy, flaky]) await jobIn(boss, 'q', id, 'completed')
+    // A slow machine can only lengthen this.
+    assert.ok(retriedAt - sentAt >= 2000, `${retriedAt - sentAt} ms`)
+  }
+})
+
+test('a failure that is held back is stored when the worker stops', async (t) => {
+  const boss = await start(t)
+  const id = await boss.send('q')
+  await boss.work('q', () => Promise.reject(new Error('hiccup')))
+  await eventually('the handler has ended', () => boss.getWipData()[0].lastJobEndedOn)
+  await boss.offWork('q')
+  assert.equal((await boss.getJobById('q', id)).output.message, 'hiccup')
+})
+
+test('a lost lease is a warning, unless the handler settled the job itself', async (t) => {
+  const [boss, operator] = [await start(t, { q: {} }, { schema: 'lost' }), await start(t, {}, { schema: 'lost' })]
+  const warnings = []
+  boss.on('warning', ({ data }) => warnings.push(data))
+  const [own, lost] = await boss.insert('q', [{}, {}], { returnId: true })
+  await boss.work('q', ([{ id }]) => (id === own ? boss : operator).deleteJob('q', id))
+  await eventually('the loss is reported', () => warnings.length > 0)
+  assert.deepEqual(warnings, [{ type: 'lease_lost', queue: 'q', job: lost }])
+})
+
+test('a fetched job cannot settle a later attempt with the same retry count', async (t) => {
+  const environment = uniqueEnvironment()
+  const boss = await start(t, { q: {} }, { environment })
+  const millpond = await Millpond.connect({ url: start.url, environment })
+  t.after(() => millpond.close())
+  await boss.send('q')
+  const [stale] = await boss.fetch('q')
+  await millpond.jobQueue('q').release(stale.id)
+  const [current] = await boss.fetch('q', { includeMetadata: true })
+  assert.equal(current.retryCount, stale.retryCount)
+  for (const method of ['touch', 'complete', 'fail', 'cancel', 'deleteJob'])
+    assert.equal((await boss[method]('q', stale)).affected, 0, method)
+  assert.equal((await boss.complete('q', current)).affected, 1)
 })
 
 test('a worker reports a missing queue and starts once it exists', async (t) => {

@@ -10,3 +10,20 @@ export async function eventually(what, condition, timeoutMs = 60_000) {
     await sleep(20)
   }
 }
+
+/**
+ * Fails unless `promise` settles before a chain of timers with these delays. One event loop fires timers in order
+ * however slow the machine is, so this tests a deadline that needs no I/O without measuring time.
+ */
+export async function beforeTimers(promise, ...delaysMs) {
+  const ended = new AbortController()
+  const chain = async () => {
+    for (const delayMs of delaysMs) await sleep(delayMs, undefined, { signal: ended.signal })
+    throw new Error(`still waiting after ${delaysMs.join(' + ')} ms`)
+  }
+  try {
+    return await Promise.race([promise, chain()])
+  } finally {
+    ended.abort()
+  }
+}

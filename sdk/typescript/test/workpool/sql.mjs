@@ -3,7 +3,7 @@ import { test } from 'node:test'
 import { action, mutation, query, Queue, Workpool } from 'millpond/workpool'
 
 import { query as runSql } from '../support/postgres.mjs'
-import { fail, gate, notes, setUp } from './support.mjs'
+import { fail, gate, HOUR_MS, notes, setUp } from './support.mjs'
 
 const insert = (ctx, note) => ctx.sql`insert into notes values (${note})`
 
@@ -128,6 +128,22 @@ export function sqlTests(store) {
     assert.equal((await until(queue, await queue.enqueueMutation(ctx, 'write'), 'success')).attempts, 1)
     assert.deepEqual(await notes(store, 'disconnected'), ['disconnected'])
     assert.match(lines[0], /was interrupted: terminating connection/)
+  })
+
+  test('a mutation whose lease is overdue in SQL renews it and runs again without using an attempt', async (t) => {
+    let runs = 0
+    const { workpool, ctx, until, lines } = await setUp(t, store, {
+      write: mutation(async (ctx) => {
+        // The stored deadline is in the past after an outage, until the server writes the lease again.
+        if (++runs === 1)
+          await runSql(store.databaseUrl, 'update millpond.delivery set due_at = 1 where state = 2')
+        await insert(ctx, 'overdue')
+      })
+    })
+    workpool.start()
+    const queue = new Queue('q', { sweepMs: HOUR_MS })
+    assert.equal((await until(queue, await queue.enqueueMutation(ctx, 'write'), 'success')).attempts, 1)
+    assert.deepEqual([runs, await notes(store, 'overdue'), lines], [2, ['overdue'], []])
   })
 
   test('a mutation may enqueue more than fits into one request', async (t) => {

@@ -1,8 +1,9 @@
 /** Runs one leased batch in a thread, and settles it. */
 
-import { setTimeout as sleep } from 'node:timers/promises'
-
-import { messageOf, MillpondError } from '../../errors.js'
+import { now, until } from '../../clock.js'
+import { messageOf } from '../../errors.js'
+import { persist, STOP_MARGIN_MS } from '../../retry.js'
+import { redactText } from '../../stored-error.js'
 import type { AppApi, LeasedBatch, Settlement } from '../api.js'
 import { Decisions } from './decisions.js'
 import { oneLine, type Log } from './log.js'
@@ -11,9 +12,6 @@ import type { Pool } from './thread/pool.js'
 
 /** How much longer than the handler's timeout a lease lasts. */
 const LEASE_MARGIN_MS = 5000
-/** How long a stopping host tries to settle a batch that it has abandoned. */
-const LAST_SETTLE_MS = 2000
-const SETTLE_RETRY_MS = 250
 /** In characters, of up to 3 bytes each. The server accepts 4,096 bytes. */
 const REASON_MAX = 1024
 
@@ -30,14 +28,15 @@ export class BatchRun {
   readonly #lease: LeasedBatch & { text: string }
   readonly #decisions: Decisions
   readonly #timeoutMs: number
+  /** The earliest time at which the lease can end. */
   readonly #leaseEnd: number
 
-  constructor(context: BatchContext, lease: LeasedBatch & { text: string }) {
+  constructor(context: BatchContext, lease: LeasedBatch & { text: string; sentAt: number }) {
     this.#context = context
     this.#lease = lease
     this.#decisions = Decisions.forMessages(lease.messages.length)
     this.#timeoutMs = parseFloat(lease.timeout) * 1000
-    this.#leaseEnd = performance.now() + this.#timeoutMs + LEASE_MARGIN_MS
+    this.#leaseEnd = lease.sentAt + this.#timeoutMs + LEASE_MARGIN_MS
   }
 
   /** Runs the handler in a thread of its own, so that ending the thread affects no other batch. */
@@ -58,6 +57,8 @@ export class BatchRun {
     try {
       await thread.loaded
       const downloads = await this.#download(interrupted.signal)
+      if (now() >= this.#leaseEnd)
+        return { outcome: 'skipped', reason: 'the lease may have ended before the handler could start' }
       dispatched = true
       const input = { lease: this.#lease.text, downloads, decisions: this.#decisions.memory }
       return await thread.call('queue', input, [...downloads.values()])
@@ -79,7 +80,7 @@ export class BatchRun {
     const { log } = this.#context
     const { batch, messages } = this.#lease
     const name = `batch ${batch.batch} of ${batch.queue}`
-    reason &&= oneLine(reason.slice(0, REASON_MAX))
+    reason &&= oneLine(redactText(reason).slice(0, REASON_MAX))
     if (reason !== undefined) log(`${name}: ${outcome}: ${reason}`)
     try {
       await this.#post({ outcome, reason, ...this.#decisions.lists(messages) })
@@ -101,26 +102,25 @@ export class BatchRun {
     return downloads
   }
 
-  /** Retries for as long as the lease lasts. */
+  /** Retries until the server responds, or until shortly after a stopping host has abandoned its handlers. */
   async #post(settlement: Settlement): Promise<void> {
     const { api, abandoned } = this.#context
-    const expired = new AbortController()
-    const expire = (why: string, delayMs: number) => setTimeout(() => expired.abort(new Error(why)), delayMs)
-    const timers = [expire('its lease expired', Math.max(this.#leaseEnd - performance.now(), LAST_SETTLE_MS))]
-    const hurry = () => timers.push(expire('the host stopped before the server responded', LAST_SETTLE_MS))
+    let givenUp = false
+    const posting = persist(
+      () => api.settle(this.#lease.batch, settlement),
+      (error) => {
+        if (givenUp) throw error
+      }
+    )
+    let hurry!: () => void
+    const hurried = new Promise<void>((resolve) => (hurry = resolve))
     if (abandoned.aborted) hurry()
     abandoned.addEventListener('abort', hurry)
     try {
-      for (;;) {
-        try {
-          return void (await api.settle(this.#lease.batch, settlement, expired.signal))
-        } catch (error) {
-          if (!(error instanceof MillpondError && error.retryable)) throw error
-          await sleep(SETTLE_RETRY_MS)
-        }
-      }
+      await Promise.race([posting, hurried])
+      givenUp = !(await until(now() + STOP_MARGIN_MS, posting))
+      if (givenUp) throw new Error('the host stopped before the server responded')
     } finally {
-      timers.forEach(clearTimeout)
       abandoned.removeEventListener('abort', hurry)
     }
   }

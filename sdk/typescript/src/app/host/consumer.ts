@@ -1,12 +1,15 @@
-/** Leases the batches of one queue. The server decides when a batch is due and enforces concurrency over all hosts. */
+/**
+ * Leases the batches of one queue. It waits without leasing, so that a frozen or departed host takes no batch. The
+ * server decides when a batch is due and enforces concurrency over all hosts.
+ */
 
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { messageOf, MillpondError } from '../../errors.js'
+import { LONG_POLL } from '../../wire.js'
 import type { Consumer } from '../api.js'
 import { BatchRun, type BatchContext } from './batch.js'
 
-const LEASE_WAIT = '20s'
 /** The pause after a failed lease, and after a batch that could not run, which would otherwise repeat at once. */
 const PAUSE_MS = 1000
 /** The pause after a crash doubles between these, so that a crash loop does not dead-letter a backlog in seconds. */
@@ -26,6 +29,11 @@ export interface ConsumerContext extends BatchContext {
 export async function consume(context: ConsumerContext, { queue, max_concurrency }: Consumer): Promise<void> {
   const { api, version, retired, log } = context
   const pause = (delayMs = PAUSE_MS) => sleep(delayMs, undefined, { signal: retired }).catch(() => {})
+  const watch = api.watchers.add(queue, max_concurrency, () => ({ version }))
+  const withdraw = () => watch.withdraw()
+  retired.addEventListener('abort', withdraw)
+  /** Whether the last lease returned a batch, so that another is likely. */
+  let backlog = false
   let running = 0
   let crashes = 0
   let wake: (() => void) | undefined
@@ -49,7 +57,10 @@ export async function consume(context: ConsumerContext, { queue, max_concurrency
       continue
     }
     try {
-      const lease = await api.lease(queue, version, LEASE_WAIT, retired)
+      if (!backlog && !(await watch.wait(1))) continue
+      backlog = false
+      const lease = await api.lease(queue, version, watch.fetcher.supported ? '0s' : LONG_POLL, retired)
+      backlog = lease.batch !== undefined
       lastFailure = undefined
       if (lease.batch) {
         const batch = new BatchRun(context, lease)
@@ -69,4 +80,6 @@ export async function consume(context: ConsumerContext, { queue, max_concurrency
       await pause()
     }
   }
+  retired.removeEventListener('abort', withdraw)
+  await watch.close()
 }

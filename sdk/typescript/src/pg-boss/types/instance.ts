@@ -12,6 +12,8 @@ export interface MillpondOptions {
   apiKey?: string
   /** Runs the attached server on SQLite in this directory, in place of PostgreSQL. */
   dataDir?: string
+  /** How long a call may take, including its retries. Default: 30 s. */
+  requestTimeoutMs?: number
   /** The full name of the environment to use. Default: one that is named after `schema`. */
   environment?: string
   /** The PostgreSQL schema of the server's tables and functions. Default `millpond`. */

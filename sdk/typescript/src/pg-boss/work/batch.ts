@@ -1,24 +1,28 @@
-/**
- * One call of a handler: its timeout, heartbeats and signals, and the settlement of its jobs. Every settlement is
- * fenced by the lease, so a handler that outlives its attempt cannot affect the next one.
- */
+/** One call of a handler, with pg-boss's rules for its timeout, signals, results and transaction. */
 
-import { MillpondError } from '../../errors.js'
+import { Attempt, type Rules, type Task } from '../../attempt.js'
+import { defer, now, sleep } from '../../clock.js'
+import { hasCode, messageOf } from '../../errors.js'
+import type { Fetched } from '../../fetcher.js'
+import { GRACE_MS, type Lease, type LeasedJob, type Settlement } from '../../lease.js'
+import { TRY_TIMEOUT_MS } from '../../retry.js'
 import type * as wire from '../../wire.js'
 import { fromLeasedJob } from '../fetch.js'
-import { toOutput } from '../job-mapping.js'
-import { queueId } from '../names.js'
-import { chunks } from '../paging.js'
+import { toFailureOutput, toOutput } from '../job-mapping.js'
+import { queueId, queuePath } from '../names.js'
 import { getJobById } from '../read.js'
 import type { Session } from '../session.js'
 import type { Db, Job, JobResult, TransactionHandle, WorkOptions } from '../types/index.js'
-import { begin, commit } from './transaction.js'
-
-/** How much longer than its handler a lease or transaction lasts, so that the worker's timeout error is stored. */
-export const GRACE_SECONDS = 5
+import { begin, commit, hold } from './transaction.js'
 
 const SHUT_DOWN = 'pg-boss shut down while active'
-const STATUSES = ['completed', 'failed', 'deadletter']
+const VERBS = new Map<unknown, Settlement['verb']>([
+  ['completed', 'complete'],
+  ['failed', 'fail'],
+  ['deadletter', 'terminal']
+])
+/** pg-boss's default polling interval, which is what separates the attempts of a job without a retry delay there. */
+const RETRY_SPACING_MS = 2000
 
 export interface Work {
   session: Session
@@ -27,181 +31,209 @@ export interface Work {
   handler: (jobs: Job<unknown>[], transaction?: Db) => unknown
 }
 
-type Attempt = { id: string; lease_generation: string }
-type Outcome = { ok: true; value: unknown } | { ok: false; reason: unknown }
+export interface BatchHooks {
+  /** Aborts when the worker stops. */
+  stopping: AbortSignal
+  /** Called just before a plain completion is sent. */
+  onSuccess(): void
+}
 
-export class Batch {
-  readonly jobs: Job<unknown>[]
+interface Held extends LeasedJob {
+  fetched: wire.FetchedJob
+}
+
+export class Batch implements Task<Held> {
+  readonly attempt: Attempt<Held>
   readonly timeoutSeconds: number
-  /** The handler's promise while it runs, which may be after its jobs have failed. It never rejects. */
-  running: Promise<void> | undefined
+  /** Resolves when the jobs are settled and the queue's spy knows how. */
+  readonly done: Promise<void>
+  /** Resolves when the worker can go on: like `done`, but without waiting for failures that are held back. */
+  readonly released: Promise<void>
+  readonly prepare: (() => Promise<unknown>) | undefined
   readonly #work: Work
-  readonly #attempts: Attempt[]
-  /** One controller per job if jobs can lose their leases separately, or else one for all. */
-  readonly #controllers: AbortController[]
-  readonly #heartbeatSeconds: number
-  /** The first of: the handler's result, its timeout and a shutdown. */
-  readonly #outcome: Promise<Outcome>
-  #decide!: (outcome: Outcome) => void
-  #abandoned = false
+  readonly #hooks: BatchHooks
+  readonly #fetchedAt: number
+  /** The outputs to show a spy for the jobs that this worker settles. */
+  readonly #results = new Map<Lease, { state: 'completed' | 'failed'; output: unknown }>()
+  #transaction: Promise<TransactionHandle> | undefined
+  #db: Db | undefined
+  #onHeldBack!: () => void
 
-  constructor(work: Work, leased: wire.FetchedJob[]) {
+  constructor(work: Work, { jobs, sentAt }: Fetched, hooks: BatchHooks) {
     this.#work = work
-    this.#attempts = leased.map(({ id, lease_generation }) => ({ id, lease_generation: lease_generation! }))
-    this.jobs = leased.map((job) => fromLeasedJob(work.name, job, work.options))
-    this.timeoutSeconds = this.jobs.reduce((longest, job) => Math.max(longest, job.expireInSeconds), 0)
-    this.#heartbeatSeconds = this.jobs.reduce((least, job) => Math.min(least, job.heartbeatSeconds ?? least), Infinity)
-    const count = this.#heartbeatSeconds === Infinity ? 1 : leased.length
-    this.#controllers = Array.from({ length: count }, () => new AbortController())
-    this.jobs.forEach((job, index) => (job.signal = this.#controllers[index % count]!.signal))
-    this.#outcome = new Promise((resolve) => (this.#decide = resolve))
+    this.#hooks = hooks
+    this.#fetchedAt = sentAt
+    this.timeoutSeconds = jobs.reduce((longest, job) => Math.max(longest, parseFloat(job.expire_in)), 0)
+    this.prepare = work.options.transactional ? () => this.#begin() : undefined
+    const heldBack = new Promise<void>((resolve) => (this.#onHeldBack = resolve))
+    this.attempt = new Attempt(rulesOf(work, this.timeoutSeconds), jobs.map(toHeld), sentAt, this)
+    this.done = this.attempt.settled.then(() => this.#tellSpy())
+    this.released = Promise.race([this.done, heldBack])
   }
 
-  /** Runs the handler and settles the jobs. `onSuccess` is called just before a plain completion is sent. */
-  async run(onSuccess: () => void): Promise<void> {
-    const { session, name, options } = this.#work
-    for (const job of this.jobs) session.host.spies.get(name)?.record(job.id, job.data, 'active')
-    const heartbeat = this.#startHeartbeat()
-    let transaction: TransactionHandle | undefined
-    try {
-      if (options.transactional) {
-        const { transactionTimeoutSeconds = this.timeoutSeconds + GRACE_SECONDS } = options
-        transaction = await begin(session, name, this.#attempts, transactionTimeoutSeconds)
-      }
-      const outcome = await this.#callHandler(transaction?.db)
-      if (!outcome.ok) throw outcome.reason
-      const result = this.jobs.length === 1 ? outcome.value : undefined
-      if (options.perJobResults) {
-        await this.#settleEach(outcome.value)
-      } else if (transaction) {
-        await this.#report(await commit(session, transaction, toOutput(result)), result)
-      } else {
-        onSuccess()
-        await this.#report(await this.#settleAll('complete', result), result)
-      }
-    } catch (error) {
-      await transaction?.rollback()
-      await this.#fail(error)
-    } finally {
-      clearInterval(heartbeat)
-    }
-  }
-
-  /** Stops waiting for the handler and fails its jobs, so that they are retried now and not at expiry. */
-  abandon(): void {
-    this.#abandoned = true
-    this.#decide({ ok: false, reason: SHUT_DOWN })
-  }
-
-  async #callHandler(db: Db | undefined): Promise<Outcome> {
-    if (this.#abandoned) return this.#outcome
-    const timer = setTimeout(() => {
-      this.#decide({ ok: false, reason: new Error(`handler execution exceeded ${this.timeoutSeconds}s`) })
-    }, this.timeoutSeconds * 1000)
-    const finish = (outcome: Outcome): void => {
-      this.running = undefined
-      this.#decide(outcome)
-    }
-    const { handler } = this.#work
-    // The copy lets the handler sort or shorten its array.
-    this.running = new Promise((resolve) => resolve(db ? handler([...this.jobs], db) : handler([...this.jobs]))).then(
-      (value) => finish({ ok: true, value }),
-      (reason: unknown) => finish({ ok: false, reason })
+  async run(leases: Lease<Held>[], attempt: Attempt<Held>): Promise<Settlement[]> {
+    const { session, name, options, handler } = this.#work
+    const jobs = leases.map((lease) =>
+      Object.assign(fromLeasedJob(name, lease.job.fetched, options), { signal: attempt.signal(lease) })
     )
-    const outcome = await this.#outcome
-    clearTimeout(timer)
-    for (const controller of this.#controllers) controller.abort()
-    return outcome
+    for (const job of jobs) session.host.spies.get(name)?.record(job.id, job.data, 'active')
+    if (this.#db) hold(this.#db, name, leases)
+    const returned = await (this.#db ? handler(jobs, this.#db) : handler(jobs))
+    if (options.perJobResults) return this.#settlementsOf(leases, returned)
+    const result = leases.length === 1 ? returned : undefined
+    const settlement: Settlement = { verb: 'complete', output: toOutput(result) }
+    for (const lease of leases) this.#results.set(lease, { state: 'completed', output: result })
+    return leases.map(() => settlement)
   }
 
-  #startHeartbeat(): NodeJS.Timeout | undefined {
-    if (this.#heartbeatSeconds === Infinity) return undefined
+  async conclude(leases: Lease<Held>[], decided: Settlement[]): Promise<Settlement[]> {
+    const settlements = this.#transaction ? await this.#endTransaction(this.#transaction, leases, decided) : decided
+    if (!this.#work.options.perJobResults) {
+      if (settlements.some(({ verb }) => verb === 'fail')) this.#results.clear()
+      else if (settlements.some(({ verb }) => verb === 'complete')) this.#hooks.onSuccess()
+    }
+    return this.#spaceRetries(leases, settlements)
+  }
+
+  async #begin(): Promise<void> {
     const { session, options } = this.#work
-    const seconds = options.heartbeatRefreshSeconds ?? this.#heartbeatSeconds / 2
-    return setInterval(() => {
-      this.#beat().catch((error: Error) => session.host.events.emit('error', error))
-    }, seconds * 1000)
+    const { transactionTimeoutSeconds = this.timeoutSeconds + GRACE_MS / 1000 } = options
+    this.#db = (await (this.#transaction = begin(session, transactionTimeoutSeconds))).db
   }
 
-  async #beat(): Promise<void> {
-    const { session, name } = this.#work
-    const all = this.#attempts.map((attempt, index) => ({ attempt, controller: this.#controllers[index]! }))
-    for (const held of chunks(all.filter(({ controller }) => !controller.signal.aborted))) {
-      const jobs = held.map(({ attempt }) => attempt)
-      const touched = new Set((await session.post<wire.SettleResponse>(name, 'touch', { jobs }, true)).ids)
-      for (const { attempt, controller } of held) {
-        if (!touched.has(attempt.id))
-          controller.abort(new Error(`job ${attempt.id} is no longer active under this worker's claim`))
-      }
-    }
-  }
-
-  /** Returns the IDs of the jobs that were still held. */
-  async #settleAll(verb: 'complete' | 'fail', value: unknown): Promise<string[]> {
-    const output = toOutput(value)
-    const held = await Promise.all(this.#attempts.map((attempt) => this.#settle(verb, attempt, output)))
-    return this.#attempts.filter((_, index) => held[index]).map(({ id }) => id)
-  }
-
-  /** Returns whether the job was still held. */
-  async #settle(verb: 'complete' | 'fail' | 'deadletter', attempt: Attempt, output: unknown): Promise<boolean> {
-    const { session, name } = this.#work
-    const send = async (output: unknown): Promise<boolean> => {
-      const job = { ...attempt, output }
-      if (verb !== 'deadletter') return session.batcher[verb](queueId(name), job)
-      const { ids } = await session.post<wire.SettleResponse>(name, 'fail', { jobs: [job], terminal: true }, true)
-      return ids.length > 0
+  /** Commits if the handler succeeded, and otherwise rolls back before the jobs fail. */
+  async #endTransaction(
+    transaction: Promise<TransactionHandle>,
+    leases: Lease<Held>[],
+    settlements: Settlement[]
+  ): Promise<Settlement[]> {
+    const rollback = () => transaction.then((handle) => handle.rollback()).catch(() => {})
+    const success = settlements.find(({ verb }) => verb === 'complete')
+    if (!success) {
+      // A transaction that is still waiting for a connection must not hold up a stop.
+      if (this.#db) await rollback()
+      else void rollback()
+      return settlements
     }
     try {
-      return await send(output)
+      for (const lease of leases) lease.committing = true
+      const completed = new Set(await commit(this.#work.session, await transaction, success.output as object))
+      for (const lease of leases) lease.stored = completed.has(lease.job.id)
+      return leases.map(() => ({ verb: 'none' }))
     } catch (error) {
-      // An output that cannot be stored must not change the job's fate. The refusal is small, and says why.
-      if (!(error instanceof MillpondError) || (error.status !== 400 && error.status !== 413)) throw error
-      return send(toOutput(error))
+      await rollback()
+      return leases.map(() => ({ ...failure(error), uncertain: true }))
     }
   }
 
-  async #fail(reason: unknown): Promise<void> {
-    await this.#settleAll('fail', reason)
-    await this.#report([], undefined)
-  }
-
-  async #settleEach(returned: unknown): Promise<void> {
+  #settlementsOf(leases: Lease[], returned: unknown): Settlement[] {
     if (!Array.isArray(returned)) throw new Error('perJobResults handler must resolve with an array of job results')
-    const { session, name } = this.#work
-    const valid = (returned as (JobResult<unknown> | null)[]).filter(
-      (result) => result && STATUSES.includes(result.status)
-    )
+    const valid = (returned as (JobResult<unknown> | null)[]).filter((result) => VERBS.has(result?.status))
     const results = new Map(valid.map((result) => [result!.id, result!]))
-    const settle = async (attempt: Attempt, index: number): Promise<void> => {
-      const { status, output } = results.get(attempt.id) ?? {
+    return leases.map((lease) => {
+      const { status, output } = results.get(lease.job.id) ?? {
         status: 'failed',
         output: new Error('no disposition returned by handler')
       }
-      const job = { ...attempt, output: toOutput(output) }
-      const verb = status === 'completed' ? 'complete' : status === 'failed' ? 'fail' : 'deadletter'
-      const held = await this.#settle(verb, attempt, job.output)
-      const spy = held ? session.host.spies.get(name) : undefined
-      if (status === 'completed') spy?.record(job.id, this.jobs[index]!.data, 'completed', output)
-      else spy?.record(job.id, this.jobs[index]!.data, 'failed', job.output)
-    }
-    // Waiting for all of them keeps one job's error from failing jobs whose completion is still in flight.
-    const settled = await Promise.allSettled(this.#attempts.map(settle))
-    for (const result of settled) if (result.status === 'rejected') throw result.reason
+      const stored = toOutput(output)
+      const completed = status === 'completed'
+      this.#results.set(lease, completed ? { state: 'completed', output } : { state: 'failed', output: stored })
+      return { verb: VERBS.get(status)!, output: stored }
+    })
   }
 
-  /** Tells the queue's spy how each job ended. Jobs that this worker did not complete are looked up. */
-  async #report(completed: string[], result: unknown): Promise<void> {
+  /**
+   * Holds back a failure that would be retried at once, until 2 s after the fetch. A short fault would otherwise use
+   * all attempts. The job stays active meanwhile, so no other worker retries it sooner.
+   */
+  async #spaceRetries(leases: Lease<Held>[], settlements: Settlement[]): Promise<Settlement[]> {
+    const { stopping } = this.#hooks
+    const restMs = () => this.#fetchedAt + RETRY_SPACING_MS - now()
+    const paced = this.#work.options.pollingIntervalSeconds !== undefined
+    if (paced || stopping.aborted || !settlements.some(({ verb }) => verb === 'fail') || restMs() <= 0)
+      return settlements
+    const failed = leases.filter((_, index) => settlements[index]?.verb === 'fail')
+    const immediate = new Set<Lease>()
+    await Promise.all(
+      failed.map(async (lease) => (await this.#retriesAtOnce(lease.job.fetched)) && immediate.add(lease))
+    )
+    if (immediate.size === 0) return settlements
+    const after = sleep(restMs(), stopping)
+    this.#onHeldBack()
+    return settlements.map((settlement, index) =>
+      immediate.has(leases[index]!) ? { ...settlement, after } : settlement
+    )
+  }
+
+  async #retriesAtOnce(fetched: wire.FetchedJob | wire.Job): Promise<boolean> {
     const { session, name } = this.#work
+    const read = () =>
+      session.connection.request<wire.Job>('GET', `${queuePath(name)}/jobs/${fetched.id}`, {
+        deadline: now() + TRY_TIMEOUT_MS,
+        retry: false
+      })
+    const job = 'retry_limit' in fetched ? fetched : await read().catch(() => undefined)
+    if (!job) return true
+    return job.state === 'active' && job.retry_count < job.retry_limit && parseFloat(job.retry_delay) === 0
+  }
+
+  /** Tells the queue's spy how each job ended. Jobs that this worker did not settle are looked up. */
+  async #tellSpy(): Promise<void> {
+    const { session, name, options } = this.#work
     const spy = session.host.spies.get(name)
     if (spy === undefined) return
-    for (const { id, data } of this.jobs) {
-      const stored = completed.includes(id)
-        ? { state: 'completed', output: result }
-        : await getJobById(session, name, id)
+    for (const lease of this.attempt.leases) {
+      const { id, data } = lease.job.fetched
+      const result = this.#results.get(lease)
+      if (result && !lease.stored && options.perJobResults) continue
+      const stored = result && lease.stored ? result : await getJobById(session, name, id)
       // A job that its handler deleted counts as completed.
       const state = stored?.state ?? 'completed'
       if (state === 'completed' || state === 'failed') spy.record(id, data, state, stored?.output)
     }
+  }
+}
+
+/** Returns jobs to their queue without using an attempt. */
+export function release(work: Work, { jobs, sentAt }: Fetched): Attempt<Held> {
+  return new Attempt(rulesOf(work, 0), jobs.map(toHeld), sentAt)
+}
+
+function toHeld(fetched: wire.FetchedJob): Held {
+  const { start_time: startTime } = fetched as Partial<wire.Job>
+  return {
+    fetched,
+    id: fetched.id,
+    leaseGeneration: fetched.lease_generation!,
+    retryCount: fetched.retry_count,
+    expireInMs: parseFloat(fetched.expire_in) * 1000,
+    heartbeatMs: fetched.heartbeat === undefined ? undefined : parseFloat(fetched.heartbeat) * 1000,
+    startTime: startTime === undefined ? undefined : new Date(startTime)
+  }
+}
+
+function failure(reason: unknown): Settlement {
+  return { verb: 'fail', output: toFailureOutput(reason) }
+}
+
+/** As in pg-boss, a batch has the timeout of its longest job, and a stop fails the jobs that it interrupts. */
+function rulesOf({ session, name, options }: Work, timeoutSeconds: number): Rules<Held> {
+  return {
+    session,
+    queue: queueId(name),
+    signals: 'job',
+    heartbeatIntervalMs: options.heartbeatRefreshSeconds ? options.heartbeatRefreshSeconds * 1000 : undefined,
+    failure,
+    timeoutMs: () => timeoutSeconds * 1000,
+    timeoutError: () => new Error(`handler execution exceeded ${timeoutSeconds}s`),
+    stopped: () => failure(SHUT_DOWN),
+    refusedOutput: toOutput,
+    report: (error) =>
+      defer(() => {
+        // pg-boss ignores these, so an `error` event could end a process that has no listener.
+        if (hasCode(error, 'lease_lost') || hasCode(error, 'worker_stopped'))
+          session.alert(error.code, messageOf(error), { queue: name, job: error.value })
+        else session.host.events.emit('error', error as Error)
+      })
   }
 }

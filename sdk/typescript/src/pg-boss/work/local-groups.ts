@@ -6,6 +6,13 @@ import type { GroupConcurrencyConfig } from '../types/index.js'
 export class LocalGroups {
   /** `refused` is set while a job of the group has been turned away and no slot has freed since. */
   readonly #groups = new Map<string, { active: number; refused: boolean }>()
+  readonly #listeners = new Set<() => void>()
+
+  /** Calls `listener` whenever `saturated` may have changed, until the returned function is called. */
+  subscribe(listener: () => void): () => void {
+    this.#listeners.add(listener)
+    return () => void this.#listeners.delete(listener)
+  }
 
   /** Returns the groups whose jobs a fetch should skip. */
   saturated(limit: GroupConcurrencyConfig): string[] {
@@ -21,6 +28,7 @@ export class LocalGroups {
     this.#groups.set(group.id, state)
     state.refused = state.active >= limit
     if (!state.refused) state.active += 1
+    this.#listeners.forEach((listener) => listener())
     return !state.refused
   }
 
@@ -29,5 +37,6 @@ export class LocalGroups {
     if (!state) return
     state.refused = false
     if (--state.active === 0) this.#groups.delete(group.id)
+    this.#listeners.forEach((listener) => listener())
   }
 }

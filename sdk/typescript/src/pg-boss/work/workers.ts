@@ -1,6 +1,8 @@
 /** The workers of an instance, and the `wip` event that reports on them. */
 
 import assert from 'node:assert'
+import { now, until } from '../../clock.js'
+import { STOP_MARGIN_MS } from '../../retry.js'
 import type { Session } from '../session.js'
 import type { OffWorkOptions, WipData, WorkOptions } from '../types/index.js'
 import { checkName } from '../validation/jobs.js'
@@ -8,6 +10,7 @@ import { checkWorkOptions } from '../validation/work.js'
 import type { Work } from './batch.js'
 import { LocalGroups } from './local-groups.js'
 import { Loop } from './loop.js'
+import { Supply } from './supply.js'
 
 const WIP_INTERVAL_MS = 2000
 const DEFAULT_POOL_SIZE = 10
@@ -45,9 +48,10 @@ export class Workers {
     const work: Work = { session: this.#session, name, options, handler: handler as Work['handler'] }
     const groups = this.#groups.get(name) ?? new LocalGroups()
     if (options.localGroupConcurrency) this.#groups.set(name, groups)
+    const supply = new Supply(work, groups)
     let workId: string | undefined
     for (let count = 0; count < localConcurrency; count++) {
-      const loop = new Loop(work, workId, groups, () => this.#emitWip())
+      const loop = new Loop(work, workId, supply, () => this.#emitWip())
       workId = loop.wip.workId
       this.#loops.add(loop)
       void loop.done.finally(() => this.#loops.delete(loop))
@@ -75,9 +79,11 @@ export class Workers {
     clearInterval(this.#wipTimer)
     const loops = [...this.#loops]
     for (const loop of loops) loop.stop()
-    const timer = setTimeout(() => loops.forEach((loop) => loop.abandon()), Math.min(timeoutMs, 2 ** 31 - 1))
-    await Promise.allSettled(loops.map((loop) => loop.done))
-    clearTimeout(timer)
+    const stopped = Promise.allSettled(loops.map((loop) => loop.done))
+    if (await until(now() + timeoutMs, stopped)) return
+    for (const loop of loops) loop.abandon()
+    if (await until(now() + STOP_MARGIN_MS, stopped)) return
+    for (const loop of loops) loop.giveUp()
   }
 
   #emitWip(): void {

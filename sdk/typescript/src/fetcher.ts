@@ -1,0 +1,143 @@
+/**
+ * Fetches jobs under one worker identity. Every fetch has a new number, and one whose outcome is unknown is reported
+ * as abandoned, so that the server releases its jobs without using an attempt.
+ */
+
+import { randomUUID } from 'node:crypto'
+import { hostname } from 'node:os'
+
+import { now, setTimer } from './clock.js'
+import { isTransient, type Connection, type RequestOptions } from './connection.js'
+import { hasCode, MillpondError } from './errors.js'
+import { jobQueuePath } from './paths.js'
+import { pauseBeforeRetry, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
+import type { FetchedJob, FetchRequest, WorkerIdentity } from './wire.js'
+
+/** How long a server without the worker protocol is not asked again. */
+export const PROBE_INTERVAL_MS = 60_000
+const NUMBERS_PER_REQUEST = 1000
+const HOST_LENGTH_MAX = 63
+
+export interface Fetched<Job = FetchedJob> {
+  jobs: Job[]
+  /** When the request was sent, which is the earliest time that the leases can have started. */
+  sentAt: number
+  completedIds?: string[]
+}
+
+export interface FetchControls {
+  /** Ends the retries, but not a request in flight. */
+  stopping?: AbortSignal
+  /** Also cancels a request in flight. */
+  signal?: AbortSignal
+}
+
+export class Fetcher {
+  readonly worker: WorkerIdentity
+  readonly #connection: Connection
+  readonly #identity: string
+  readonly #abandoned: number[] = []
+  #abandoning: Promise<void> | undefined
+  #number = 0
+  #unsupportedUntil = -Infinity
+
+  constructor(connection: Connection) {
+    const host = hostname().slice(0, HOST_LENGTH_MAX) || 'unknown'
+    this.worker = { id: randomUUID(), host, process_id: process.pid }
+    this.#connection = connection
+    this.#identity = `"worker":${JSON.stringify(this.worker)}`
+  }
+
+  /** Whether the server is assumed to have watches and numbered fetches. */
+  get supported(): boolean {
+    return now() >= this.#unsupportedUntil
+  }
+
+  markUnsupported(): void {
+    this.#unsupportedUntil = now() + PROBE_INTERVAL_MS
+  }
+
+  /** Fetches, and retries transient failures until the call's deadline. A fetch with `wait` cannot be numbered. */
+  async fetch(
+    queue: string,
+    request: FetchRequest,
+    { stopping, signal }: FetchControls = {}
+  ): Promise<Fetched> {
+    const fields = JSON.stringify(request).slice(1, -1)
+    const waitMs = parseFloat(request.wait ?? '0') * 1000
+    const last = this.#connection.deadline() + waitMs
+    // The timeout doubles, so that a large response gets through a slow link.
+    for (let timeoutMs = TRY_TIMEOUT_MS; ;) {
+      const deadline = waitMs > 0 ? last : Math.min(now() + timeoutMs, last)
+      try {
+        return await this.#send(queue, fields, waitMs === 0, { deadline, signal })
+      } catch (error) {
+        if (!isTransient(error)) throw error
+        if (now() >= deadline) timeoutMs *= 2
+        await pauseBeforeRetry(stopping ?? signal)
+        ;(stopping ?? signal)?.throwIfAborted()
+        if (now() >= last) throw error
+      }
+    }
+  }
+
+  /** Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
+  completeAndFetch(queue: string, completions: string[], request: FetchRequest): Promise<Fetched> {
+    const fields = `"complete":[${completions.join()}],${JSON.stringify(request).slice(1, -1)}`
+    return this.#send(queue, fields, true, { deadline: now() + tryTimeoutMs(fields.length) })
+  }
+
+  /** Resolves when the server knows of every abandoned fetch. */
+  async drain(): Promise<void> {
+    await this.#abandoning
+  }
+
+  async #send(queue: string, fields: string, mayNumber: boolean, options: RequestOptions): Promise<Fetched> {
+    const number = mayNumber && this.supported ? ++this.#number : undefined
+    const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
+    const json = `{${fields}${fields && numbering && ','}${numbering}}`
+    const sentAt = now()
+    try {
+      const response = await this.#connection.request<{ jobs: FetchedJob[]; completed_ids?: string[] }>(
+        'POST',
+        `${jobQueuePath(queue)}:fetch`,
+        { ...options, json, retry: false }
+      )
+      return { jobs: response.jobs, sentAt, completedIds: response.completed_ids }
+    } catch (error) {
+      if (number === undefined) throw error
+      if (hasCode(error, 'unknown_field') && (error.field === 'worker' || error.field === 'fetch_number')) {
+        this.markUnsupported()
+        return this.#send(queue, fields, false, options)
+      }
+      const isRefusal = error instanceof MillpondError && error.effect === 'none' && (error.status ?? 0) < 500
+      if (!isRefusal) this.#abandon(number)
+      throw error
+    }
+  }
+
+  #abandon(number: number): void {
+    this.#abandoned.push(number)
+    this.#abandoning ??= this.#reportAbandoned()
+  }
+
+  async #reportAbandoned(): Promise<void> {
+    while (this.#abandoned.length > 0) {
+      const numbers = this.#abandoned.slice(0, NUMBERS_PER_REQUEST)
+      const body = { worker_id: this.worker.id, fetch_numbers: numbers }
+      try {
+        const deadline = now() + TRY_TIMEOUT_MS
+        await this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false })
+      } catch (error) {
+        // An older server or a closed client cannot take the report at all. The leases then expire.
+        if (error instanceof MillpondError && error.retryable) {
+          // Only a worker or a stop keeps the process alive for this.
+          await new Promise<void>((resolve) => setTimer(now() + RETRY_MS, resolve).unref())
+          continue
+        }
+      }
+      this.#abandoned.splice(0, numbers.length)
+    }
+    this.#abandoning = undefined
+  }
+}

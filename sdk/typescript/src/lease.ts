@@ -1,0 +1,227 @@
+/**
+ * A worker's lease on one job. Only the server can say that it has ended, because the server extends leases after an
+ * outage. So heartbeats and settlements are repeated until the server responds, or the worker's stop times out.
+ */
+
+import type { FencedJob, Verb } from './batching.js'
+import { now } from './clock.js'
+import { hasCode, messageOf, MillpondError } from './errors.js'
+import { jobQueuePath } from './paths.js'
+import { persist, TRY_TIMEOUT_MS } from './retry.js'
+import type { Session } from './session.js'
+import { briefError } from './stored-error.js'
+import type { Job } from './wire.js'
+
+/** Keeps the lease past the job's expiry, so that the handler's timeout error is the one that is stored. */
+export const GRACE_MS = 5000
+/** How often a settlement in SQL is tried again after the server has confirmed the lease that SQL found overdue. */
+export const SQL_RENEWALS_MAX = 3
+/** How long requests fail before that is reported. */
+const OUTAGE_REPORT_MS = 30_000
+const TOUCH_TIMEOUT_MIN_MS = 1000
+
+export interface LeasedJob {
+  id: string
+  leaseGeneration: string
+  retryCount: number
+  expireInMs: number
+  heartbeatMs?: number
+  startTime?: Date
+}
+
+export interface Settlement {
+  /** `none`: the handler settled the job, or lets the lease expire. `refused`: its own completion was refused. */
+  verb: Exclude<Verb, 'touch'> | 'none' | 'refused'
+  output?: unknown
+  /** The settlement is sent once this resolves. */
+  after?: Promise<unknown>
+  /** Whether a completion that the handler sent itself may have been stored. */
+  uncertain?: boolean
+}
+
+/** The worker that holds a lease. */
+export interface Holder {
+  session: Session
+  queue: string
+  /** Receives failed requests and lost leases. It must not throw. */
+  report(error: unknown): void
+  /** Tries to send a completion with the next fetch. The result is undefined if it was not sent. */
+  completeWithFetch?(job: FencedJob): Promise<boolean | undefined> | undefined
+  /** Returns the output to store in place of a result that the server refused. */
+  refusedOutput?: (refusal: unknown) => unknown
+}
+
+export class Lease<J extends LeasedJob = LeasedJob> {
+  readonly job: J
+  /** `ending` from the start of the settlement. */
+  state: 'held' | 'ending' | 'ended' = 'held'
+  /** Whether this worker's settlement was stored. */
+  stored = false
+  settledByApplication = false
+  /** Set before a transaction that completes the job commits. Its result then decides whether the lease was lost. */
+  committing = false
+  readonly #holder: Holder
+  #renewal: Promise<boolean> | undefined
+  #uncertain = false
+  #givenUp = false
+
+  constructor(holder: Holder, job: J) {
+    this.#holder = holder
+    this.job = job
+    holder.session.leases.set(job.id, this)
+  }
+
+  get queue(): string {
+    return this.#holder.queue
+  }
+
+  get isRenewing(): boolean {
+    return this.#renewal !== undefined
+  }
+
+  /** Sends a heartbeat, and returns whether the lease is still held. Concurrent calls share one. */
+  renew(): Promise<boolean> {
+    return (this.#renewal ??= this.#touch().finally(() => (this.#renewal = undefined)))
+  }
+
+  /** Ends the lease. Failures are reported, not thrown. */
+  async settle(settlement: Settlement): Promise<void> {
+    if (this.state !== 'held') return
+    const { verb, output, after, uncertain = false } = settlement
+    if (after) await after
+    if (this.state !== 'held') return
+    this.state = 'ending'
+    this.#uncertain = uncertain
+    try {
+      if (verb === 'none') return
+      this.stored = verb !== 'refused' && (await this.#storeOrShorten(verb, output))
+      if (!this.stored && this.#uncertain) this.stored = await this.#wasStored(verb)
+      if (!this.stored) this.#reportLoss()
+    } catch (error) {
+      if (!this.#givenUp) this.#holder.report(error)
+    } finally {
+      this.#end()
+    }
+  }
+
+  /** Stops sending requests, because the worker's stop has timed out. */
+  giveUp(): void {
+    if (this.state === 'ended') return
+    this.#givenUp = true
+    this.#end()
+    const message = `the worker stopped before the server confirmed the settlement of job ${this.job.id}`
+    this.#holder.report(
+      new MillpondError('worker_stopped', message, { value: this.job.id, effect: 'unknown' })
+    )
+  }
+
+  #end(): void {
+    this.state = 'ended'
+    const { leases } = this.#holder.session
+    if (leases.get(this.job.id) === this) leases.delete(this.job.id)
+  }
+
+  async #touch(): Promise<boolean> {
+    const { id, leaseGeneration, heartbeatMs = Infinity } = this.job
+    const timeoutMs = Math.min(Math.max(heartbeatMs / 3, TOUCH_TIMEOUT_MIN_MS), TRY_TIMEOUT_MS)
+    const touch = async () =>
+      this.state !== 'ended' &&
+      this.#holder.session.batcher.settle(
+        'touch',
+        this.queue,
+        { id, lease_generation: leaseGeneration },
+        timeoutMs
+      )
+    const held = await this.#persist(touch).catch(falseIfQueueIsGone)
+    // A heartbeat that crosses the settlement says nothing about the lease.
+    if (!held && this.state === 'held' && !this.committing) {
+      this.#end()
+      this.#reportLoss()
+    }
+    return held
+  }
+
+  /** An output that is too large or is not JSON must not change the job's fate, or hide its error. */
+  async #storeOrShorten(verb: Verb, output: unknown): Promise<boolean> {
+    try {
+      return await this.#store(verb, output)
+    } catch (error) {
+      const invalid = !(error instanceof MillpondError) || error.status === 400 || error.status === 413
+      if (!invalid || output === undefined) throw error
+      const { refusedOutput } = this.#holder
+      if (!refusedOutput) this.#holder.report(error)
+      return this.#store(
+        verb,
+        (verb === 'complete' ? undefined : briefError(output)) ?? refusedOutput?.(error)
+      )
+    }
+  }
+
+  async #store(verb: Verb, output: unknown): Promise<boolean> {
+    const job = { id: this.job.id, lease_generation: this.job.leaseGeneration, output }
+    const note = (error: unknown): void => {
+      this.#uncertain ||= error instanceof MillpondError && error.effect === 'unknown'
+    }
+    const combined = verb === 'complete' ? this.#holder.completeWithFetch?.(job) : undefined
+    // If the combined request fails, the separate one finds out what is wrong.
+    const stored = combined && (await combined.catch(note))
+    if (typeof stored === 'boolean') return stored
+    const send = () => this.#holder.session.batcher.settle(verb, this.queue, job)
+    return this.#persist(send, note).catch(falseIfQueueIsGone)
+  }
+
+  /** The server refuses the repeat of a settlement that it has stored, so the job shows whether the lease was lost. */
+  async #wasStored(verb: Settlement['verb']): Promise<boolean> {
+    const { id, retryCount, startTime } = this.job
+    const path = `${jobQueuePath(this.queue)}/jobs/${id}`
+    let job: Job
+    try {
+      job = await this.#persist(() =>
+        this.#holder.session.connection.request<Job>('GET', path, { retry: false })
+      )
+    } catch (error) {
+      // A finished job can be deleted within a second.
+      if (hasCode(error, 'job_not_found')) return true
+      return falseIfQueueIsGone(error)
+    }
+    // A job with `rerun_lost` runs again under the same retry count.
+    const startedThen = (time?: string) => !startTime || Date.parse(time ?? '') === startTime.getTime()
+    const isThisAttempt = job.retry_count === retryCount && startedThen(job.start_time)
+    if (job.state === 'completed' && isThisAttempt) return true
+    const record = job.attempts?.findLast(
+      ({ queue, number, start_time }) =>
+        queue === this.queue && number === retryCount + 1 && startedThen(start_time)
+    )
+    if (verb === 'release') return record?.outcome !== 'lease_expired'
+    if (verb !== 'fail' && verb !== 'terminal') return false
+    // A job that was cancelled with `finish_active` is cancelled in place of its retry.
+    return record ? record.outcome === 'failed' : job.state === 'cancelled' && isThisAttempt
+  }
+
+  #persist<T>(request: () => Promise<T>, onFailure?: (error: MillpondError) => void): Promise<T> {
+    let reportAt: number | undefined
+    return persist(request, (error) => {
+      onFailure?.(error)
+      if (this.#givenUp) throw error
+      if (now() < (reportAt ??= now() + OUTAGE_REPORT_MS)) return
+      reportAt = Infinity
+      const message = `still trying to report on job ${this.job.id}: ${messageOf(error)}`
+      this.#holder.report(new MillpondError(error.code, message, { ...error, cause: error }))
+    })
+  }
+
+  #reportLoss(): void {
+    if (this.settledByApplication || this.#givenUp) return
+    this.#holder.report(leaseLost(this.job.id))
+  }
+}
+
+export function leaseLost(id: string): MillpondError {
+  const message = `lost the lease of job ${id}: it expired, or was cancelled, deleted or settled elsewhere`
+  return new MillpondError('lease_lost', message, { value: id })
+}
+
+function falseIfQueueIsGone(error: unknown): false {
+  if (hasCode(error, 'queue_not_found') || hasCode(error, 'environment_not_found')) return false
+  throw error
+}

@@ -1,0 +1,37 @@
+/** Repeats a worker's requests through an outage of any length. */
+
+import { now, sleep } from './clock.js'
+import { MillpondError } from './errors.js'
+
+/** Below a third of the shortest heartbeat, which is all the time that a restarted server has to allow. */
+export const RETRY_MS = 250
+/** How long one try waits for a response. It is half of the time that a restarted server allows without a heartbeat. */
+export const TRY_TIMEOUT_MS = 5000
+/** How long a stop waits past its timeout for the server to take back the jobs of aborted handlers. */
+export const STOP_MARGIN_MS = 1000
+
+/** Returns the timeout of one try with a body of this length, which allows for 100 kB per second. */
+export function tryTimeoutMs(bodyLength: number): number {
+  return TRY_TIMEOUT_MS + Math.floor(bodyLength / 100_000) * 1000
+}
+
+/** Waits until the next retry. All retries of a process fall on the same ticks, so that they can share requests. */
+export function pauseBeforeRetry(signal?: AbortSignal): Promise<void> {
+  return sleep(RETRY_MS - (now() % RETRY_MS), signal)
+}
+
+/** Calls `request` until it succeeds or fails for good. `onFailure` sees each retryable error, and throws to stop. */
+export async function persist<T>(
+  request: () => Promise<T>,
+  onFailure: (error: MillpondError) => void
+): Promise<T> {
+  for (;;) {
+    try {
+      return await request()
+    } catch (error) {
+      if (!(error instanceof MillpondError && error.retryable)) throw error
+      onFailure(error)
+      await pauseBeforeRetry()
+    }
+  }
+}

@@ -1,0 +1,75 @@
+/** The output of a failed attempt. Everyone who can read jobs sees it, so it is stored without credentials. */
+
+import { types } from 'node:util'
+import { serializeError } from 'serialize-error'
+
+import { messageOf } from './errors.js'
+
+const REDACTED = '[redacted]'
+/** The endings of the names of credentials, in properties, headers, queries and forms. */
+const SECRET = String.raw`(?:authorization|cookie|passw(?:or)?d|passphrase|secret|token|signature|credentials?|(?:api|access|private|secret)[-_]?key)`
+const SECRET_NAME = new RegExp(`(?:${SECRET}|^_?auth|^pass)$`, 'i')
+/** Each pattern keeps its first group. Repetitions are bounded or end the match, so that long texts take linear time. */
+const SECRET_TEXTS = [
+  /(:\/\/[^\s:/@]{0,256}:)[^\s/]{1,1024}(?=@)/g,
+  /(\bBearer )[\w.~+/=-]{16,}/g,
+  /((?:authorization|cookie|api-key|-token): )[^\r\n'"]+/gi,
+  new RegExp(String.raw`(${SECRET}=)[^\s&'"]+`, 'gi'),
+  new RegExp(String.raw`(${SECRET}"?: ?")[^"]+`, 'gi'),
+  new RegExp(String.raw`(${SECRET}'?: ')[^']+`, 'gi')
+]
+/** In characters. The three fields of a brief error stay far below the limits of the server and of proxies. */
+const BRIEF_LENGTH_MAX = 16_000
+
+/** Returns a thrown object as JSON, and any other value as a `message`. */
+export function storedError(thrown: unknown): object {
+  try {
+    if (typeof thrown !== 'object' || thrown === null) return { message: redactText(messageOf(thrown)) }
+    const stored = serializeError(thrown)
+    // A failed connection to a host with several addresses has no message of its own.
+    if (thrown instanceof AggregateError) stored.message = messageOf(thrown)
+    return redact(stored) as object
+  } catch {
+    // A getter or a proxy threw.
+    return briefError(thrown) ?? { message: 'the thrown value cannot be read' }
+  }
+}
+
+/** Returns only the start of an error's name, message and stack, or undefined if it has no message. */
+export function briefError(error: unknown): object | undefined {
+  const read = (field: string): string | undefined => {
+    try {
+      const text = (error as Record<string, unknown>)[field]
+      if (typeof text !== 'string') return undefined
+      return redactText(text)
+        .slice(0, BRIEF_LENGTH_MAX)
+        .replace(/\p{Surrogate}/gu, '\ufffd')
+    } catch {
+      return undefined
+    }
+  }
+  const message = read('message')
+  return message === undefined ? undefined : { name: read('name'), message, stack: read('stack') }
+}
+
+/** Replaces the passwords of URLs, and the credentials in headers, queries, forms and JSON. */
+export function redactText(text: string): string {
+  return SECRET_TEXTS.reduce((rest, pattern) => rest.replace(pattern, `$1${REDACTED}`), text)
+}
+
+/** Also recognizes the errors of another realm, such as a `vm` context. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value)
+}
+
+/** Copies through JSON, because the result of an error's own `toJSON` can hold objects of any class. */
+function redact(value: unknown): unknown {
+  const text = JSON.stringify(value, function (this: unknown, name, item: unknown) {
+    // Raw headers are a list in which each value follows its name.
+    const label: unknown = Array.isArray(this) ? this[Number(name) - 1] : name
+    const isSecret = typeof label === 'string' && /^[\w-]{1,64}$/.test(label) && SECRET_NAME.test(label)
+    if (isSecret && item && typeof item !== 'boolean') return REDACTED
+    return typeof item === 'string' ? redactText(item) : item
+  })
+  return JSON.parse(text)
+}

@@ -1,0 +1,234 @@
+/**
+ * Waits for jobs without leasing them, so that a blocked or departed process never takes one. One watch covers all
+ * the queues of a client, and its renewals keep the client on the server's list of workers.
+ */
+
+import { setMaxListeners } from 'node:events'
+
+import { clearTimeout, endOfTick, now, setImmediate, setTimer, until } from './clock.js'
+import { isTransient, type Connection } from './connection.js'
+import { hasCode, MillpondError } from './errors.js'
+import { Fetcher, PROBE_INTERVAL_MS } from './fetcher.js'
+import { RETRY_MS, TRY_TIMEOUT_MS } from './retry.js'
+import { JOBS_PER_REQUEST, LONG_POLL_MS, type WatchFilter } from './wire.js'
+
+const ENTRIES_MAX = 1000
+const SLOTS_MAX = 1_000_000
+/** The delay of a watch that no queue is waiting for. */
+const RENEWAL_DELAY_MS = 100
+/** How long the last worker of a client waits to be taken off the server's list. */
+const FAREWELL_MS = 500
+
+/** The watchers of one client. It has a second one only if it works more queues than one watch can hold. */
+export class Watchers {
+  readonly #connection: Connection
+  readonly #watchers: [Watcher, ...Watcher[]]
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+    this.#watchers = [new Watcher(connection)]
+  }
+
+  /** The fetcher for calls that belong to no worker. */
+  get fetcher(): Fetcher {
+    return this.#watchers[0].fetcher
+  }
+
+  /** Registers a worker. `filter` returns the filters of its next fetch. */
+  add(queue: string, slots: number, filter: () => WatchFilter): Watch {
+    let watcher = this.#watchers.find(({ watches }) => watches.size < ENTRIES_MAX)
+    if (!watcher) this.#watchers.push((watcher = new Watcher(this.#connection)))
+    return new Watch(watcher, queue, Math.min(slots, SLOTS_MAX), filter)
+  }
+
+  async drain(): Promise<void> {
+    await Promise.all(this.#watchers.map(({ fetcher }) => fetcher.drain()))
+  }
+}
+
+/** One worker's entry in the watch. */
+export class Watch {
+  readonly fetcher: Fetcher
+  readonly #watcher: Watcher
+  readonly #queue: string
+  readonly #slots: number
+  readonly #filter: () => WatchFilter
+  #waiter: { maxJobs: number; resolve(ready: boolean): void; reject(error: unknown): void } | undefined
+
+  constructor(watcher: Watcher, queue: string, slots: number, filter: () => WatchFilter) {
+    this.fetcher = watcher.fetcher
+    this.#watcher = watcher
+    this.#queue = queue
+    this.#slots = slots
+    this.#filter = filter
+    watcher.add(this)
+  }
+
+  /** What the worker waits for, as text to compare, or undefined if it is not waiting. */
+  get interest(): string | undefined {
+    return this.#waiter && JSON.stringify(this.#filter())
+  }
+
+  /**
+   * Resolves with true when the worker should fetch, and with false if it is interrupted. Unless
+   * `fetcher.supported`, it does not wait, and the fetch must.
+   */
+  wait(maxJobs: number): Promise<boolean> {
+    if (!this.fetcher.supported) return Promise.resolve(true)
+    return new Promise((resolve, reject) => {
+      this.#waiter = { maxJobs: Math.min(maxJobs, JOBS_PER_REQUEST), resolve, reject }
+      this.refresh()
+    })
+  }
+
+  /** Ends the wait, if there is one. */
+  wake(ready: boolean): void {
+    this.#waiter?.resolve(ready)
+    this.#waiter = undefined
+  }
+
+  fail(error: unknown): void {
+    this.#waiter?.reject(error)
+    this.#waiter = undefined
+  }
+
+  /** Tells the server if the filters have changed during a wait. */
+  refresh(): void {
+    if (this.#waiter) this.#watcher.cover(this)
+  }
+
+  /** Ends the wait for good, so that the server stops reserving jobs for a worker that is stopping. */
+  withdraw(): void {
+    this.wake(false)
+    this.#watcher.cover(this)
+  }
+
+  /** Unregisters the worker. */
+  async close(): Promise<void> {
+    this.wake(false)
+    await this.#watcher.remove(this)
+  }
+
+  toJSON(): object {
+    return { ...this.#filter(), queue: this.#queue, slots: this.#slots, max_jobs: this.#waiter?.maxJobs ?? 0 }
+  }
+}
+
+class Watcher {
+  readonly fetcher: Fetcher
+  readonly watches = new Set<Watch>()
+  readonly #connection: Connection
+  /** The entries of the latest watch, while it is in flight, and what each waited for. */
+  #listed: Map<Watch, string | undefined> | undefined
+  /** Cancels the watches in flight. It exists while the server may list this worker. */
+  #cancel: AbortController | undefined
+  #number = 0
+  #timer: NodeJS.Timeout | undefined
+  #due = false
+  /** When the workers are told that the server has been failing. */
+  #outageDeadline: number | undefined
+
+  constructor(connection: Connection) {
+    this.#connection = connection
+    this.fetcher = new Fetcher(connection)
+  }
+
+  add(watch: Watch): void {
+    this.watches.add(watch)
+    this.#timer ??= setTimer(now() + RENEWAL_DELAY_MS, () => this.#renew())
+  }
+
+  /** Sends a new watch unless the one in flight has this entry as it is now. */
+  cover(watch: Watch): void {
+    if (this.#listed?.get(watch) !== watch.interest) this.#renewSoon()
+  }
+
+  async remove(watch: Watch): Promise<void> {
+    if (!this.watches.delete(watch)) return
+    if (this.watches.size > 0) return this.#renewSoon()
+    const cancel = this.#cancel
+    clearTimeout(this.#timer)
+    this.#timer = this.#listed = this.#cancel = this.#outageDeadline = undefined
+    if (!cancel) return
+    if (this.fetcher.supported) {
+      const farewell = this.#post([], 0).catch(() => {})
+      await until(now() + FAREWELL_MS, farewell)
+    }
+    cancel.abort()
+  }
+
+  #renewSoon(): void {
+    if (this.#due) return
+    this.#due = true
+    void endOfTick().then(() => this.#due && this.#renew())
+  }
+
+  #renewAfter(delayMs: number): void {
+    clearTimeout(this.#timer)
+    this.#timer = setTimer(now() + delayMs, () => this.#renew())
+  }
+
+  #renew(): void {
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+    this.#due = false
+    if (this.watches.size === 0) return
+    if (!this.fetcher.supported) return this.#fallBack()
+    const watches = [...this.watches]
+    const listed = (this.#listed = new Map(watches.map((watch) => [watch, watch.interest])))
+    if (!this.#cancel) setMaxListeners(0, (this.#cancel = new AbortController()).signal)
+    this.#post(watches, LONG_POLL_MS, this.#cancel.signal).then(
+      ({ ready }) => {
+        const woken = ready.flatMap((index) => watches[index] ?? [])
+        this.#onResponse(listed, woken)
+      },
+      (error: unknown) => listed === this.#listed && this.#onFailure(error)
+    )
+  }
+
+  #post(queues: Watch[], waitMs: number, signal?: AbortSignal): Promise<{ ready: number[] }> {
+    const body = { worker: this.fetcher.worker, number: ++this.#number, wait: `${waitMs / 1000}s`, queues }
+    const deadline = now() + (waitMs > 0 ? waitMs + TRY_TIMEOUT_MS : FAREWELL_MS)
+    return this.#connection.request('POST', '/workers:watch', { body, deadline, signal, retry: false })
+  }
+
+  #onResponse(listed: Map<Watch, string | undefined>, ready: Watch[]): void {
+    for (const watch of ready) watch.wake(true)
+    if (listed !== this.#listed) return
+    this.#listed = this.#outageDeadline = undefined
+    // A woken worker that waits again renews the watch itself. The delay also prevents a busy loop if the server
+    // returns at once without a job, as it does while it shuts down.
+    this.#renewAfter(RENEWAL_DELAY_MS)
+    const hadJobs = ready.some((watch) => listed.get(watch) !== undefined)
+    if (!hadJobs || ![...this.watches].some((watch) => watch.interest !== undefined)) return
+    // Other queues are still waiting. The woken workers' fetches go first.
+    setImmediate(() => this.#listed || this.#renew())
+  }
+
+  #onFailure(error: unknown): void {
+    this.#listed = undefined
+    if (lacksWatch(error)) {
+      this.fetcher.markUnsupported()
+      return this.#fallBack()
+    }
+    this.#outageDeadline ??= this.#connection.deadline()
+    if (!isTransient(error) || now() >= this.#outageDeadline) {
+      this.#outageDeadline = undefined
+      for (const watch of this.watches) watch.fail(error)
+    }
+    if (!hasCode(error, 'closed')) this.#renewAfter(isTransient(error) ? RETRY_MS : TRY_TIMEOUT_MS)
+  }
+
+  /** Lets the workers long-poll until the server is asked again. */
+  #fallBack(): void {
+    this.#listed = undefined
+    for (const watch of this.watches) watch.wake(true)
+    this.#renewAfter(PROBE_INTERVAL_MS)
+  }
+}
+
+/** Recognizes an older server, and a proxy or key that allows fetches but not the watch. */
+function lacksWatch(error: unknown): boolean {
+  if (!(error instanceof MillpondError) || error.code === 'environment_not_found') return false
+  return error.status === 403 || error.status === 404 || error.status === 405
+}

@@ -1,0 +1,174 @@
+// Every kind of worker, and sends, behind a proxy that loses responses and in front of a server that is down.
+
+import assert from 'node:assert/strict'
+import { describe, test } from 'node:test'
+import { Millpond } from 'millpond'
+import { PgBoss } from 'millpond/pg-boss'
+
+import { untilState, useClient } from './support/client.mjs'
+import { startProxy } from './support/proxy.mjs'
+import { startServer, uniqueEnvironment } from './support/server.mjs'
+import { beforeTimers, eventually } from './support/wait.mjs'
+import { WORKERS } from './support/workers.mjs'
+
+const isCompletion = ({ url, body }) => url.endsWith(':complete') || body.startsWith('{"complete"')
+
+/** Returns a handler that counts its runs and returns once `finish()` is called. */
+function gatedHandler() {
+  const state = { runs: 0 }
+  const finished = new Promise((resolve) => (state.finish = resolve))
+  state.handler = () => {
+    state.runs += 1
+    return finished
+  }
+  return state
+}
+
+describe('behind a proxy', () => {
+  const fixture = useClient()
+
+  async function setUp(t, connect, handler) {
+    const environment = uniqueEnvironment()
+    const reports = []
+    let worker
+    t.after(() => worker?.stop(1000))
+    const proxy = await startProxy(t, fixture.server.url)
+    worker = await connect({ url: proxy.url, environment }, handler, (line) => reports.push(line))
+    const direct = await Millpond.connect({ url: fixture.server.url, environment })
+    t.after(() => direct.close())
+    return { proxy, worker, reports, direct, queue: direct.jobQueue('q') }
+  }
+
+  for (const [name, connect] of Object.entries(WORKERS)) {
+    test(`${name} completes a job after an outage, and takes no stored completion for a lost lease`, async (t) => {
+      const gated = gatedHandler()
+      const { proxy, worker, reports, queue } = await setUp(t, connect, gated.handler)
+      await worker.start()
+      const id = await worker.send()
+      await eventually('the handler starts', () => gated.runs)
+      let [refused, dropped] = [0, 0]
+      proxy.refuse = (request) => isCompletion(request) && refused++ < 2 && 503
+      proxy.drop = (request) => isCompletion(request) && dropped++ === 0
+      gated.finish()
+      await untilState(queue, id, 'completed')
+      await worker.stop(60_000)
+      assert.deepEqual([gated.runs, dropped, reports], [1, 2, []])
+    })
+
+    test(`${name} keeps trying to complete a job after the timeout of a call`, async (t) => {
+      const gated = gatedHandler()
+      const { proxy, worker, queue } = await setUp(t, connect, gated.handler)
+      await worker.start()
+      const id = await worker.send()
+      await eventually('the handler starts', () => gated.runs)
+      const now = performance.now.bind(performance)
+      let refused = 0
+      t.mock.method(performance, 'now', () => now() + (refused > 1 ? 35_000 : 0))
+      proxy.refuse = (request) => isCompletion(request) && refused++ < 3 && 503
+      gated.finish()
+      assert.equal((await untilState(queue, id, 'completed')).retryCount, 0)
+      assert.equal(gated.runs, 1)
+    })
+  }
+
+  test('a failure whose response is lost is not reported as a lost lease', async (t) => {
+    const { proxy, worker, reports, queue } = await setUp(t, WORKERS['a native worker'], () =>
+      Promise.reject(new Error('no'))
+    )
+    let failures = 0
+    proxy.drop = ({ url }) => url.endsWith(':fail') && failures++ === 0
+    await worker.start()
+    await untilState(queue, await worker.send(), 'failed')
+    await worker.stop(60_000)
+    assert.deepEqual([failures, reports], [2, []])
+  })
+
+  test('sends that a proxy finds too large are split, and keep their order', async (t) => {
+    const proxy = await startProxy(t, fixture.server.url)
+    proxy.refuse = ({ body }) => body.length > 100_000 && 413
+    const millpond = await Millpond.connect({ url: proxy.url })
+    t.after(() => millpond.close())
+    const queue = millpond.jobQueue((await fixture.newQueue()).name)
+    const jobs = Array(24).fill({ data: 'x'.repeat(10_000) })
+    const sent = [
+      ...(await queue.sendAll(jobs)),
+      ...(await Promise.all(jobs.map(({ data }) => queue.send(data))))
+    ]
+    assert.deepEqual(
+      (await queue.fetch({ maxJobs: 100 })).map(({ id }) => id),
+      sent.map(({ id }) => id)
+    )
+    await assert.rejects(queue.sendAll([{ data: 'x'.repeat(200_000) }]), {
+      status: 413,
+      effect: 'none',
+      message: /proxy/
+    })
+  })
+})
+
+for (const [state, signal] of Object.entries({ down: 'SIGKILL', frozen: 'SIGSTOP' })) {
+  test(`a stop ends at its timeout while the server is ${state}`, async (t) => {
+    const server = await startServer()
+    t.after(() => server.stop('SIGKILL'))
+    const cases = []
+    for (const connect of Object.values(WORKERS)) {
+      for (const finishes of [true, false]) {
+        const [gated, reports] = [gatedHandler(), []]
+        const options = { url: server.url, environment: uniqueEnvironment() }
+        const worker = await connect(options, gated.handler, (line) => reports.push(line))
+        await worker.start()
+        await worker.send()
+        cases.push({ gated, reports, worker, finishes })
+      }
+    }
+    await eventually('every handler starts', () => cases.every(({ gated }) => gated.runs))
+    process.kill(server.pid(), signal)
+    const stop = async ({ gated, reports, worker, finishes }) => {
+      if (finishes) gated.finish()
+      const pending = worker.send().catch((error) => error)
+      await beforeTimers(worker.stop(1000), 1010, 1010, 200)
+      await eventually('the unsettled job is reported', () =>
+        reports.some((line) => /worker stopped/.test(line))
+      )
+      assert.ok((await pending) instanceof Error)
+    }
+    await Promise.all(cases.map(stop))
+  })
+
+  test(`each call has its own deadline while the server is ${state}`, async (t) => {
+    const server = await startServer()
+    t.after(() => server.stop('SIGKILL'))
+    const { url } = server
+    const [patient, hurried] = [
+      await Millpond.connect({ url }),
+      await Millpond.connect({ url, requestTimeoutMs: 500 })
+    ]
+    const boss = await new PgBoss({ url, requestTimeoutMs: 500 }).start()
+    t.after(() =>
+      Promise.all([
+        patient.close({ timeoutMs: 0 }),
+        hurried.close({ timeoutMs: 0 }),
+        boss.stop({ graceful: false })
+      ])
+    )
+    process.kill(server.pid(), signal)
+    const calls = [
+      () => patient.jobQueue('q').send(1, { requestTimeoutMs: 500 }),
+      () => patient.jobQueue('q').sendAll([{}], { requestTimeoutMs: 500 }),
+      () => patient.queue('p').send(1, { requestTimeoutMs: 500 }),
+      () => hurried.jobQueue('q').send(1),
+      () => hurried.jobQueue('q').fetch(),
+      () => hurried.jobQueue('q').get(),
+      () => hurried.queue('p').send(1),
+      () => boss.send('q')
+    ]
+    // These hold the requests of their queues for 30 s.
+    for (const queue of [patient.jobQueue('q'), patient.queue('p')]) queue.send(0).catch(() => {})
+    const fails = async (call, index) => {
+      await new Promise((resolve) => setTimeout(resolve, index < calls.length ? 0 : 50))
+      // The second timer is the time that a process gets after it was blocked.
+      await assert.rejects(beforeTimers(call(), 510, 1010), { code: /^(unreachable|connection_lost)$/ })
+    }
+    await Promise.all([...calls, ...calls].map(fails))
+  })
+}

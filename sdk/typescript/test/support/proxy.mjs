@@ -1,0 +1,38 @@
+import { once } from 'node:events'
+import { createServer, request } from 'node:http'
+import { buffer } from 'node:stream/consumers'
+
+/**
+ * Starts an HTTP proxy in front of `target` that lasts for the test `t`. Like HAProxy by default, it keeps a request
+ * open after its client has left. Set these members to inject faults:
+ *
+ * - `refuse({ url, body })` returns the status of an error page to send instead of forwarding.
+ * - `drop({ url, body }, responseBody)` returns true to close the connection instead of responding.
+ */
+export async function startProxy(t, target) {
+  const proxy = { requests: [], refuse() {}, drop() {} }
+  const upstreams = new Set()
+  async function forward(incoming, response) {
+    const { method, url, headers } = incoming
+    const body = await buffer(incoming)
+    const seen = { url, body: body.toString() }
+    proxy.requests.push(seen)
+    const status = proxy.refuse(seen)
+    if (status) return response.writeHead(status).end('<html>')
+    const upstream = request(target + url, { method, headers })
+    upstreams.add(upstream.on('error', () => {}).on('close', () => upstreams.delete(upstream)))
+    const [answer] = await once(upstream.end(body), 'response')
+    const content = await buffer(answer)
+    if (proxy.drop(seen, content.toString())) response.destroy()
+    else response.writeHead(answer.statusCode).end(content)
+  }
+  const server = createServer((incoming, response) =>
+    forward(incoming, response).catch(() => response.destroy())
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => {
+    server.close().closeAllConnections()
+    for (const upstream of upstreams) upstream.destroy()
+  })
+  return Object.assign(proxy, { url: `http://127.0.0.1:${server.address().port}` })
+}
