@@ -71,7 +71,7 @@ impl InputError {
     }
 
     /// A required field is absent, null or empty.
-    pub(crate) fn missing(field: String) -> InputError {
+    pub fn missing(field: String) -> InputError {
         InputError {
             code: ErrorCode::MissingField,
             detail: format!("{field} is missing"),

@@ -2,10 +2,11 @@
 
 use crate::limits::{ANNOTATION_VALUE_BYTES_MAX, ANNOTATIONS_MAX, PAGE_TOKEN_BYTES_MAX};
 use crate::shape::Shape::{
-    self, Boolean, Duration, Generation, Integer, Json, List, Map, Object, QueueId, Signed, Text, Time, Uuid,
-    Word,
+    self, Boolean, Counter, Duration, Generation, Integer, Json, List, Map, Object, QueueId, Signed, Text,
+    Time, Uuid, Word,
 };
 use crate::shape::{Field, clearable, optional, required};
+use crate::worker::WORKER;
 
 /// The largest request body.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
@@ -119,8 +120,16 @@ const GROUP_LIMIT: Shape = Object(&[&[
     optional("tiers", Map(&Integer(1, COUNT_MAX), 100), "The limits by tier."),
 ]]);
 
-/// `:fetch`.
-pub const FETCH: Shape = Object(&[&[
+/// The fields that select the jobs of a fetch or a watch.
+pub(crate) const FILTERS: &[Field] = &[
+    optional("ignore_start_at", Boolean, "Fetches deferred jobs too."),
+    optional("min_priority", Signed, "The lowest priority to fetch."),
+    optional("max_priority", Signed, "The highest priority to fetch."),
+    optional("group_limit", GROUP_LIMIT, "The most active jobs per group, across all workers."),
+    optional("ignore_groups", List(&NAME, 0, JOBS_MAX), "Skips jobs of these groups."),
+];
+
+const FETCHING: &[Field] = &[
     optional(
         "max_jobs",
         Integer(0, JOBS_MAX as u32),
@@ -128,11 +137,6 @@ pub const FETCH: Shape = Object(&[&[
     ),
     optional("wait", Duration(0, 20), "How long to wait for the first job. Default: 0s."),
     optional("include_metadata", Boolean, "Returns every field of each job."),
-    optional("ignore_start_at", Boolean, "Fetches deferred jobs too."),
-    optional("min_priority", Signed, "The lowest priority to fetch."),
-    optional("max_priority", Signed, "The highest priority to fetch."),
-    optional("group_limit", GROUP_LIMIT, "The most active jobs per group, across all workers."),
-    optional("ignore_groups", List(&NAME, 0, JOBS_MAX), "Skips jobs of these groups."),
     optional(
         "grace",
         Duration(0, 60),
@@ -144,7 +148,20 @@ pub const FETCH: Shape = Object(&[&[
         TARGETS_WITH_OUTPUTS,
         "Active jobs to complete too. Cannot be combined with `wait`.",
     ),
-]]);
+    optional(
+        "worker",
+        WORKER,
+        "The worker that will hold the jobs. Needs `fetch_number`, and cannot be combined with `wait`.",
+    ),
+    optional(
+        "fetch_number",
+        Counter,
+        "A number that the worker uses for no other fetch, so that it can abandon this one.",
+    ),
+];
+
+/// `:fetch`.
+pub const FETCH: Shape = Object(&[FETCHING, FILTERS]);
 
 const TARGET: &[Field] = &[
     required("id", Uuid, "The job."),

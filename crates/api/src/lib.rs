@@ -62,6 +62,7 @@ pub mod sylphx;
 pub mod time;
 pub mod trigger;
 pub mod vercel;
+pub mod worker;
 mod writer;
 
 pub use error_code::ErrorCode;

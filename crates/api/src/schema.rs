@@ -19,6 +19,7 @@ mod servers;
 mod subscriptions;
 mod topics;
 mod triggers;
+mod workers;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -42,6 +43,7 @@ pub fn components() -> Map<String, Value> {
             backups::all(),
             evidence::all(),
             jobs::all(),
+            workers::all(),
             subscriptions::all(),
             triggers::all(),
         ])

@@ -10,11 +10,15 @@ use crate::name::{check_id, check_job_queue_id};
 use crate::reader::Node;
 use crate::schema::{self, about};
 
+const COUNTER_MAX: i64 = (1 << 53) - 1;
+
 /// The type and limits of a value.
 #[derive(Clone, Copy, Debug)]
 pub enum Shape {
     /// `true` or `false`.
     Boolean,
+    /// An integer from 1 to 2^53 - 1, which JavaScript holds exactly.
+    Counter,
     /// A duration from the first to the second number of seconds.
     Duration(u64, u64),
     /// A lease generation, as a string or number.
@@ -179,6 +183,12 @@ impl Shape {
         let refuse = |fault| node.refuse(fault);
         Ok(match *self {
             Self::Boolean => Parsed::Boolean(node.boolean()?),
+            Self::Counter => {
+                let value = node.text().parse().ok().filter(|value| (1..=COUNTER_MAX).contains(value));
+                Parsed::Number(
+                    value.ok_or_else(|| refuse(Fault::new(format!("an integer from 1 to {COUNTER_MAX}"))))?,
+                )
+            }
             Self::Duration(least, most) => {
                 let millis =
                     node.duration(Duration::from_secs(least)..=Duration::from_secs(most))?.as_millis();
@@ -220,6 +230,7 @@ impl Shape {
     pub fn schema(&self) -> Value {
         match *self {
             Self::Boolean => schema::boolean(),
+            Self::Counter => schema::integer(1..=COUNTER_MAX),
             Self::Duration(least, most) => {
                 schema::duration_in(Duration::from_secs(least)..=Duration::from_secs(most))
             }

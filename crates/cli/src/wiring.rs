@@ -104,6 +104,10 @@ struct DatabaseClock {
 }
 
 impl Clock for DatabaseClock {
+    fn is_real_time(&self) -> bool {
+        true
+    }
+
     fn read(&self) -> Reading {
         let own = self.own.read();
         Reading { wall_millis: own.wall_millis.saturating_add(self.factory.clock_offset_millis()), ..own }

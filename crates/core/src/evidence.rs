@@ -68,6 +68,9 @@ pub struct Attempt {
     pub ended_at: Timestamp,
     /// The reported error. The first line is its summary.
     pub error: Option<Box<str>>,
+    /// The name of the worker, if it identified itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker: Option<Box<str>>,
 }
 
 impl Attempt {

@@ -37,6 +37,7 @@ mod stamp;
 pub use stamp::mix;
 mod state;
 pub mod time;
+pub mod worker;
 
 pub use apply::Needs;
 pub use change::{

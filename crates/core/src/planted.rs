@@ -128,6 +128,14 @@ mod faults {
         UploadNotSwept,
         /// A wake-up that comes while the intake is read is taken for one that the read has seen.
         WakeLost,
+        /// A lease gets no grace period after an outage.
+        GraceForgotten,
+        /// A fetch that its worker has abandoned leases jobs when it arrives.
+        LateFetchAccepted,
+        /// A frozen process or a slow commit does not count as an outage.
+        StallUnnoticed,
+        /// No other worker is woken if the first does not fetch.
+        WakeNotPassedOn,
         /// A job with unfinished parents can be fetched.
         ChildNotBlocked,
         /// A fetch ignores its limit on a group's active jobs.
@@ -209,6 +217,10 @@ mod faults {
 
         /// Those that only show in the simulation of work pools. They are not in [`Self::ALL`].
         pub const POOLS: [Self; 2] = [Self::CancelAllForgotten, Self::CancelNotNotified];
+
+        /// Those that only show in the simulation of workers. They are not in [`Self::ALL`].
+        pub const WORKERS: [Self; 4] =
+            [Self::GraceForgotten, Self::LateFetchAccepted, Self::StallUnnoticed, Self::WakeNotPassedOn];
 
         /// Breaks this rule on this thread, or none.
         pub fn plant(fault: Option<Self>) {

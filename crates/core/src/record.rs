@@ -11,6 +11,7 @@ use crate::evidence::EvidenceRow;
 use crate::id::{QueueNumber, Sequence, Uid};
 use crate::job::{JobEntry, JobKey, JobQueueRow, ScheduleRow, Span};
 use crate::time::Timestamp;
+use crate::worker::{FetchKey, FetchRow};
 
 /// A stored record. This is a storage type: later versions add variants.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,6 +30,8 @@ pub enum Record {
     Evidence(Arc<EvidenceRow>),
     /// Copies of a message that have yet to be made.
     FanOut(FanOutRow),
+    /// The leases of a worker's fetch, or the mark of an abandoned one.
+    Fetch(Box<FetchRow>),
     /// A job entry. These are not loaded when the environment opens.
     Job(JobEntry),
     /// The settings of a job queue.
@@ -60,6 +63,8 @@ pub enum RecordKey {
     Evidence(QueueNumber),
     /// [`FanOutRow::entered`].
     FanOut(Sequence),
+    /// [`FetchRow::key`].
+    Fetch(FetchKey),
     /// [`JobEntry::key`].
     Job(JobKey),
     /// [`JobQueueRow::queue`].
@@ -86,6 +91,7 @@ impl Record {
             Self::DeletedQueue(queue) => RecordKey::DeletedQueue(*queue),
             Self::Evidence(row) => RecordKey::Evidence(row.queue),
             Self::FanOut(row) => RecordKey::FanOut(row.entered),
+            Self::Fetch(row) => RecordKey::Fetch(row.key()),
             Self::Job(entry) => RecordKey::Job(entry.key.clone()),
             Self::JobQueue(row) => RecordKey::JobQueue(row.queue),
             Self::SampleRetention(_) => RecordKey::SampleRetention,

@@ -13,6 +13,7 @@ mod fan_outs;
 mod group;
 mod hash;
 mod histories;
+mod holders;
 mod job_entries;
 mod job_tasks;
 mod jobs;
@@ -22,6 +23,7 @@ mod losses;
 mod queue;
 mod reads;
 mod records;
+mod roster;
 mod rows;
 mod seal;
 mod statistics;
@@ -75,6 +77,7 @@ pub(crate) use lanes::{Lane, Pick, Picked};
 pub(crate) use queue::{Part, QueueState};
 use reads::Sweeps;
 pub use reads::{ScanTicket, WantedScan};
+pub(crate) use roster::{Entry, Reservation};
 pub(crate) use rows::Resident;
 use rows::Rows;
 use subscriptions::Subscriptions;
@@ -276,6 +279,7 @@ impl Core {
             sealed: open.commit,
             batch: Batch { environment_touched: restored, ..Batch::default() },
         };
+        core.resume_after_stall(open.now.max(core.environment.stamp));
         if !core.triggers.is_empty() {
             core.batch.effects.push(Effect::TriggersChanged);
         }

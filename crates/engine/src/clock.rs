@@ -31,6 +31,12 @@ pub struct Reading {
 pub trait Clock: Send + Sync {
     /// Returns the current time.
     fn read(&self) -> Reading;
+
+    /// Returns whether time passes by itself. Only then does a sudden advance show that the process was stalled, which
+    /// gives the leases of jobs a grace period. Default: `false`.
+    fn is_real_time(&self) -> bool {
+        false
+    }
 }
 
 /// The operating system's clocks.
@@ -46,6 +52,10 @@ impl Default for SystemClock {
 }
 
 impl Clock for SystemClock {
+    fn is_real_time(&self) -> bool {
+        true
+    }
+
     fn read(&self) -> Reading {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Reading {

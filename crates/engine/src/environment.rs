@@ -5,7 +5,7 @@
 //! run while earlier commits are being flushed, up to the pipeline depth.
 //!
 //! Invariant: a response is released only after every earlier change is durable. This includes reads, which
-//! could otherwise expose a change whose commit then fails.
+//! could otherwise expose a change whose commit then fails. The exception is a watch, which carries no data.
 
 mod answers;
 mod damage;
@@ -15,6 +15,7 @@ mod jobs;
 mod reads;
 mod request;
 mod rounds;
+mod stalls;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -146,7 +147,7 @@ impl Mail {
             self.request.command(),
             Some(Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_))
         );
-        let fetches = matches!(&self.request, Request::Job(command) if command.waits_on().is_some());
+        let fetches = matches!(&self.request, Request::Job(command) if command.waits());
         (waits || fetches) && self.ticket == Some(by)
     }
 
@@ -162,6 +163,7 @@ impl Mail {
 #[derive(Debug)]
 struct InFlight {
     commit: CommitSequence,
+    sealed_at: Timestamp,
     /// Commands of its round.
     commands: usize,
     answers: Vec<Held>,
@@ -208,6 +210,10 @@ pub struct Environment {
     mail_seen_at: Timestamp,
     /// Commands came lately: what is due goes slower.
     busy: bool,
+    /// When the driver last checked for a stall.
+    checked_at: Timestamp,
+    /// The oldest read in flight at that time, and since when it has been the oldest.
+    oldest_read: Option<(ReadId, Timestamp)>,
 }
 
 impl Environment {
@@ -255,6 +261,8 @@ impl Environment {
             rounds: 0,
             mail_seen_at: Timestamp::ZERO,
             busy: false,
+            checked_at: now,
+            oldest_read: None,
         }
     }
 

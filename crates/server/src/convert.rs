@@ -15,3 +15,4 @@ pub(crate) mod spec;
 pub(crate) mod subscription;
 pub(crate) mod trigger;
 pub(crate) mod why;
+pub(crate) mod worker;

@@ -50,7 +50,10 @@ fn attempt() -> Value {
         ("queue", about(string(), "A queue's id, or `topics/{topic}/groups/{group}`.")),
         ("outcome", words(["damaged", "failed", "lease_expired"])),
     ];
-    answer_with([always, each(&["start_time", "end_time"], time)].concat(), each(&["error"], string))
+    answer_with(
+        [always, each(&["start_time", "end_time"], time)].concat(),
+        each(&["error", "worker"], string),
+    )
 }
 
 fn queue_why() -> Value {

@@ -29,6 +29,7 @@ fn s24_the_lines_of_the_documents_work() {
         ("docs/reference/jobs.md", 9),
         ("docs/reference/queues.md", 5),
         ("docs/reference/topics.md", 5),
+        ("docs/reference/workers.md", 4),
     ] {
         let text = fs::read_to_string(root().join(document)).expect("the document can be read");
         let commands = commands(&text);

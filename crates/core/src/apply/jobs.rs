@@ -14,6 +14,7 @@ mod evidence;
 mod fetch;
 mod find;
 mod flow;
+mod grace;
 mod health;
 mod history;
 mod index;
@@ -29,6 +30,8 @@ mod settle;
 mod steps;
 mod transaction;
 mod update;
+mod watch;
+mod workers;
 
 use std::sync::Arc;
 
@@ -64,15 +67,16 @@ impl Core {
         self.run_job_tasks(stamp);
         self.jobs.tasks.resume_watching();
         self.run_job_tasks(stamp);
+        self.end_watches(stamp.now);
+        self.forget_abandoned(stamp.now);
         self.run_alerts(stamp);
     }
 
     fn add_timed_job_tasks(&mut self, stamp: &Stamp) {
-        while let Some(&(deadline, queue, _)) = self.jobs.deadlines.first()
+        while let Some(&(deadline, queue, call)) = self.jobs.deadlines.first()
             && deadline <= stamp.now
         {
-            self.jobs.deadlines.pop_first();
-            self.jobs.stir(queue);
+            self.jobs.end_deadline(deadline, queue, call);
         }
         if self.jobs.next_occurrence().is_some_and(|at| at <= stamp.now) {
             self.jobs.tasks.add(Task::Schedules);
@@ -123,6 +127,7 @@ impl Core {
             Task::Serve(queue) => self.serve_fetches(queue, stamp),
             Task::Sweep => self.sweep_job_entries(stamp),
             Task::Undo => self.undo_job_leases(stamp),
+            Task::Wake(queue) => self.wake_workers(queue, stamp),
         }
     }
 
@@ -145,7 +150,7 @@ impl Core {
         Ok(())
     }
 
-    /// Returns `None` for a fetch, which joins its queue's waiters.
+    /// Returns `None` for a fetch or a watch, which joins its queue's waiters.
     fn dispatch_job(
         &mut self,
         id: WaiterId,
@@ -195,6 +200,9 @@ impl Core {
             JobCommand::Supervise(supervise) => self.supervise(id, supervise, stamp),
             JobCommand::Update(queue, update) => self.transact(stamp, |own| own.update(queue, update)),
             JobCommand::UpdateQueue(name, change) => self.update_job_queue(name, change, stamp),
+            JobCommand::Worker(command) => {
+                return Ok(self.dispatch_worker(id, command, stamp)?.map(JobOutcome::Worker));
+            }
         };
         outcome.map(Some)
     }
@@ -215,10 +223,18 @@ impl Core {
         stamp: &Stamp,
         work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
     ) -> Result<T, Unfinished> {
-        self.transact(stamp, work).map_err(|halt| match halt {
-            Halt::Unfinished(unfinished) => unfinished,
-            Halt::Rejected(rejection) => unreachable!("background work was rejected: {rejection:?}"),
-        })
+        self.transact(stamp, work).map_err(Halt::unfinished)
+    }
+
+    /// Returns what background work would return, without applying its writes.
+    fn rehearse<T>(
+        &self,
+        stamp: &Stamp,
+        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
+    ) -> Result<T, Unfinished> {
+        let mut transaction = Transaction::new(self, stamp);
+        let result = work(&mut transaction);
+        transaction.finish().and(result).map_err(Halt::unfinished)
     }
 
     fn job_queue(&self, name: &str) -> Result<&Arc<JobQueueRow>, Rejection> {

@@ -99,7 +99,8 @@ impl Core {
                 return Why::Delivering;
             }
             let not_pushed = self.why_not_pushed(queue, stamp);
-            let polled = queue.polled_at.is_some_and(|at| stamp.now.since(at) < CONSUMER_ABSENT_AFTER);
+            let polled = self.was_polled(queue.number(), stamp.now)
+                || self.jobs.roster.has_connected(queue.number(), stamp.now);
             if polled && !matches!(not_pushed, Some(Why::TargetDown { .. })) {
                 return Why::Delivering;
             }
@@ -115,6 +116,12 @@ impl Core {
             return Why::AllLeased { until: lease_end() };
         }
         if counters.dead > 0 { Why::AllDead } else { Why::Empty }
+    }
+
+    /// Returns whether a consumer without an identity has asked for messages recently.
+    pub(super) fn was_polled(&self, queue: QueueNumber, now: Timestamp) -> bool {
+        let polled_at = self.queues.get(&queue).and_then(|queue| queue.polled_at);
+        polled_at.is_some_and(|at| now.since(at) < CONSUMER_ABSENT_AFTER)
     }
 
     /// Why the triggers of a group that has something ready push nothing, or that they do; `None`: it is no group, or nobody is to

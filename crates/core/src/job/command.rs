@@ -10,6 +10,7 @@ use crate::app::{AppCommand, LeaseBatch};
 use crate::evidence::EvidenceCommand;
 use crate::id::{LeaseGeneration, Sequence};
 use crate::time::Timestamp;
+use crate::worker::{Watch, Worker, WorkerCommand};
 
 /// A request about jobs. The first field is the queue's name unless the variant says otherwise. Each command is
 /// atomic. To delete a job queue, use [`crate::Command::DeleteQueue`].
@@ -66,6 +67,8 @@ pub enum JobCommand {
     Update(Box<str>, Box<UpdateJobs>),
     /// Changes a queue's defaults. Existing jobs keep their settings.
     UpdateQueue(Box<str>, JobQueueChange),
+    /// A command about workers.
+    Worker(WorkerCommand),
 }
 
 impl JobCommand {
@@ -76,6 +79,16 @@ impl JobCommand {
             Self::Fetch(queue, _) => Some(queue),
             _ => self.batch_lease().map(|lease| &*lease.queue),
         }
+    }
+
+    /// Returns whether it is a fetch, a batch lease or a watch, which is cancelled when its caller leaves.
+    #[must_use]
+    pub fn waits(&self) -> bool {
+        self.waits_on().is_some() || self.watch().is_some()
+    }
+
+    pub(crate) fn watch(&self) -> Option<&Watch> {
+        if let Self::Worker(WorkerCommand::Watch(watch)) = self { Some(watch) } else { None }
     }
 
     pub(crate) fn batch_lease(&self) -> Option<&LeaseBatch> {
@@ -217,6 +230,9 @@ pub struct Fetch {
     pub grace: Span,
     /// Allows the queue's leases to be settled from SQL from now on. Default: `false`.
     pub settled_by_sql: bool,
+    /// The worker and a number that it uses for no other fetch, which are stored with the leases. A number that was
+    /// abandoned or still holds jobs is rejected. Default: none.
+    pub worker: Option<(Worker, u64)>,
 }
 
 impl Default for Fetch {
@@ -232,6 +248,7 @@ impl Default for Fetch {
             ignore_groups: Vec::new(),
             grace: Span::ZERO,
             settled_by_sql: false,
+            worker: None,
         }
     }
 }

@@ -197,7 +197,10 @@ impl JobValue {
         match self {
             Self::Count(_) | Self::Edge(..) | Self::Ref(_) => 0,
             Self::History(attempts) => {
-                let text = |own: &Attempt| own.queue.len() + own.error.as_deref().map_or(0, str::len);
+                let text = |own: &Attempt| {
+                    own.queue.len()
+                        + own.error.iter().chain(&own.worker).map(|text| text.len()).sum::<usize>()
+                };
                 attempts.iter().map(|own| size_of::<Attempt>() + text(own)).sum()
             }
             Self::Row(row) => size_of::<JobRow>() + row.key.as_ref().map_or(0, |key| key.len()),

@@ -32,6 +32,10 @@ pub const LEASE_MAX: Span = Span::seconds(14 * DAY);
 pub const SPAN_MAX: Span = Span::seconds(36_525 * DAY);
 /// The most that a fetch can add to a job's expiry.
 pub const GRACE_MAX: Span = Span::seconds(60);
+/// The grace period after an outage for a job without a heartbeat, and the most by which one outlasts `expire_in`.
+pub const OUTAGE_GRACE: Span = Span::seconds(10);
+/// The most grace periods that a lease gets between two reports of its worker.
+pub const OUTAGE_GRACES_MAX: u8 = 3;
 /// The most events to which a queue can subscribe.
 pub const EVENTS_MAX: usize = 1_000;
 /// The most schedules in an environment.

@@ -13,6 +13,7 @@ use crate::id::Sequence;
 use crate::outcome::{QueueView, Rejection};
 use crate::row::{DeliveryRow, MessageContent};
 use crate::time::Timestamp;
+use crate::worker::WorkerOutcome;
 
 /// The result of a [`super::JobCommand`].
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -52,6 +53,8 @@ pub enum JobOutcome {
     Schedules(Vec<Arc<ScheduleRow>>),
     /// The result for each job of a send, flow, publish or inserting upsert, in order.
     Sent(Vec<SentJob>),
+    /// The result of a worker command.
+    Worker(WorkerOutcome),
 }
 
 impl JobOutcome {
@@ -237,6 +240,10 @@ pub enum JobWhy {
     KeysBusy,
     /// This many jobs wait for their parents, and no job is ready.
     WaitingForParents(u64),
+    /// The worker with this name was last seen at this time, and holds this many jobs.
+    WorkerMissing(Box<str>, Timestamp, u64),
+    /// This many workers are connected, and all their slots, of which there are this many, are busy.
+    WorkersBusy(u64, u64),
 }
 
 /// The reason a job command was rejected.
@@ -249,6 +256,8 @@ pub enum JobRejection {
     Common(Rejection),
     /// This job conflicts with another.
     Conflict(JobId, Refusal),
+    /// The worker has abandoned the fetch with this number, or has sent it before.
+    FetchRepeated(u64),
     /// No alert can be raised: none has a recipient, or the day's limit is reached.
     NoAlert,
     /// The environment's app has this other name.

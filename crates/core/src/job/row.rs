@@ -94,6 +94,9 @@ pub struct JobRow {
     /// The time that the fetch added to the expiry. Stored only if heartbeats recompute the lease's end.
     #[serde(skip_serializing_if = "is_default")]
     pub grace: Span,
+    /// The number of grace periods that outages have added to its lease since the worker last reported.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outage_graces: u8,
     /// Whether it has parents or children.
     #[serde(skip_serializing_if = "is_default")]
     pub in_flow: bool,

@@ -15,6 +15,7 @@ use crate::job::{JobKey, JobRange, JobValue};
 use crate::row::DeliveryRow;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
+use crate::worker::Worker;
 
 /// A history that is the stored one of `source`, followed by `attempts`.
 #[derive(Debug)]
@@ -70,6 +71,7 @@ impl Core {
             ended_at,
             // PostgreSQL cannot parse JSON that contains a NUL.
             error: error.map(|text| text.replace('\0', " ").into()),
+            worker: self.jobs.holders.worker_of(row.sequence).map(Worker::name),
         }
     }
 

@@ -33,6 +33,8 @@ pub(crate) enum Task {
     Sweep,
     /// Leases that never reached their client.
     Undo,
+    /// The workers that watch a queue.
+    Wake(QueueNumber),
 }
 
 /// The positions in the caches of entries and deliveries from which nothing may be evicted.

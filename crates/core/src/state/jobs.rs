@@ -9,10 +9,13 @@ use crate::id::{QueueNumber, Sequence};
 use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobWhy, ScheduleRow};
 use crate::record::RecordKey;
 use crate::row::{DeliveryRow, DeliveryState};
+use crate::state::holders::Holders;
 use crate::state::job_entries::JobEntries;
+use crate::state::roster::{Reservation, Roster};
 use crate::state::statistics::Statistics;
 use crate::state::{Core, Task, Tasks};
 use crate::time::Timestamp;
+use crate::worker::WorkerId;
 
 /// The memory for job entries, per row of `CoreSettings::cached_rows`.
 const ENTRY_BYTES_PER_CACHED_ROW: usize = 200;
@@ -26,7 +29,12 @@ pub(crate) struct Jobs {
     pub(crate) calls: BTreeMap<WaiterId, (Arc<JobCommand>, Timestamp)>,
     /// The deadline of each waiting fetch, by queue and arrival.
     pub(crate) fetches: BTreeMap<(QueueNumber, WaiterId), Timestamp>,
+    /// The times at which a queue is stirred.
     pub(crate) deadlines: BTreeSet<(Timestamp, QueueNumber, WaiterId)>,
+    pub(crate) roster: Roster,
+    pub(crate) holders: Holders,
+    /// When the environment opened, or last resumed after a stall.
+    pub(crate) resumed_at: Timestamp,
     /// Why each queue's last fetch found nothing although jobs were ready.
     pub(crate) held_back: BTreeMap<QueueNumber, JobWhy>,
     pub(crate) answers: Vec<(WaiterId, JobOutcome)>,
@@ -57,11 +65,58 @@ impl Jobs {
         own.map(|((_, id), deadline)| (*id, *deadline))
     }
 
-    /// Has a queue's waiting fetches look again.
+    /// Has a queue's waiting fetches and watches look again.
     pub(crate) fn stir(&mut self, queue: QueueNumber) {
         if self.fetches_on(queue).next().is_some() {
             self.tasks.add(Task::Serve(queue));
         }
+        if self.roster.waiting_on(queue).next().is_some() {
+            self.tasks.add(Task::Wake(queue));
+        }
+    }
+
+    /// Leaves jobs to a woken worker, and stirs the queue when that ends.
+    pub(crate) fn reserve(
+        &mut self,
+        queue: QueueNumber,
+        call: WaiterId,
+        reservation: Reservation,
+        until: Timestamp,
+    ) {
+        self.roster
+            .reservations
+            .entry((queue, until, call))
+            .and_modify(|own| own.jobs += reservation.jobs)
+            .or_insert(reservation);
+        self.deadlines.insert((until, queue, call));
+    }
+
+    fn reservations_in(
+        &self,
+        queue: QueueNumber,
+    ) -> impl Iterator<Item = (Timestamp, WaiterId, Reservation)> {
+        let all = (queue, Timestamp::ZERO, WaiterId(0))..=(queue, Timestamp::NEVER, WaiterId(u64::MAX));
+        self.roster.reservations.range(all).map(|((_, until, call), own)| (*until, *call, *own))
+    }
+
+    /// Returns the number of a queue's jobs that woken workers are expected to fetch.
+    pub(crate) fn reserved_in(&self, queue: QueueNumber) -> usize {
+        self.reservations_in(queue).map(|(.., own)| own.jobs).sum()
+    }
+
+    /// Ends the oldest reservation of a worker that has fetched, or of any worker.
+    pub(crate) fn end_reservation(&mut self, queue: QueueNumber, worker: Option<WorkerId>) {
+        let found = self.reservations_in(queue).find(|(.., own)| worker.is_none_or(|id| id == own.worker));
+        if let Some((until, call, _)) = found {
+            self.end_deadline(until, queue, call);
+        }
+    }
+
+    /// Stirs a queue for an entry of `deadlines`, and removes the entry with its reservation.
+    pub(crate) fn end_deadline(&mut self, at: Timestamp, queue: QueueNumber, call: WaiterId) {
+        self.deadlines.remove(&(at, queue, call));
+        self.roster.reservations.remove(&(queue, at, call));
+        self.stir(queue);
     }
 
     pub(crate) fn end_fetch(&mut self, queue: QueueNumber, id: WaiterId) {
@@ -92,7 +147,10 @@ impl Jobs {
         let deadline = self.deadlines.first().map(|(at, ..)| *at);
         let schedule = self.next_occurrence().filter(|_| !self.tasks.has(Task::Schedules));
         let sample = self.statistics.due_at.filter(|_| !self.tasks.has(Task::Sample));
-        [runnable, deadline, schedule, sample].into_iter().flatten().min()
+        [runnable, deadline, schedule, sample, self.roster.next_due(), self.holders.next_due()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     pub(crate) fn next_occurrence(&self) -> Option<Timestamp> {
@@ -139,9 +197,15 @@ impl Core {
 
     pub(crate) fn cancel_fetch(&mut self, id: WaiterId) {
         let Some((command, _)) = self.jobs.calls.get(&id) else { return };
-        let Some(name) = command.waits_on() else { return };
-        if let Some(queue) = self.number_of(name) {
+        if !command.waits() {
+            return;
+        }
+        let watcher = command.watch().map(|watch| watch.worker.id);
+        if let Some(queue) = command.waits_on().and_then(|name| self.number_of(name)) {
             self.jobs.end_fetch(queue, id);
+        }
+        if let Some(worker) = watcher.filter(|worker| self.jobs.roster.call_of(*worker) == Some(id)) {
+            self.jobs.roster.close(worker, self.environment.stamp);
         }
         self.jobs.calls.remove(&id);
     }
@@ -166,8 +230,9 @@ impl Core {
                 own.take_while(|(_, row)| *row.queue == *name).map(|(id, _)| id.clone()).collect();
             own.into_iter().for_each(|id| self.write_schedule(id, None));
             self.jobs.held_back.remove(&queue);
-            self.jobs.stir(queue);
+            self.forget_holders_in(queue);
         }
+        self.jobs.stir(queue);
         self.jobs.statistics.forget(queue);
         if was_job_queue || self.is_sampled(queue) {
             self.jobs.deleted_queues.insert(queue);

@@ -22,6 +22,7 @@ impl Core {
                 Record::Evidence(row) => _ = self.evidence.insert(row.queue, row),
                 Record::FanOut(_) if planted!(FanOutForgotten) => {}
                 Record::FanOut(row) => self.fan_outs.put(row),
+                Record::Fetch(row) => self.jobs.holders.insert(*row),
                 Record::DeletedQueue(queue) => {
                     self.jobs.deleted_queues.insert(queue);
                     self.jobs.tasks.add(Task::Sweep);
@@ -55,6 +56,7 @@ impl Core {
                 RecordKey::Version(number) => self.app.versions.get(number).cloned().map(Record::Version),
                 RecordKey::Evidence(queue) => self.evidence.get(queue).cloned().map(Record::Evidence),
                 RecordKey::FanOut(entered) => self.fan_outs.get(*entered).cloned().map(Record::FanOut),
+                RecordKey::Fetch(key) => self.jobs.holders.get(key).cloned().map(Box::new).map(Record::Fetch),
                 RecordKey::DeletedQueue(queue) => {
                     self.jobs.deleted_queues.get(queue).copied().map(Record::DeletedQueue)
                 }

@@ -49,7 +49,8 @@ impl Core {
 
     /// Returns the number of leases and fetches that wait on a queue.
     pub(crate) fn waiting_on(&self, queue: &QueueState) -> u64 {
-        (queue.waiters.len() + self.jobs.fetches_on(queue.number()).count()) as u64
+        let watches = self.jobs.roster.waiting_on(queue.number()).count();
+        (queue.waiters.len() + self.jobs.fetches_on(queue.number()).count() + watches) as u64
     }
 
     /// As [`Core::readings`]; also asks for the front of a few orders that were not read yet, some 16 KiB of memory each.

@@ -126,9 +126,10 @@ impl Core {
         }
     }
 
-    /// A delivery was written or removed that was `old` before. If its lease ended, so did the claims on it.
+    /// A delivery was written or removed that was `old` before. If its lease ended, so did its holder and the claims on it.
     fn note_lease_end(&mut self, old: Option<&DeliveryRow>, sequence: Sequence) {
         let Some(old) = old.filter(|old| old.state == DeliveryState::Leased) else { return };
+        self.update_holder(sequence);
         let key = LeaseKey::of(old);
         let goes_on = |row: &DeliveryRow| row.state == DeliveryState::Leased && LeaseKey::of(row) == key;
         if self.is_settled_by_sql(old.queue) && !self.rows.live(sequence).is_some_and(goes_on) {

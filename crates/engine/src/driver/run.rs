@@ -13,7 +13,7 @@ use millpond_store::{StoreError, StoreErrorKind};
 use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
 use crate::driver::slot::{Brought, Caller, Event, Failure, Phase, Response, Slot, State};
 use crate::driver::{Shared, lock, not_owned};
-use crate::environment::{Action, EnvironmentAnswer, PushNotice, Request, Ticket};
+use crate::environment::{Action, Environment, EnvironmentAnswer, PushNotice, Request, Ticket};
 use crate::receipt::{Pin, Receipt};
 use crate::{Answer, EngineError, JobAnswer};
 
@@ -42,6 +42,9 @@ impl Slot {
         let mut actions = Vec::new();
         let mut failure = None;
         if let Phase::Open(open) = &mut state.phase {
+            if shared.clock.is_real_time() {
+                open.environment.check_for_stall(open.clock.advance(shared.clock.read()));
+            }
             if woken {
                 open.environment.wake_external();
             }
@@ -186,6 +189,9 @@ impl Slot {
             let Phase::Open(open) = &mut state.phase else { return };
             let reading = shared.clock.read();
             let now = open.clock.advance(reading);
+            if shared.clock.is_real_time() {
+                open.environment.check_for_stall(now);
+            }
             // Due work and the intake could go on for long, and are left to the next owner.
             let is_done = self.is_leaving() && state.callers.is_empty() && open.environment.has_applied_all();
             if is_done || !open.environment.has_work(now) {
@@ -352,7 +358,9 @@ impl Slot {
 
     fn arm(self: &Arc<Self>, shared: &Shared, state: &mut State) {
         let Phase::Open(open) = &mut state.phase else { return };
-        let Some(due) = open.environment.next_due() else { return };
+        let next =
+            if shared.clock.is_real_time() { Environment::next_stall_check } else { Environment::next_due };
+        let Some(due) = next(&open.environment) else { return };
         let reading = shared.clock.read();
         let now = open.clock.advance(reading);
         let at = reading.monotonic + due.since(now);

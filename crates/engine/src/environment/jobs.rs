@@ -5,6 +5,7 @@ use std::sync::Arc;
 use millpond_core::app::AppCommand;
 use millpond_core::command::WaiterId;
 use millpond_core::job::{JobAction, JobStep, JobTarget, NewJob, Span};
+use millpond_core::worker::{WorkerCommand, WorkerOutcome};
 use millpond_core::{JobCommand, JobOutcome, RowKey, Stamp};
 
 use super::answers::{Reply, Wanted};
@@ -25,7 +26,7 @@ impl Environment {
         self.core.keep_statistics();
     }
 
-    /// Iterates over the fetches that have not been answered.
+    /// Iterates over the fetches and watches that have not been answered.
     pub fn fetching(&self) -> impl Iterator<Item = Ticket> + '_ {
         self.job_calls.iter().filter(|(ticket, mail)| mail.is_abandoned(**ticket)).map(|(ticket, _)| *ticket)
     }
@@ -41,7 +42,10 @@ impl Environment {
         self.notices.extend(self.core.take_alert_dispatches().into_iter().map(Action::Alert));
         for (WaiterId(ticket), outcome) in self.core.take_job_outcomes() {
             let Some(mail) = self.job_calls.remove(&ticket) else { continue };
-            if !may_miss(&mail, &outcome) || self.intake.look_for(mail, stamp.now).is_some() {
+            // A watch reveals nothing that a failed commit would take back, so the worker's fetch can overlap the commit.
+            if matches!(outcome, JobOutcome::Worker(WorkerOutcome::Ready(_))) {
+                actions.push(Action::JobAnswer(ticket, outcome));
+            } else if !may_miss(&mail, &outcome) || self.intake.look_for(mail, stamp.now).is_some() {
                 answers.push(Wanted { ticket, reply: Reply::Job(outcome) });
             }
         }
@@ -78,6 +82,7 @@ pub(super) fn follows_intake(command: &JobCommand) -> bool {
             settle.action != JobAction::Complete && !settle.jobs.iter().all(JobTarget::is_fenced)
         }
         JobCommand::App(command) => *command == AppCommand::Get,
+        JobCommand::Worker(command) => matches!(command, WorkerCommand::List(..)),
         JobCommand::Alert(_) | JobCommand::CreateQueue(..) | JobCommand::Fetch(..) => false,
         _ => true,
     }

@@ -243,6 +243,7 @@ impl Environment {
                 let commit = changes.commit;
                 self.commits.push_back(InFlight {
                     commit,
+                    sealed_at: self.stamp(),
                     commands,
                     answers: Vec::new(),
                     event_answers,
@@ -254,6 +255,7 @@ impl Environment {
             Some(changes) => {
                 self.commits.push_back(InFlight {
                     commit: changes.commit,
+                    sealed_at: self.stamp(),
                     commands,
                     answers,
                     event_answers,

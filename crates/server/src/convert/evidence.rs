@@ -16,6 +16,7 @@ pub(crate) fn attempt(attempt: &Attempt) -> String {
         .put("start_time", at(attempt.started_at))
         .put("end_time", at(attempt.ended_at))
         .some("error", attempt.error.as_deref())
+        .some("worker", attempt.worker.as_deref())
         .end()
 }
 

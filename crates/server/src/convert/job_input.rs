@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millpond_api::input_error::InputError;
 use millpond_api::shape::Parsed;
 use millpond_core::id::LeaseGeneration;
 use millpond_core::job::{
@@ -63,7 +64,7 @@ fn group(value: &Parsed<'_>) -> Option<JobGroup> {
     Some(group)
 }
 
-fn excluded(field: &str, other: &str) -> ApiError {
+pub(super) fn excluded(field: &str, other: &str) -> ApiError {
     ApiError::field(field, "set", format!("{field} cannot be used together with {other}"))
 }
 
@@ -120,17 +121,30 @@ pub(crate) fn flow(jobs: &[Parsed<'_>]) -> Result<Vec<FlowJob>, ApiError> {
     jobs.iter().enumerate().map(convert).collect()
 }
 
-pub(crate) fn fetch(body: &Parsed<'_>) -> Fetch {
-    let mut fetch = Fetch::default();
-    fetch.max_jobs = body.get("max_jobs").number().unwrap_or(fetch.max_jobs);
+pub(crate) fn fetch(body: &Parsed<'_>) -> Result<Fetch, ApiError> {
+    let mut fetch = selection(body);
     fetch.wait = span(body.get("wait")).unwrap_or_default();
     fetch.outputs = body.get("include_metadata").flag();
+    fetch.grace = span(body.get("grace")).unwrap_or_default();
+    fetch.settled_by_sql = body.get("settled_by_sql").flag();
+    fetch.worker = match (super::worker::identity(body.get("worker")), body.get("fetch_number").number()) {
+        (None, None) => None,
+        (None, Some(_)) => return Err(InputError::missing("worker".to_owned()).into()),
+        (Some(_), None) => return Err(InputError::missing("fetch_number".to_owned()).into()),
+        (Some(_), Some(_)) if fetch.wait != Span::ZERO => return Err(excluded("worker", "wait")),
+        (Some(worker), Some(number)) => Some((worker, number)),
+    };
+    Ok(fetch)
+}
+
+/// Returns a fetch with the `max_jobs` and the filters of a fetch or a watch.
+pub(super) fn selection(body: &Parsed<'_>) -> Fetch {
+    let mut fetch = Fetch::default();
+    fetch.max_jobs = body.get("max_jobs").number().unwrap_or(fetch.max_jobs);
     fetch.ignore_start = body.get("ignore_start_at").flag();
     fetch.min_priority = body.get("min_priority").number().unwrap_or(fetch.min_priority);
     fetch.max_priority = body.get("max_priority").number().unwrap_or(fetch.max_priority);
     fetch.ignore_groups = body.get("ignore_groups").items().iter().filter_map(Parsed::boxed).collect();
-    fetch.grace = span(body.get("grace")).unwrap_or_default();
-    fetch.settled_by_sql = body.get("settled_by_sql").flag();
     let limits = body.get("group_limit");
     fetch.group_limit = limits.get("default").number().map(|default| {
         let tiers = limits.get("tiers").members().unwrap_or_default().iter();

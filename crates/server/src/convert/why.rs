@@ -114,6 +114,19 @@ pub(crate) fn job_why(view: &JobQueueView) -> Why {
                 format!("{} waiting for parents in a flow to complete, and none is ready", jobs(*count));
             because("waiting_for_parents", detail)
         }
+        (Some(JobWhy::WorkersBusy(workers, slots)), _) => {
+            let count = |count: u64, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
+            let capacity = format!("{} with {}", count(*workers, "worker"), count(*slots, "slot"));
+            because("workers_busy", format!("{ready} ready, but every slot is busy: {capacity}"))
+        }
+        (Some(JobWhy::WorkerMissing(name, seen_at, held)), _) => {
+            let gone = format!("worker {name}, which has not been seen since {}", at(*seen_at));
+            let detail = match held {
+                0 => format!("{ready} ready, but no worker is connected; the last was {gone}"),
+                _ => format!("{} held by {gone}", jobs(*held)),
+            };
+            because("worker_missing", detail).since(Some(*seen_at))
+        }
         (_, CoreWhy::AllDead) => because("all_dead", format!("{failed} out of retries and none is ready")),
         (_, CoreWhy::Empty) => because("empty", "no job is queued or active".to_owned()),
         _ => why_of(&view.queue),

@@ -128,6 +128,12 @@ impl From<JobRejection> for ApiError {
             JobRejection::BatchStale(number) => {
                 Self::new(ErrorCode::LeaseStale, format!("batch {number} is no longer held"))
             }
+            JobRejection::FetchRepeated(number) => {
+                let detail = format!(
+                    "fetch_number {number} was abandoned or used before; give each fetch a new number"
+                );
+                Self::new(ErrorCode::InvalidState, detail).about("fetch_number")
+            }
             JobRejection::NoAlert => {
                 let detail = "alerts have no recipient or webhook, or today's limit of 1,000 is reached";
                 Self::new(ErrorCode::InvalidState, detail)

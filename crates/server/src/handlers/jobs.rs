@@ -6,6 +6,7 @@ pub(crate) mod schedules;
 pub(crate) mod search;
 pub(crate) mod send;
 pub(crate) mod work;
+pub(crate) mod workers;
 
 use std::borrow::Cow;
 

@@ -10,18 +10,19 @@ use super::Mount::Environment;
 use super::parameters::or_empty;
 use super::{DELETE, GET, Handler, Operation, PATCH, POST};
 use crate::access::Permission::{self, Consumes, Deploys, Manages, Reads, Sends};
-use crate::handlers::jobs::{queues, schedules, search, send, work};
+use crate::handlers::jobs::{queues, schedules, search, send, work, workers};
 use crate::handlers::statistics;
 
 const JOBS: &str = "jobs";
 const QUEUES: &str = "job queues";
+const WORKERS: &str = "workers";
 const ONE: &str = "jobQueues/{job_queue}";
 
 const QUEUE_ERRORS: &[ErrorCode] = &[QueueNotFound, UnsuitedResource];
 const SEND_ERRORS: &[ErrorCode] = &[ByteLimit, DurabilityLost, MessageLimit, MissingField, StorageFull];
 
 pub(super) fn all() -> Vec<Operation> {
-    let sections = [job_queues, sending, working, controlling, searching, scheduling, history];
+    let sections = [job_queues, sending, working, watching, controlling, searching, scheduling, history];
     sections.into_iter().flat_map(|section| section()).map(Operation::uses_engine).collect()
 }
 
@@ -121,7 +122,8 @@ fn working() -> Vec<Operation> {
             .named(JOBS, "jobQueues.fetch", "Fetch jobs")
             .description("Leases jobs by descending priority, then in creation order.")
             .optional_body("JobFetchInput")
-            .returns("JobsFetched"),
+            .returns("JobsFetched")
+            .codes(&[InvalidState]),
         on_queue("jobQueues/{job_queue}:complete", "complete_jobs", Consumes, handler!(work::complete))
             .named(JOBS, "jobQueues.complete", "Complete active jobs")
             .body("JobCompleteInput")
@@ -138,6 +140,46 @@ fn working() -> Vec<Operation> {
             .named(JOBS, "jobQueues.release", "Return active jobs without using an attempt")
             .body("JobTargetsInput")
             .returns("JobsAffected"),
+    ]
+}
+
+fn watching() -> Vec<Operation> {
+    vec![
+        Operation::new(GET, Environment, "workers", "list_workers", Reads, handler!(workers::list))
+            .named(WORKERS, "workers.list", "List workers and the jobs that they hold")
+            .description("Sorted by id.")
+            .query("queue", job_queue_id(), "Only the workers of this queue.")
+            .paged("1,000")
+            .returns("WorkerList")
+            .codes(&[QueueNotFound]),
+        Operation::new(
+            POST,
+            Environment,
+            "workers:watch",
+            "watch_queues",
+            Consumes,
+            handler!(workers::watch),
+        )
+        .named(WORKERS, "workers.watch", "Wait until a queue has work, without leasing it")
+        .description(
+            "It ends the worker's previous watch. A queue that cannot be fetched from is reported as ready.",
+        )
+        .body("WorkerWatchInput")
+        .returns("WorkerWatchResult")
+        .codes(&[MissingField]),
+        Operation::new(
+            POST,
+            Environment,
+            "workers:abandon",
+            "abandon_fetches",
+            Consumes,
+            handler!(workers::abandon),
+        )
+        .named(WORKERS, "workers.abandon", "Release the jobs of fetches whose responses were lost")
+        .description("The jobs use no attempt, and a fetch that arrives afterwards is refused.")
+        .body("WorkerAbandonInput")
+        .returns("FetchesAbandoned")
+        .codes(&[MissingField]),
     ]
 }
 

@@ -5,6 +5,7 @@ mod batches;
 mod deploys;
 mod retries;
 mod sends;
+mod watches;
 
 use std::sync::Arc;
 use std::time::Duration;

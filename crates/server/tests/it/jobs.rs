@@ -4,6 +4,7 @@ mod bad_input;
 mod complete_and_fetch;
 mod dead_letters;
 mod flows;
+mod outages;
 mod plain_calls;
 mod policies;
 mod pools;
@@ -11,6 +12,7 @@ mod retries;
 mod schedules;
 mod search;
 mod statistics;
+mod workers;
 
 use std::sync::Arc;
 use std::time::Duration;

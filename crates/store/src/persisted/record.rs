@@ -14,6 +14,7 @@ use millpond_core::job::{
 };
 use millpond_core::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
 use millpond_core::time::Timestamp;
+use millpond_core::worker::FetchRow;
 use serde::{Deserialize, Serialize};
 use serde_with::{As, serde_conv};
 
@@ -30,6 +31,9 @@ pub fn record_key_to_text(key: &RecordKey) -> String {
         RecordKey::DeletedQueue(queue) => format!("deleted_queue/{:08x}", queue.0),
         RecordKey::Evidence(queue) => format!("evidence/{:08x}", queue.0),
         RecordKey::FanOut(entered) => format!("fan_out/{:020}", entered.0),
+        RecordKey::Fetch((worker, number, part)) => {
+            format!("fetch/{:032x}/{number:016x}/{part:02x}", worker.0)
+        }
         RecordKey::Job(key) => ["job/", &key.0].concat(),
         RecordKey::JobQueue(queue) => format!("job_queue/{:08x}", queue.0),
         RecordKey::SampleRetention => "sample_retention".to_owned(),
@@ -57,6 +61,7 @@ pub fn record_to_text(record: &Record) -> String {
         Record::DeletedQueue(queue) => StoredRecord::DeletedQueue(*queue),
         Record::Evidence(row) => StoredRecord::Evidence(Cow::Borrowed(row)),
         Record::FanOut(row) => StoredRecord::FanOut(row.clone()),
+        Record::Fetch(row) => StoredRecord::Fetch(Cow::Borrowed(row)),
         Record::Job(JobEntry { key, value }) => {
             StoredRecord::Job(Cow::Borrowed(&key.0), StoredValue::of(value))
         }
@@ -80,6 +85,7 @@ pub fn record_from_text(text: &str) -> Option<Record> {
         StoredRecord::DeletedQueue(queue) => Record::DeletedQueue(queue),
         StoredRecord::Evidence(row) => Record::Evidence(Arc::new(row.into_owned())),
         StoredRecord::FanOut(row) => Record::FanOut(row),
+        StoredRecord::Fetch(row) => Record::Fetch(Box::new(row.into_owned())),
         StoredRecord::Job(key, value) => {
             Record::Job(JobEntry { key: JobKey(key.into()), value: value.into() })
         }
@@ -113,6 +119,7 @@ enum StoredRecord<'a> {
     DeletedQueue(QueueNumber),
     Evidence(Cow<'a, EvidenceRow>),
     FanOut(#[serde(with = "StoredFanOut")] FanOutRow),
+    Fetch(Cow<'a, FetchRow>),
     Job(Cow<'a, str>, StoredValue<'a>),
     JobQueue(Cow<'a, JobQueueRow>),
     SampleRetention(Span),

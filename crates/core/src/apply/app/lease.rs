@@ -35,6 +35,7 @@ impl Core {
             return Err(Rejection::Unsuited { name: lease.queue.clone(), wanted }.into());
         }
         self.join_fetches(id, queue, lease.wait, stamp)?;
+        self.polled(queue, stamp.now);
         Ok(None)
     }
 
@@ -45,7 +46,6 @@ impl Core {
     ) -> Result<(), Unfinished> {
         let waiting: Vec<_> = self.jobs.fetches_on(queue).collect();
         let mut is_deferred = false;
-        self.run_due(queue, stamp);
         for (id, deadline) in waiting {
             let lease = self.jobs.calls.get(&id).and_then(|(command, _)| command.batch_lease().cloned());
             let Some(lease) = lease else {
@@ -59,7 +59,8 @@ impl Core {
             }
             let current = self.app.row.current;
             let consumer = self.app.consumer(&lease.queue).filter(|_| lease.version == current).cloned();
-            let batch = consumer.as_ref().and_then(|consumer| self.next_batch(queue, consumer, stamp));
+            let due = consumer.as_ref().filter(|consumer| self.is_batch_due(queue, consumer, stamp));
+            let batch = due.and_then(|consumer| self.open_batch(queue, consumer, stamp));
             if consumer.is_some() && batch.is_none() {
                 if deadline > stamp.now {
                     continue;
@@ -71,6 +72,7 @@ impl Core {
                 }
             }
             self.polled(queue, stamp.now);
+            self.jobs.end_reservation(queue, None);
             self.answer_fetch(queue, id, JobOutcome::App(AppOutcome::Leased(current, batch.map(Box::new))));
         }
         if is_deferred { Err(Unfinished::Watch) } else { Ok(()) }
@@ -96,25 +98,29 @@ impl Core {
         self.app.open_batches(queue).count() >= consumer.max_concurrency as usize
     }
 
-    fn next_batch(&mut self, number: QueueNumber, consumer: &Consumer, stamp: &Stamp) -> Option<LeasedBatch> {
+    /// Returns whether a host can lease a batch now. If only the batch timeout is missing, stirs the queue when it ends.
+    pub(in crate::apply) fn is_batch_due(
+        &mut self,
+        number: QueueNumber,
+        consumer: &Consumer,
+        stamp: &Stamp,
+    ) -> bool {
+        self.run_due(number, stamp);
         self.close_orphaned_batches(number);
         self.refill_ready(number);
-        let queue = self.queues.get(&number)?;
-        let due_at = self.batch_due_at(queue, consumer)?;
+        let Some(queue) = self.queues.get(&number) else { return false };
+        let Some(due_at) = self.batch_due_at(queue, consumer) else { return false };
         if due_at > stamp.now && !planted!(BatchLeavesEarly) {
             self.jobs.deadlines.insert((due_at, number, WaiterId(0)));
-            return None;
+            return false;
         }
         if queue.row.paused_at.is_some() {
             self.record_pause(number, stamp.now);
-            return None;
+            return false;
         }
         let is_short = (queue.ready.len() as u64) < queue.counters.ready.min(consumer.max_batch_size.into());
         let is_busy = self.is_at_concurrency(number, consumer) && !planted!(BatchConcurrencyIgnored);
-        if is_busy || is_short && self.is_reading_ready(number) {
-            return None;
-        }
-        self.open_batch(number, consumer, stamp)
+        !(is_busy || queue.room() == 0 || is_short && self.is_reading_ready(number))
     }
 
     fn open_batch(&mut self, queue: QueueNumber, consumer: &Consumer, stamp: &Stamp) -> Option<LeasedBatch> {

@@ -50,6 +50,7 @@ impl Core {
     fn app_why(&self, queue: &QueueState, consumer: Option<&Consumer>, stamp: &Stamp) -> AppWhy {
         let counters = &queue.counters;
         let has_host = self.jobs.fetches_on(queue.number()).next().is_some()
+            || self.jobs.roster.has_connected(queue.number(), stamp.now)
             || queue.polled_at.is_some_and(|at| stamp.now.since(at) < HOST_ABSENT_AFTER);
         match consumer {
             _ if queue.row.paused_at.is_some() => AppWhy::Paused,

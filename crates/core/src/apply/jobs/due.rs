@@ -116,6 +116,10 @@ impl Transaction<'_> {
     }
 
     fn end_expired_lease(&mut self, job: &Job) -> Step<()> {
+        // Before the claim, which would keep the worker from settling the job from SQL.
+        if let Some(extended) = self.with_grace(job) {
+            return self.replace(job, &extended);
+        }
         let delivery = &job.delivery;
         if !self.claim(job) {
             let mut held = job.clone();

@@ -142,6 +142,9 @@ impl Transaction<'_> {
         if job.row.settings.heartbeat.is_some() {
             leased.edit().grace = fetch.grace;
         }
+        if job.row.outage_graces > 0 {
+            leased.edit().outage_graces = 0;
+        }
         let delivery = &mut leased.delivery;
         delivery.lease_generation = self.generation_for(delivery);
         (delivery.state, delivery.hold, delivery.leased_at) =

@@ -159,7 +159,7 @@ impl Core {
         let queue = self.view_of(row.queue, stamp)?;
         let counts = JobCounts::of(&queue.counters, status.blocked);
         Some(JobQueueView {
-            why: self.job_why(&queue, counts, status.why),
+            why: self.job_why(&queue, counts, status.why, stamp),
             backlog_warning: counts.queued() > self.warning_size(row.queue),
             ready_oldest: self.ready_oldest(row.queue, stamp),
             queue,
@@ -170,13 +170,20 @@ impl Core {
         })
     }
 
-    fn job_why(&self, queue: &QueueView, counts: JobCounts, by_keys: Option<JobWhy>) -> Option<JobWhy> {
+    fn job_why(
+        &self,
+        queue: &QueueView,
+        counts: JobCounts,
+        by_keys: Option<JobWhy>,
+        stamp: &Stamp,
+    ) -> Option<JobWhy> {
+        let by_workers = || self.workers_why(queue, stamp.now);
         match queue.why {
             Why::Paused { .. } => None,
             _ if counts.ready == 0 => {
-                (counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked))
+                by_workers().or((counts.blocked > 0).then_some(JobWhy::WaitingForParents(counts.blocked)))
             }
-            _ => by_keys.or_else(|| {
+            _ => by_keys.or_else(by_workers).or_else(|| {
                 let still_holds = |why: &&JobWhy| match why {
                     JobWhy::FilteredOut => queue.why == Why::Delivering,
                     _ => queue.counters.leased > 0,

@@ -10,9 +10,10 @@ use crate::apply::create_queue::check_range;
 use crate::command::WaiterId;
 use crate::id::QueueNumber;
 use crate::job::limits::{GRACE_MAX, JOBS_MAX, NAME_BYTES_MAX};
-use crate::job::{Fetch, JobCommand, JobOutcome, JobWhy, Policy, Span};
+use crate::job::{Fetch, JobCommand, JobOutcome, JobQueueRow, JobRejection, JobView, JobWhy, Policy, Span};
 use crate::limits::WAIT_MAX;
 use crate::outcome::Rejection;
+use crate::planted;
 use crate::stamp::Stamp;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
@@ -22,6 +23,10 @@ impl Core {
         let queue = self.job_queue(name)?.queue;
         check_fetch(fetch)?;
         self.join_fetches(id, queue, fetch.wait, stamp)?;
+        // The roster shows whether a worker with an identity is still there.
+        if fetch.worker.is_none() {
+            self.polled(queue, stamp.now);
+        }
         if fetch.settled_by_sql {
             self.allow_settle(name, stamp.now);
         }
@@ -40,7 +45,6 @@ impl Core {
             return Err(Rejection::WaiterLimit { limit }.into());
         }
         self.seen(queue, stamp);
-        self.polled(queue, stamp.now);
         let deadline = stamp.now.plus(wait.duration());
         self.jobs.fetches.insert((queue, id), deadline);
         self.jobs.deadlines.insert((deadline, queue, id));
@@ -63,14 +67,17 @@ impl Core {
                 self.answer_fetch(number, id, JobOutcome::Rejected(rejection.into()));
                 continue;
             };
-            // A deferred job that is due must take its place in its key before a later one can be fetched.
-            let is_behind = queue.policy == Policy::KeyStrictFifo && self.has_due_jobs(number, asked_at)
-                || queue.cancel_before.is_some();
-            if !is_behind && unserved.as_ref() != Some(&command) {
+            if let Some(repeated) = self.repeated_number(fetch) {
+                self.answer_fetch(number, id, JobOutcome::Rejected(JobRejection::FetchRepeated(repeated)));
+                continue;
+            }
+            if !self.is_behind(&queue, asked_at) && unserved.as_ref() != Some(&command) {
                 let (jobs, why) = self.maintain(stamp, |own| own.fetch(&queue, fetch))?;
-                self.jobs.held_back.remove(&number);
-                let why = why.or((jobs.is_empty() && has_filters(fetch)).then_some(JobWhy::FilteredOut));
-                self.jobs.held_back.extend(why.map(|why| (number, why)));
+                self.note_held_back(number, fetch, &jobs, why);
+                if let Some((worker, fetch_number)) = &fetch.worker {
+                    self.note_holder(worker, *fetch_number, &jobs);
+                    self.jobs.end_reservation(number, Some(worker.id));
+                }
                 if !jobs.is_empty() {
                     self.jobs.tasks.unpin(Task::Serve(number));
                     self.answer_fetch(number, id, JobOutcome::Fetched(jobs));
@@ -83,6 +90,32 @@ impl Core {
             unserved = Some(command);
         }
         Ok(())
+    }
+
+    /// Returns the number of a fetch that was abandoned, or that has leased jobs before.
+    fn repeated_number(&self, fetch: &Fetch) -> Option<u64> {
+        let (worker, number) = fetch.worker.as_ref().filter(|_| !planted!(LateFetchAccepted))?;
+        self.jobs.holders.of_fetch(worker.id, *number).next().map(|row| row.number)
+    }
+
+    /// Returns whether a request that arrived at `asked_at` has to wait for other work on its queue.
+    pub(super) fn is_behind(&mut self, queue: &JobQueueRow, asked_at: Timestamp) -> bool {
+        // A deferred job that is due must take its place in its key before a later one can be fetched.
+        queue.policy == Policy::KeyStrictFifo && self.has_due_jobs(queue.queue, asked_at)
+            || queue.cancel_before.is_some()
+    }
+
+    /// Remembers why a fetch skipped jobs, for the queue's `why`.
+    pub(super) fn note_held_back(
+        &mut self,
+        queue: QueueNumber,
+        fetch: &Fetch,
+        jobs: &[JobView],
+        why: Option<JobWhy>,
+    ) {
+        self.jobs.held_back.remove(&queue);
+        let why = why.or((jobs.is_empty() && has_filters(fetch)).then_some(JobWhy::FilteredOut));
+        self.jobs.held_back.extend(why.map(|why| (queue, why)));
     }
 
     pub(in crate::apply) fn answer_fetch(&mut self, queue: QueueNumber, id: WaiterId, outcome: JobOutcome) {
@@ -104,7 +137,8 @@ fn has_filters(fetch: &Fetch) -> bool {
     (fetch.min_priority, fetch.max_priority) != (i32::MIN, i32::MAX) || !fetch.ignore_groups.is_empty()
 }
 
-fn check_fetch(fetch: &Fetch) -> Result<(), Rejection> {
+pub(super) fn check_fetch(fetch: &Fetch) -> Result<(), Rejection> {
+    check_text("worker.host", fetch.worker.as_ref().map(|(worker, _)| &*worker.host), NAME_BYTES_MAX)?;
     check_range("max_jobs", fetch.max_jobs, 0, JOBS_MAX)?;
     check_span("wait", Some(fetch.wait), Span::ZERO, WAIT_MAX.into())?;
     check_span("grace", Some(fetch.grace), Span::ZERO, GRACE_MAX)?;

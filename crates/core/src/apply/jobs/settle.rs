@@ -241,11 +241,11 @@ impl Transaction<'_> {
 
     fn touch(&mut self, job: &Job) -> Step<()> {
         let mut next = job.clone();
-        next.edit().heartbeat_at = Some(self.now);
+        (next.edit().heartbeat_at, next.edit().outage_graces) = (Some(self.now), 0);
         next.delivery.hold = Hold::Extended;
-        if job.row.settings.heartbeat.is_some() {
-            next.delivery.due_at = job.lease_end(self.now, job.row.grace);
-        }
+        let renewed = job.row.settings.heartbeat.map(|_| job.lease_end(self.now, job.row.grace));
+        next.delivery.due_at =
+            renewed.into_iter().chain(self.grace_end(job)).fold(job.delivery.due_at, Ord::max);
         self.replace(job, &next)
     }
 }

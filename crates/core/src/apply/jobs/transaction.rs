@@ -23,6 +23,16 @@ pub(in crate::apply) enum Halt {
     Unfinished(Unfinished),
 }
 
+impl Halt {
+    /// Converts the halt of background work, which nothing rejects.
+    pub(super) fn unfinished(self) -> Unfinished {
+        match self {
+            Self::Unfinished(unfinished) => unfinished,
+            Self::Rejected(rejection) => unreachable!("background work was rejected: {rejection:?}"),
+        }
+    }
+}
+
 /// Stops at a read that missed. The transaction has recorded what it needs.
 pub(super) const MISSED: Halt = Halt::Unfinished(Unfinished::Needs(Vec::new()));
 

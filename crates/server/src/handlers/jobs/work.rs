@@ -30,7 +30,7 @@ pub(crate) async fn fetch(
 ) -> Result<Response, ApiError> {
     let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
     let body = request::FETCH.parse(&body)?;
-    let fetch = job_input::fetch(&body);
+    let fetch = job_input::fetch(&body)?;
     let (wait, metadata, mut shutdown) = (fetch.wait.duration(), fetch.outputs, app.shutdown.clone());
     let (completed, answer) = if let Some(settle) = job_input::completions(&body, &fetch)? {
         let both = app.engine.settle_and_fetch(&target.environment.text, &queue, settle, fetch);

@@ -51,6 +51,8 @@ async fn a_stale_attempt_settles_nothing() {
     let id = jobs.send(json!({})).await;
     let first = jobs.call("fetch", json!({})).await.ok()["jobs"][0].clone();
     let jobs = jobs.restart(2).await;
+    // The grace period after the restart.
+    jobs.pass(10).await;
     let second = jobs.call("fetch", json!({})).await.ok()["jobs"][0].clone();
     for verb in ["complete", "fail", "touch", "cancel", "delete", "release"] {
         for fence in ["lease_generation", "retry_count"] {

@@ -1,0 +1,49 @@
+//! Workers. The request bodies come from the tables in [`crate::worker`].
+
+use serde_json::Value;
+
+use super::jobs::{array, number, string};
+use super::queues::next_page_token;
+use super::{about, answer, boolean, component, time, uuid, words};
+use crate::worker::{ABANDON, WATCH};
+
+pub(super) fn all() -> Vec<(&'static str, Value)> {
+    let ready = about(array(number()), "The positions in `queues` of the queues to fetch from.");
+    vec![
+        ("FetchesAbandoned", answer(vec![("released_count", number())])),
+        ("Worker", worker()),
+        ("WorkerAbandonInput", ABANDON.schema()),
+        (
+            "WorkerList",
+            answer(vec![("workers", array(component("Worker"))), ("next_page_token", next_page_token())]),
+        ),
+        ("WorkerWatchInput", WATCH.schema()),
+        ("WorkerWatchResult", answer(vec![("ready", ready)])),
+    ]
+}
+
+fn worker() -> Value {
+    let job = answer(vec![("id", uuid()), ("started_at", time())]);
+    let queue = answer(vec![
+        ("queue", string()),
+        (
+            "slots",
+            about(number(), "The number of handlers that it runs at once; 0 if it does not watch the queue."),
+        ),
+        ("waiting", about(boolean(), "Whether it has a free slot.")),
+        ("active_count", about(number(), "The number of jobs that it holds.")),
+        ("jobs", about(array(job), "The oldest 100 of them.")),
+    ]);
+    answer(vec![
+        ("id", uuid()),
+        ("name", about(string(), "`HOST:PID`, as in the attempts of a job.")),
+        ("host", string()),
+        ("process_id", number()),
+        (
+            "state",
+            about(words(["connected", "missing"]), "A worker that stops renewing its watch is missing."),
+        ),
+        ("seen_at", about(time(), "When its last watch arrived.")),
+        ("queues", array(queue)),
+    ])
+}

@@ -1,0 +1,51 @@
+//! The request bodies of the worker API.
+
+use crate::job::{FILTERS, JOBS_MAX};
+use crate::shape::Shape::{self, Counter, Duration, Integer, List, Object, QueueId, Text, Uuid};
+use crate::shape::{Field, optional, required};
+
+/// The most queues in a watch, and the most fetches in a request to abandon them.
+const LIST_MAX: usize = 1_000;
+
+pub(crate) const WORKER: Shape = Object(&[&[
+    required("id", Uuid, "A random UUID, which the process chooses when it starts."),
+    required("host", Text(1, 255), "The name of its host."),
+    required("process_id", Integer(0, u32::MAX), "Its process ID."),
+]]);
+
+const WATCHED: &[Field] = &[
+    required("queue", QueueId, "A job queue, or with `version` a queue that the app consumes."),
+    optional(
+        "slots",
+        Integer(1, 1_000_000),
+        "The number of handlers that the worker runs at once. Default: 1.",
+    ),
+    optional(
+        "max_jobs",
+        Integer(0, JOBS_MAX as u32),
+        "The number of jobs that it would fetch now. With 0 it is not waiting for this queue. Default: 1.",
+    ),
+    optional("version", Counter, "The version of the app that it runs. Cannot be combined with filters."),
+];
+
+/// `workers:watch`.
+pub const WATCH: Shape = Object(&[&[
+    required("worker", WORKER, "The worker."),
+    required(
+        "number",
+        Counter,
+        "Increases with each watch of the worker. A watch with a lower number is ignored.",
+    ),
+    optional("wait", Duration(0, 20), "How long to wait. Default: 0s."),
+    required(
+        "queues",
+        List(&Object(&[WATCHED, FILTERS]), 0, LIST_MAX),
+        "All the queues of the worker, with the filters of its fetches. With none, it leaves the list of workers.",
+    ),
+]]);
+
+/// `workers:abandon`.
+pub const ABANDON: Shape = Object(&[&[
+    required("worker_id", Uuid, "The worker."),
+    required("fetch_numbers", List(&Counter, 1, LIST_MAX), "The fetches whose responses did not arrive."),
+]]);
