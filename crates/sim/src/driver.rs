@@ -173,7 +173,7 @@ impl Driver {
     }
 
     /// Usually runs a round, if there is work.
-    fn round(&mut self) -> Vec<Action> {
+    pub(crate) fn round(&mut self) -> Vec<Action> {
         if self.streams.latency.chance(400) && self.wake.swap(false, Ordering::SeqCst) {
             self.open.environment.wake_external();
         }
@@ -185,7 +185,7 @@ impl Driver {
         actions
     }
 
-    fn is_idle(&mut self) -> bool {
+    pub(crate) fn is_idle(&mut self) -> bool {
         let now = self.now();
         self.open.io.is_idle() && !self.open.environment.has_work(now) && !self.wake.load(Ordering::SeqCst)
     }

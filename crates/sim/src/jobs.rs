@@ -16,6 +16,7 @@ mod requests;
 mod sql;
 mod statistics;
 mod stored;
+pub(crate) mod workers;
 mod workload;
 
 use std::collections::BTreeMap;

@@ -125,6 +125,14 @@ pub fn run_pools(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Fa
     simulate::<jobs::pools::World>(seed, trace, "pools_keep")
 }
 
+/// Runs the simulation of workers and outages for a seed.
+///
+/// # Errors
+/// The broken guarantee.
+pub fn run_workers(seed: u64, trace: Trace) -> Result<(EventCounts, Trace), Box<Failure>> {
+    simulate::<jobs::workers::World>(seed, trace, "workers_keep")
+}
+
 /// Runs the simulation of damaged messages for a seed.
 ///
 /// # Errors

@@ -15,3 +15,4 @@ mod pools;
 mod power_cuts;
 mod redrive;
 mod seeds;
+mod workers;

@@ -1,7 +1,7 @@
 //! The simulator finds what it is there to find: each planted fault within so many seeds.
 
 use millpond_core::planted::PlantedFault;
-use millpond_sim::{Trace, run, run_apps, run_beside, run_fan_out, run_jobs, run_pools};
+use millpond_sim::{Trace, run, run_apps, run_beside, run_fan_out, run_jobs, run_pools, run_workers};
 
 /// Seeds in which a fault has to show.
 const SEEDS: u64 = 500;
@@ -18,6 +18,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_apps(seed, Trace::default()).err()
         } else if PlantedFault::POOLS.contains(&fault) {
             run_pools(seed, Trace::default()).err()
+        } else if PlantedFault::WORKERS.contains(&fault) {
+            run_workers(seed, Trace::default()).err()
         } else if beside {
             run_beside(seed, Trace::default()).err()
         } else {
@@ -46,6 +48,11 @@ fn every_planted_fault_of_apps_is_found() {
 #[test]
 fn every_planted_fault_of_pools_is_found() {
     assert_found(&PlantedFault::POOLS);
+}
+
+#[test]
+fn every_planted_fault_of_workers_is_found() {
+    assert_found(&PlantedFault::WORKERS);
 }
 
 fn assert_found(faults: &[PlantedFault]) {
