@@ -35,8 +35,8 @@ export interface Rules<J extends LeasedJob> extends Holder {
 }
 
 export interface Task<J extends LeasedJob> {
-  /** Runs first, with heartbeats but before the timeout starts. */
-  prepare?(): Promise<unknown>
+  /** Runs first, with heartbeats but before the timeout starts. If it returns false, the jobs are released. */
+  prepare?(): Promise<boolean>
   /** Calls the handler with the jobs that are still held, and returns a settlement for each. */
   run(leases: Lease<J>[], attempt: Attempt<J>): Promise<Settlement[]>
   /** Runs when the handler has ended or was aborted, and returns the settlements to send. It must not reject. */
@@ -117,15 +117,10 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   /** Starts the handler only once the leases are known to be held, asking the server if the clock cannot tell. */
   async #prepare(fetchedAt: number): Promise<void> {
     try {
-      await this.#task.prepare?.()
-    } catch (reason) {
-      return this.#end(() => this.#rules.failure(reason))
-    }
-    try {
+      if ((await this.#task.prepare?.()) === false) return this.#end(() => RELEASE)
       for (let ask = this.#mayBeEnding(fetchedAt); ask && this.#state === 'starting';) {
-        const askedAt = now()
         await Promise.all(this.#held().map((lease) => lease.renew()))
-        ask = this.#mayBeEnding(askedAt, 1)
+        ask = this.#held().some(({ renewedAt }) => this.#mayBeEnding(renewedAt, 1))
       }
     } catch (error) {
       if (this.#state === 'starting') this.#rules.report(error)

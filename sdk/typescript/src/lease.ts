@@ -60,6 +60,8 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   settledByApplication = false
   /** Set before a transaction that completes the job commits. Its result then decides whether the lease was lost. */
   committing = false
+  /** When the last heartbeat that the server accepted was sent. */
+  renewedAt = -Infinity
   readonly #holder: Holder
   #renewal: Promise<boolean> | undefined
   #uncertain = false
@@ -124,14 +126,13 @@ export class Lease<J extends LeasedJob = LeasedJob> {
   async #touch(): Promise<boolean> {
     const { id, leaseGeneration, heartbeatMs = Infinity } = this.job
     const timeoutMs = Math.min(Math.max(heartbeatMs / 3, TOUCH_TIMEOUT_MIN_MS), TRY_TIMEOUT_MS)
-    const touch = async () =>
-      this.state !== 'ended' &&
-      this.#holder.session.batcher.settle(
-        'touch',
-        this.queue,
-        { id, lease_generation: leaseGeneration },
-        timeoutMs
-      )
+    const touch = async () => {
+      if (this.state === 'ended') return false
+      const [sentAt, job] = [now(), { id, lease_generation: leaseGeneration }]
+      const touched = await this.#holder.session.batcher.settle('touch', this.queue, job, timeoutMs)
+      if (touched) this.renewedAt = sentAt
+      return touched
+    }
     const held = await this.#persist(touch).catch(falseIfQueueIsGone)
     // A heartbeat that crosses the settlement says nothing about the lease.
     if (!held && this.state === 'held' && !this.committing) {

@@ -49,6 +49,7 @@ export class Watchers {
 /** One worker's entry in the watch. */
 export class Watch {
   readonly fetcher: Fetcher
+  announced = false
   readonly #watcher: Watcher
   readonly #queue: string
   readonly #slots: number
@@ -61,7 +62,17 @@ export class Watch {
     this.#queue = queue
     this.#slots = slots
     this.#filter = filter
-    watcher.add(this)
+    watcher.watches.add(this)
+  }
+
+  /**
+   * Puts the worker on the server's list. Call it once a fetch has succeeded, because an invalid name or filter would
+   * fail the watch of every queue.
+   */
+  announce(): void {
+    if (this.announced) return
+    this.announced = true
+    this.#watcher.renewSoon()
   }
 
   /** What the worker waits for, as text to compare, or undefined if it is not waiting. */
@@ -133,19 +144,14 @@ class Watcher {
     this.fetcher = new Fetcher(connection)
   }
 
-  add(watch: Watch): void {
-    this.watches.add(watch)
-    this.#timer ??= setTimer(now() + RENEWAL_DELAY_MS, () => this.#renew())
-  }
-
   /** Sends a new watch unless the one in flight has this entry as it is now. */
   cover(watch: Watch): void {
-    if (this.#listed?.get(watch) !== watch.interest) this.#renewSoon()
+    if (this.#listed?.get(watch) !== watch.interest) this.renewSoon()
   }
 
   async remove(watch: Watch): Promise<void> {
     if (!this.watches.delete(watch)) return
-    if (this.watches.size > 0) return this.#renewSoon()
+    if (this.watches.size > 0) return this.renewSoon()
     const cancel = this.#cancel
     clearTimeout(this.#timer)
     this.#timer = this.#listed = this.#cancel = this.#outageDeadline = undefined
@@ -157,7 +163,7 @@ class Watcher {
     cancel.abort()
   }
 
-  #renewSoon(): void {
+  renewSoon(): void {
     if (this.#due) return
     this.#due = true
     void endOfTick().then(() => this.#due && this.#renew())
@@ -174,7 +180,8 @@ class Watcher {
     this.#due = false
     if (this.watches.size === 0) return
     if (!this.fetcher.supported) return this.#fallBack()
-    const watches = [...this.watches]
+    const watches = [...this.watches].filter(({ announced }) => announced)
+    if (watches.length === 0 && !this.#cancel) return
     const listed = (this.#listed = new Map(watches.map((watch) => [watch, watch.interest])))
     if (!this.#cancel) setMaxListeners(0, (this.#cancel = new AbortController()).signal)
     this.#post(watches, LONG_POLL_MS, this.#cancel.signal).then(

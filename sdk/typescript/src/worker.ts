@@ -286,6 +286,7 @@ export class Worker {
   #beginAll({ jobs: fetched, sentAt }: Fetched, maxJobs: number): void {
     const jobs = fromWire<ActiveJob[]>(fetched)
     this.#backlog = jobs.length === maxJobs
+    this.#watch.announce()
     while (jobs.length > 0) {
       const task = this.#stopping.signal.aborted ? undefined : this.#program
       const attempt = new Attempt(this.#rules, jobs.splice(0, this.#batchSize), sentAt, task)

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test'
 import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
 
-import { untilState, useClient } from './support/client.mjs'
+import { collect, untilState, useClient } from './support/client.mjs'
 import { startProxy } from './support/proxy.mjs'
 import { startServer, uniqueEnvironment } from './support/server.mjs'
 import { beforeTimers, eventually } from './support/wait.mjs'
@@ -55,6 +55,48 @@ describe('behind a proxy', () => {
       assert.deepEqual([gated.runs, dropped, reports], [1, 2, []])
     })
 
+    test(`${name} loses no attempt when the response to a fetch is dropped`, async (t) => {
+      let runs = 0
+      const { proxy, worker, reports, queue } = await setUp(t, connect, () => void runs++)
+      let dropped = 0
+      proxy.drop = ({ url }, response) => url.endsWith(':fetch') && response.includes('"id"') && dropped++ < 2
+      await worker.start()
+      const job = await untilState(queue, await worker.send(), 'completed')
+      assert.deepEqual([dropped, runs, job.retryCount, job.attempts, reports], [3, 1, 0, undefined, []])
+    })
+
+    test(`${name} is listed, and takes no job once it is cut off or has stopped`, async (t) => {
+      const gated = gatedHandler()
+      const { proxy, worker, direct, queue } = await setUp(t, connect, gated.handler)
+      await worker.start()
+      const held = await worker.send()
+      const { listed, entry } = await eventually(
+        'the worker holds one job and waits for another',
+        async () => {
+          const [listed] = await collect(direct.workers('q'))
+          const entry = listed?.queues.find((entry) => entry.queue === 'q')
+          return entry?.waiting && entry.activeCount === 1 && { listed, entry }
+        }
+      )
+      assert.deepEqual([listed.state, listed.processId, entry.jobs[0].id], ['connected', process.pid, held])
+      assert.ok(listed.seenAt instanceof Date && entry.jobs[0].startedAt instanceof Date)
+      gated.finish()
+      await untilState(queue, held, 'completed')
+
+      // The proxy keeps its watch open, as it does for a frozen process.
+      proxy.refuse = () => 503
+      const { id } = await queue.send({})
+      assert.deepEqual(
+        (await queue.fetch()).map((job) => job.id),
+        [id]
+      )
+      await queue.deleteJobs(id)
+      proxy.refuse = () => {}
+      await worker.stop(60_000)
+      await eventually('the worker is not listed', async () => (await collect(direct.workers())).length === 0)
+      assert.ok(proxy.requests.every(({ url, body }) => !url.endsWith(':fetch') || !body.includes('"wait"')))
+    })
+
     test(`${name} keeps trying to complete a job after the timeout of a call`, async (t) => {
       const gated = gatedHandler()
       const { proxy, worker, queue } = await setUp(t, connect, gated.handler)
@@ -70,6 +112,61 @@ describe('behind a proxy', () => {
       assert.equal(gated.runs, 1)
     })
   }
+
+  test('a plain fetch whose response is dropped gets its job again in the same attempt', async (t) => {
+    const proxy = await startProxy(t, fixture.server.url)
+    const millpond = await Millpond.connect({ url: proxy.url })
+    t.after(() => millpond.close())
+    const queue = millpond.jobQueue((await fixture.newQueue({ retryLimit: 0 })).name)
+    const { id } = await queue.send({})
+    let fetches = 0
+    proxy.drop = ({ url }) => url.endsWith(':fetch') && fetches++ === 0
+    const job = await eventually('the job is fetched', async () => (await queue.fetch())[0])
+    assert.deepEqual([job.id, job.retryCount], [id, 0])
+  })
+
+  test('one watch covers all queues of a client, and a failed attempt names its worker', async (t) => {
+    const { worker, direct, queue } = await setUp(t, WORKERS['a native worker'], () => {})
+    const other = direct.jobQueue('other')
+    await other.create({ retryLimit: 0 })
+    await queue.work(() => {}, { concurrency: 3 })
+    await other.work(() => Promise.reject(new Error('no')))
+    await untilState(queue, await worker.send(), 'completed')
+    const { attempts } = await untilState(other, (await other.send({})).id, 'failed')
+    const workers = await eventually('both queues are listed', async () => {
+      const workers = await collect(direct.workers())
+      return workers[0]?.queues.length === 2 && workers
+    })
+    assert.deepEqual(
+      workers.map(({ name }) => name),
+      [attempts[0].worker]
+    )
+    assert.deepEqual(workers[0].queues.map(({ queue, slots }) => `${queue} ${slots}`).sort(), [
+      'other 1',
+      'q 3'
+    ])
+  })
+
+  test('a worker with a filter that the server refuses does not disturb the others of its client', async (t) => {
+    const boss = new PgBoss({ url: fixture.server.url, environment: uniqueEnvironment() })
+    const failed = new Set()
+    boss.on('error', ({ queue }) => failed.add(queue))
+    t.after(() => boss.stop())
+    await (await boss.start()).createQueue('q')
+    await boss.createQueue('invalid')
+    const gated = gatedHandler()
+    gated.finish()
+    await boss.work(
+      'invalid',
+      { groupConcurrency: { default: 1, tiers: { ['x'.repeat(300)]: 1 } } },
+      gated.handler
+    )
+    await boss.work('q', gated.handler)
+    await eventually('both have fetched', () => failed.size > 0 && boss.getWipData()[1].lastFetchedOn)
+    await boss.send('q')
+    await eventually('the job runs', () => gated.runs)
+    assert.deepEqual([...failed], ['invalid'])
+  })
 
   test('a failure whose response is lost is not reported as a lost lease', async (t) => {
     const { proxy, worker, reports, queue } = await setUp(t, WORKERS['a native worker'], () =>

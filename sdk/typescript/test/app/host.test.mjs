@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 import { startHost } from '../../dist/app/host/host.js'
+import { startProxy } from '../support/proxy.mjs'
 import { startServer } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 import { controlTimers, projectDirectory, summary, TestApp, useApps } from './host-support.mjs'
@@ -166,4 +167,22 @@ test('a batch that ends during a server outage is settled afterwards, and the ou
   assert.deepEqual((await app.ended(2)).map(summary), Array(2).fill(['ok', 1, 0, 0]))
   await app.stderr.until(/reconnected to the server$/)
   assert.equal(app.stderr.lines.length, 2, app.stderr.text)
+})
+
+test('a host waits without leasing, so one that is cut off behind a proxy takes no batch', async (t) => {
+  const app = await newApp(t)
+  await deployGated(app, 'v1')
+  const proxy = await startProxy(t, app.server.url)
+  await app.start(await app.connect(proxy.url))
+  await eventually('the host is waiting', async () => {
+    const { workers } = await app.connection.request('GET', '/workers')
+    return workers[0]?.queues[0].waiting
+  })
+  proxy.refuse = () => 503
+  app.open('first')
+  await app.send(['first'])
+  await eventually('the host is woken', () => proxy.requests.some(({ url }) => url.endsWith(':lease')))
+  assert.deepEqual(await app.depth(), [1, 0, 0])
+  proxy.refuse = () => {}
+  assert.deepEqual((await app.ended(1)).map(summary), [['ok', 1, 0, 0]])
 })

@@ -100,8 +100,12 @@ async function inHost(t, cases) {
   const mock = await startMock(t, ({ url, body }) => {
     if (url === '/v1/app') return { version }
     if (url === '/v1/app/versions/1') return { ...version, bundle: BUNDLE }
+    if (url.endsWith(':watch')) {
+      if (body.queues.length === 0) return { ready: [] }
+      return body.queues[0].max_jobs > 0 && leased < cases.length ? { ready: [0] } : undefined
+    }
     if (url.endsWith(':lease')) {
-      if (leased === cases.length) return undefined
+      if (leased === cases.length) return { current_version: 1 }
       const messages = IDS.map((id) => ({ id, send_time: new Date(), attempts: 1, json: cases[leased] }))
       const batch = { queue: 'jobs', batch: leased++, lease_generation: '1' }
       return { current_version: 1, batch, timeout: '30s', messages }

@@ -280,6 +280,17 @@ test('a transactional handler whose lease is overdue in SQL renews it and commit
   }
 })
 
+test('a job keeps its attempt if its transaction cannot begin', async (t) => {
+  const boss = await start(t, { q: { retryLimit: 0 } })
+  const errors = []
+  boss.on('error', ({ message }) => errors.push(message))
+  t.mock.method(boss.getDb(), 'beginTransaction', () => Promise.reject(new Error('database down')), { times: 1 })
+  const id = await boss.send('q')
+  await boss.work('q', { transactional: true, pollingIntervalSeconds: 0.5 }, async () => {})
+  await jobIn(boss, 'q', id, 'completed')
+  assert.match(errors.join(), /^database down/)
+})
+
 const BROKEN_HANDLERS = {
   'swallows an SQL error': [{}, /use a savepoint/, (job, tx) => tx.executeSql('select 1 / 0').catch(() => {})],
   'exceeds expireInSeconds': [{ expireInSeconds: 1 }, /exceeded 1s|timed out/, (job) => once(job.signal, 'abort')],

@@ -30,6 +30,7 @@ export async function consume(context: ConsumerContext, { queue, max_concurrency
   const { api, version, retired, log } = context
   const pause = (delayMs = PAUSE_MS) => sleep(delayMs, undefined, { signal: retired }).catch(() => {})
   const watch = api.watchers.add(queue, max_concurrency, () => ({ version }))
+  watch.announce()
   const withdraw = () => watch.withdraw()
   retired.addEventListener('abort', withdraw)
   /** Whether the last lease returned a batch, so that another is likely. */

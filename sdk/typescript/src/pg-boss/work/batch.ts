@@ -45,11 +45,11 @@ interface Held extends LeasedJob {
 export class Batch implements Task<Held> {
   readonly attempt: Attempt<Held>
   readonly timeoutSeconds: number
-  /** Resolves when the jobs are settled and the queue's spy knows how. */
+  /** Resolves when the jobs are settled and the queue's spy knows how. Rejects if no transaction could begin. */
   readonly done: Promise<void>
   /** Resolves when the worker can go on: like `done`, but without waiting for failures that are held back. */
   readonly released: Promise<void>
-  readonly prepare: (() => Promise<unknown>) | undefined
+  readonly prepare: (() => Promise<boolean>) | undefined
   readonly #work: Work
   readonly #hooks: BatchHooks
   readonly #fetchedAt: number
@@ -57,6 +57,7 @@ export class Batch implements Task<Held> {
   readonly #results = new Map<Lease, { state: 'completed' | 'failed'; output: unknown }>()
   #transaction: Promise<TransactionHandle> | undefined
   #db: Db | undefined
+  #beginFailure: { error: unknown } | undefined
   #onHeldBack!: () => void
 
   constructor(work: Work, { jobs, sentAt }: Fetched, hooks: BatchHooks) {
@@ -67,7 +68,10 @@ export class Batch implements Task<Held> {
     this.prepare = work.options.transactional ? () => this.#begin() : undefined
     const heldBack = new Promise<void>((resolve) => (this.#onHeldBack = resolve))
     this.attempt = new Attempt(rulesOf(work, this.timeoutSeconds), jobs.map(toHeld), sentAt, this)
-    this.done = this.attempt.settled.then(() => this.#tellSpy())
+    this.done = this.attempt.settled.then(() => {
+      if (this.#beginFailure) throw this.#beginFailure.error
+      return this.#tellSpy()
+    })
     this.released = Promise.race([this.done, heldBack])
   }
 
@@ -95,10 +99,16 @@ export class Batch implements Task<Held> {
     return this.#spaceRetries(leases, settlements)
   }
 
-  async #begin(): Promise<void> {
+  /** The jobs are not to blame if no transaction can begin, so they keep their attempt. */
+  async #begin(): Promise<boolean> {
     const { session, options } = this.#work
     const { transactionTimeoutSeconds = this.timeoutSeconds + GRACE_MS / 1000 } = options
-    this.#db = (await (this.#transaction = begin(session, transactionTimeoutSeconds))).db
+    try {
+      this.#db = (await (this.#transaction = begin(session, transactionTimeoutSeconds))).db
+    } catch (error) {
+      this.#beginFailure = { error }
+    }
+    return this.#db !== undefined
   }
 
   /** Commits if the handler succeeded, and otherwise rolls back before the jobs fail. */

@@ -3,7 +3,7 @@
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
 import type { Attempt } from '../../attempt.js'
-import { now, setImmediate, sleep } from '../../clock.js'
+import { now, sleep } from '../../clock.js'
 import { hasCode } from '../../errors.js'
 import type { Fetched } from '../../fetcher.js'
 import { translateError } from '../errors.js'
@@ -154,8 +154,7 @@ export class Loop {
   #startPrefetch(): void {
     const { signal } = this.#stop
     if (this.#work.options.pollingIntervalSeconds !== undefined || this.#supply.groupLimit || signal.aborted) return
-    // The delay sends the completion first, so that the fetch sees the key or group that it frees.
-    this.#prefetch = new Promise((resolve) => setImmediate(resolve)).then(() => this.#supply.fetch(signal))
+    this.#prefetch = this.#supply.prefetch(signal)
     this.#prefetch.catch(() => {})
   }
 
@@ -164,7 +163,7 @@ export class Loop {
     this.#prefetch = undefined
     await fetching?.then(
       (fetched) => this.#release(fetched),
-      (error) => error === this.#stop.signal.reason || this.#report(error)
+      (error) => this.#report(error)
     )
   }
 

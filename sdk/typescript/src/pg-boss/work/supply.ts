@@ -1,6 +1,6 @@
 /** The fetches of one `work()` call. Its idle loops wait together, and one fetch serves all of them. */
 
-import { endOfTick } from '../../clock.js'
+import { endOfTick, setImmediate } from '../../clock.js'
 import type { Fetched, FetchControls } from '../../fetcher.js'
 import { GRACE_MS } from '../../lease.js'
 import type { Watch } from '../../watcher.js'
@@ -15,6 +15,7 @@ import type { LocalGroups } from './local-groups.js'
 
 /** On a server without watches, a poll that skips groups is short, because one of them may free a slot meanwhile. */
 const SHORT_POLL = '1s'
+const NOTHING: Fetched = { jobs: [], sentAt: 0 }
 
 interface Waiter {
   stopping: AbortSignal
@@ -29,9 +30,11 @@ export class Supply {
   readonly #request: FetchRequest
   readonly #filter: JobFilter
   readonly #batchSize: number
+  readonly #loopsPerFetch: number
   readonly #watch: Watch
   readonly #unsubscribe: () => void
   #waiters: Waiter[] = []
+  readonly #prefetching: Waiter[] = []
   /** The loops that the fetch in flight is for. */
   #serving: { waiters: Waiter[]; cancel: AbortController } | undefined
   #running = false
@@ -47,6 +50,7 @@ export class Supply {
     const { max_jobs = 1, include_metadata, ...filter } = toFetchRequest({ ...options, ignoreStartAfter: undefined })
     this.#filter = filter
     this.#batchSize = max_jobs
+    this.#loopsPerFetch = Math.max(Math.floor(JOBS_PER_REQUEST / max_jobs), 1)
     this.#request = {
       include_metadata,
       grace: `${GRACE_MS / 1000}s`,
@@ -60,6 +64,19 @@ export class Supply {
   /** Fetches one batch without waiting. */
   fetch(stopping: AbortSignal): Promise<Fetched> {
     return this.#lease(this.#batchSize, undefined, { stopping })
+  }
+
+  /**
+   * Fetches one batch just after the completions of this tick are sent, so that the fetch sees the keys and groups
+   * that they free. Loops that finish together share the request.
+   */
+  prefetch(stopping: AbortSignal): Promise<Fetched> {
+    return new Promise((resolve, reject) => {
+      if (this.#prefetching.push({ stopping, resolve, reject }) > 1) return
+      setImmediate(() => {
+        while (this.#prefetching.length > 0) void this.#prefetchFor(this.#prefetching.splice(0, this.#loopsPerFetch))
+      })
+    })
   }
 
   /** Waits for a batch. If the loop stops meanwhile, the batch may be empty. */
@@ -84,7 +101,7 @@ export class Supply {
   #leave(waiter: Waiter): void {
     if (this.#serving?.waiters.includes(waiter)) return this.#serving.cancel.abort()
     this.#waiters = this.#waiters.filter((other) => other !== waiter)
-    waiter.resolve({ jobs: [], sentAt: 0 })
+    waiter.resolve(NOTHING)
     if (this.#waiters.length === 0) this.#watch.withdraw()
   }
 
@@ -102,7 +119,7 @@ export class Supply {
 
   /** Fetches for the loops that have waited longest. Those that get nothing keep their place. */
   async #serve(): Promise<void> {
-    const waiters = this.#waiters.splice(0, Math.max(Math.floor(JOBS_PER_REQUEST / this.#batchSize), 1))
+    const waiters = this.#waiters.splice(0, this.#loopsPerFetch)
     if (waiters.length === 0) return
     const { signal } = (this.#serving = { waiters, cancel: new AbortController() }).cancel
     const poll = this.#currentFilter().ignore_groups?.length ? SHORT_POLL : LONG_POLL
@@ -115,13 +132,28 @@ export class Supply {
       if (error !== signal.reason) throw error
     } finally {
       this.#serving = undefined
-      for (const waiter of waiters) if (waiter.stopping.aborted) waiter.resolve({ jobs: [], sentAt: 0 })
+      for (const waiter of waiters) if (waiter.stopping.aborted) waiter.resolve(NOTHING)
       this.#waiters.unshift(...waiters.filter(({ stopping }) => !stopping.aborted))
     }
   }
 
+  async #prefetchFor(waiters: Waiter[]): Promise<void> {
+    const { stopping } = waiters[0]!
+    try {
+      const { jobs, sentAt } = await this.#lease(waiters.length * this.#batchSize, undefined, { stopping })
+      for (const waiter of waiters) waiter.resolve({ jobs: jobs.splice(0, this.#batchSize), sentAt })
+    } catch (error) {
+      for (const waiter of waiters) {
+        if (error === stopping.reason) waiter.resolve(NOTHING)
+        else waiter.reject(error)
+      }
+    }
+  }
+
   #currentFilter(): JobFilter {
-    return { ...this.#filter, ignore_groups: this.groupLimit && this.groups.saturated(this.groupLimit) }
+    // The jobs of groups beyond the server's limit are fetched and released.
+    const saturated = this.groupLimit && this.groups.saturated(this.groupLimit).slice(0, JOBS_PER_REQUEST)
+    return { ...this.#filter, ignore_groups: saturated }
   }
 
   async #lease(maxJobs: number, wait: string | undefined, controls: FetchControls): Promise<Fetched> {
@@ -132,6 +164,8 @@ export class Supply {
       this.#verified = true
     }
     const request = { ...this.#request, ...this.#currentFilter(), max_jobs: maxJobs, wait }
-    return lease(this.#watch.fetcher, name, request, controls)
+    const fetched = await lease(this.#watch.fetcher, name, request, controls)
+    this.#watch.announce()
+    return fetched
   }
 }
