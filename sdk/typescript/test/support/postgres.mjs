@@ -5,6 +5,7 @@ import { once } from 'node:events'
 import { chownSync, existsSync, readdirSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import pg from 'pg'
 
@@ -51,8 +52,8 @@ export async function query(url, text, values) {
 }
 
 /**
- * Starts a cluster with further `settings` as in postgresql.conf. Returns `{ url, port, createDatabase(), stop() }`;
- * `createDatabase` returns the URL of a new, empty database.
+ * Starts a cluster with further `settings` as in postgresql.conf. Returns `{ url, port, createDatabase(), stop() }`
+ * and `restart`; `createDatabase` returns the URL of a new, empty database.
  */
 export async function startPostgres(settings = {}) {
   const account = unprivileged()
@@ -69,21 +70,24 @@ export async function startPostgres(settings = {}) {
     max_connections: 300
   }
   const flags = Object.entries({ ...all, ...settings }).flatMap(([name, value]) => ['-c', `${name}=${value}`])
-  const child = spawn(program('postgres'), ['-D', data, ...flags], {
-    ...account,
-    stdio: ['ignore', 'ignore', 'pipe']
-  })
-  const exited = once(child, 'exit')
-  process.prependOnceListener('exit', () => child.kill('SIGQUIT'))
-  let log = ''
-  child.stderr.on('data', (chunk) => (log = (log + chunk).slice(-4000)))
-
   const urlOf = (database) => `postgres://postgres@127.0.0.1:${port}/${database}`
   const url = urlOf('postgres')
-  await eventually('PostgreSQL accepts connections', () => {
-    if (child.exitCode !== null) throw new Error(`PostgreSQL exited: ${log}`)
-    return query(url, 'select 1').catch(() => false)
-  })
+  let child, exited
+  process.prependOnceListener('exit', () => child.kill('SIGQUIT'))
+  async function start() {
+    child = spawn(program('postgres'), ['-D', data, ...flags], {
+      ...account,
+      stdio: ['ignore', 'ignore', 'pipe']
+    })
+    exited = once(child, 'exit')
+    let log = ''
+    child.stderr.on('data', (chunk) => (log = (log + chunk).slice(-4000)))
+    await eventually('PostgreSQL accepts connections', () => {
+      if (child.exitCode !== null) throw new Error(`PostgreSQL exited: ${log}`)
+      return query(url, 'select 1').catch(() => false)
+    })
+  }
+  await start()
   let databases = 0
   return {
     url,
@@ -92,6 +96,13 @@ export async function startPostgres(settings = {}) {
       const name = `test_${++databases}`
       await query(url, `create database ${name}`)
       return urlOf(name)
+    },
+    /** Stops with `SIGINT` (fast) or `SIGQUIT` (as in a crash), and starts again after `downMs`. */
+    async restart(signal, downMs) {
+      child.kill(signal)
+      await exited
+      await sleep(downMs)
+      await start()
     },
     async stop() {
       child.kill('SIGQUIT')
