@@ -19,7 +19,16 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.environment }}: storage is full"
-          description: Sends fail with storage_full, while leases and acks continue. Free some disk space.
+          description: Sends fail with storage_full, and jobs pause if millpond_environment_space_exhausted is 1. Purge finished jobs or add space.
+
+      - alert: MillpondClockAhead
+        expr: millpond_environment_clock_ahead_seconds > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.environment }}: its time is {{ $value | humanizeDuration }} ahead of the clock"
+          description: Schedules and start times are early. If the clock is right, stop the server and run "millpond environment reset-clock".
 
       - alert: MillpondMessagesWaitTooLong
         expr: |

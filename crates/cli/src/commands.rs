@@ -29,6 +29,7 @@ pub(crate) mod policies;
 pub(crate) mod publish;
 pub(crate) mod queue;
 pub(crate) mod reader;
+mod reset_clock;
 pub(crate) mod restore;
 pub(crate) mod rollback;
 pub(crate) mod schedule;

@@ -42,6 +42,7 @@ millpond deployment remove dpl_1
 millpond environment create orgs/acme/projects/shop/envs/staging
 millpond environment list
 millpond environment delete orgs/acme/projects/shop/envs/staging --force
+millpond environment reset-clock orgs/acme/projects/shop/envs/staging --data-dir ./data
 millpond event list --filter 'type = "order.paid"'
 millpond event show evt_…
 millpond export --data-dir ./backup --to shop.jsonl

@@ -219,7 +219,9 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
         ErrorCode::VersionNotFound => LIST_VERSIONS,
         ErrorCode::QueueOpsCap => "wait until 00:00 UTC, or raise the cap with `millpond app cap COUNT`",
         ErrorCode::DurabilityLost => "restore the database's synchronous standbys; see `millpond servers`",
-        ErrorCode::StorageFull => "free some disk space; acks and leases still work",
+        ErrorCode::StorageFull => {
+            "purge finished jobs or dead letters, or add disk space; reads and deletions still work"
+        }
         _ => "",
     }
 }

@@ -22,6 +22,11 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
+    pub(crate) fn of_directory(factory: SqliteFactory, path: &Path) -> Self {
+        let location = path.display().to_string();
+        Self { factory: Arc::new(factory), clock: Arc::new(SystemClock::default()), location }
+    }
+
     fn of_database(factory: PostgresFactory, location: String) -> Self {
         let clock = DatabaseClock { own: SystemClock::default(), factory: factory.clone() };
         Self { factory: Arc::new(factory), clock: Arc::new(clock), location }
@@ -67,15 +72,14 @@ fn postgres_settings(database: &Database, assume_restart: bool) -> PostgresSetti
 
 pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
     if let Some(database) = &settings.database {
-        return Ok(Opened::of_database(
-            open_database(database, settings.assume_restart)?,
-            location(database)?,
-        ));
+        return database_store(database, settings.assume_restart);
     }
     let sqlite = SqliteSettings { assume_restart: settings.assume_restart, ..SqliteSettings::default() };
-    let factory = Arc::new(SqliteFactory::open(&settings.data_dir, sqlite)?);
-    let location = settings.data_dir.display().to_string();
-    Ok(Opened { factory, clock: Arc::new(SystemClock::default()), location })
+    Ok(Opened::of_directory(SqliteFactory::open(&settings.data_dir, sqlite)?, &settings.data_dir))
+}
+
+pub(crate) fn database_store(database: &Database, assume_restart: bool) -> Result<Opened, StoreError> {
+    Ok(Opened::of_database(open_database(database, assume_restart)?, location(database)?))
 }
 
 /// Takes a schema of a database, making it if there is none.

@@ -35,6 +35,7 @@ mod revive;
 mod route;
 mod send;
 mod settle;
+mod space;
 mod subscriptions;
 mod take_external;
 mod tick;

@@ -208,7 +208,15 @@ mod tests {
 
     fn attempt(number: u32, error: &str) -> Attempt {
         let (queue, outcome, at) = ("q".into(), AttemptOutcome::Failed, Timestamp::ZERO);
-        Attempt { number, queue, outcome, started_at: at, ended_at: at, error: Some(error.into()) }
+        Attempt {
+            number,
+            queue,
+            outcome,
+            started_at: at,
+            ended_at: at,
+            error: Some(error.into()),
+            worker: None,
+        }
     }
 
     #[test]

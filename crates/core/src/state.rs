@@ -46,6 +46,7 @@ use crate::command::WaiterId;
 use crate::evidence::EvidenceRow;
 use crate::external::ExternalId;
 use crate::id::{CommitSequence, Incarnation, LogNumber, QueueNumber, Sequence};
+use crate::jump::ClockJump;
 use crate::limits::CoreSettings;
 use crate::outcome::Effect;
 use crate::planted;
@@ -158,6 +159,8 @@ pub struct Core {
     /// Leases do not end by time: what was written beside the owner before it came is not taken in yet.
     pub(crate) leases_wait: bool,
     pub(crate) space_low: bool,
+    pub(crate) space_exhausted: bool,
+    pub(crate) jump: ClockJump,
     busy: bool,
     /// The last batch left due rows over.
     pub(crate) more_due: bool,
@@ -273,6 +276,8 @@ impl Core {
             claims: Claims::default(),
             leases_wait: false,
             space_low: false,
+            space_exhausted: false,
+            jump: ClockJump::default(),
             busy: false,
             more_due: false,
             restir: Vec::new(),
@@ -438,7 +443,8 @@ impl Core {
         let wake = self.wakes.first().map(|(due, _)| *due);
         let deadline = self.deadlines.first().map(|(due, _)| *due);
         let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
-        let left = (self.more_due || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
+        let left =
+            (self.more_due || !self.fan_outs.is_empty() && !self.space_exhausted).then_some(Timestamp::ZERO);
         let retirement = (!self.topics.is_empty()).then_some(self.retirement.due_at);
         [
             wake,
@@ -515,6 +521,13 @@ impl Core {
     /// The highest generation given so far plus one, at least this incarnation's floor.
     pub(crate) fn next_generation(&self, row: &DeliveryRow) -> crate::id::LeaseGeneration {
         row.lease_generation.next().max(self.environment.incarnation.generation_floor())
+    }
+
+    /// Sets the environment's time back. Call it before the first command, and discard the core after sealing it.
+    pub fn rewind(&mut self, now: Timestamp) {
+        self.environment.stamp = now;
+        self.batch.environment_touched = true;
+        self.rewind_schedules(now);
     }
 
     pub(crate) fn set_stamp(&mut self, stamp: &Stamp) {

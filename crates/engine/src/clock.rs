@@ -6,12 +6,14 @@
 //! lasted a minute. Stamps that are ahead of the wall clock run 10% slower until it catches up. They never
 //! stall indefinitely or go backwards.
 //!
-//! The wall clock is trusted at startup. If it is days ahead then, messages expire early.
+//! While a jump is pending, [`ClockJump`] keeps it from shortening the durations that start. An environment that opens
+//! meanwhile waits too, but the engine has to trust the wall clock when it starts: if it is days ahead then, messages
+//! expire early.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use millpond_core::planted;
 use millpond_core::time::Timestamp;
+use millpond_core::{ClockJump, planted};
 
 /// How far a wall clock may pull the stamps forward at once.
 const PULL_AT_ONCE_MILLIS: i64 = 1_000;
@@ -115,6 +117,45 @@ impl StampClock {
         }
         self.last = Timestamp::from_millis(now.max(self.last.as_millis()));
         self.last
+    }
+
+    /// Returns the jump that is pending at the reading last given to [`StampClock::advance`].
+    #[must_use]
+    pub fn pending_jump(&self, reading: Reading) -> ClockJump {
+        self.ahead_since.map_or_else(ClockJump::default, |since| {
+            let left = PULL_AFTER.saturating_sub(reading.monotonic.saturating_sub(since));
+            ClockJump::new(self.last.plus(left), Timestamp::from_millis(reading.wall_millis).since(self.last))
+        })
+    }
+
+    /// Advances the clock, and returns how far it is ahead of the wall clock.
+    pub(crate) fn ahead_of(&mut self, reading: Reading) -> Duration {
+        self.advance(reading).since(Timestamp::from_millis(reading.wall_millis))
+    }
+}
+
+/// The wall clock without its pending jump, from which environments take their time when they open. It follows the wall
+/// clock backwards at once.
+#[derive(Debug)]
+pub(crate) struct TrustedClock(StampClock);
+
+impl TrustedClock {
+    pub(crate) fn new(reading: Reading) -> Self {
+        Self(StampClock::new(Timestamp::ZERO, reading))
+    }
+
+    pub(crate) fn advance(&mut self, reading: Reading) -> Timestamp {
+        if !self.0.ahead_of(reading).is_zero() {
+            *self = Self::new(reading);
+        }
+        self.0.last
+    }
+
+    /// Returns the trusted time, and the clock of an environment whose last commit has the stamp `committed`.
+    pub(crate) fn open(&mut self, committed: Timestamp, reading: Reading) -> (Timestamp, StampClock) {
+        let now = self.advance(reading);
+        let trusted = Reading { wall_millis: now.as_millis(), ..reading };
+        (now, StampClock { ahead_since: self.0.ahead_since, ..StampClock::new(committed, trusted) })
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod backup;
 mod catalogue;
+mod conditions;
 mod counters;
 mod open;
 mod pools;
@@ -24,19 +25,20 @@ use millpond_store::{StoreError, StoreErrorKind, StoreFactory};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, TrustedClock};
 use crate::environment::{PushNotice, Request};
 use crate::{EngineError, EngineSettings};
 pub use backup::BackupProgress;
 use catalogue::Catalogue;
 use counters::Counters;
 pub use counters::{EngineMetrics, EngineStats, ExternalRefused, Failures};
+pub(crate) use open::finished;
 use pools::{Pools, WriteJob};
 pub(crate) use pools::{ReadJob, ReadWork};
 use slot::Mail;
 pub(crate) use slot::{Response, Slot};
 use survey::ClosedSurveys;
-pub use survey::{Survey, SurveyPage};
+pub use survey::{Conditions, Survey, SurveyPage};
 use timer::Timer;
 
 /// Takes a lock that a panic may have poisoned: whoever panicked has dropped, or is about to drop, the environment whose
@@ -53,6 +55,7 @@ pub(crate) struct Shared {
     pub(crate) settings: EngineSettings,
     pub(crate) factory: Arc<dyn StoreFactory>,
     pub(crate) clock: Arc<dyn Clock>,
+    trusted_clock: Mutex<TrustedClock>,
     pub(crate) counters: Counters,
     pub(crate) closed: ClosedSurveys,
     pub(crate) catalogue: Catalogue,
@@ -79,6 +82,7 @@ impl Shared {
             settings,
             catalogue: Catalogue::start(&factory),
             factory,
+            trusted_clock: Mutex::new(TrustedClock::new(clock.read())),
             clock,
             counters: Counters::default(),
             closed: ClosedSurveys::default(),

@@ -28,8 +28,8 @@ use millpond_core::record::Record;
 use millpond_core::row::MessageContent;
 use millpond_core::time::Timestamp;
 use millpond_core::{
-    ChangeSet, Command, Core, CoreSettings, EventCommand, EventOutcome, JobOutcome, OpenState, Page,
-    QueueReading, RowKey, Scan, ScanTicket, planted,
+    ChangeSet, ClockJump, Command, Core, CoreSettings, EventCommand, EventOutcome, JobOutcome, OpenState,
+    Page, QueueReading, RowKey, Scan, ScanTicket, planted,
 };
 use millpond_store::{Lineage, Opened};
 
@@ -301,6 +301,22 @@ impl Environment {
     #[must_use]
     pub fn stamp(&self) -> Timestamp {
         self.core.environment().stamp
+    }
+
+    /// See [`Core::expect_jump`].
+    pub fn expect_jump(&mut self, jump: ClockJump) {
+        self.core.expect_jump(jump);
+    }
+
+    /// See [`Core::set_space_exhausted`].
+    pub fn set_space_exhausted(&mut self, exhausted: bool) {
+        self.core.set_space_exhausted(exhausted);
+    }
+
+    /// Returns the commit that sets a newly opened environment's time back.
+    pub(crate) fn rewind(mut self, now: Timestamp) -> Option<ChangeSet> {
+        self.core.rewind(now);
+        self.core.seal()
     }
 
     /// Returns when timed work is next due. A past time means immediately.

@@ -19,6 +19,7 @@ mod error;
 pub mod histogram;
 mod jobs;
 mod receipt;
+mod reset_clock;
 mod settings;
 
 use std::path::Path;
@@ -36,13 +37,16 @@ use tokio::sync::mpsc::UnboundedReceiver;
 pub use bulk::{BulkDone, BulkStep, BulkWalk, Which};
 use clock::{Clock, SystemClock};
 pub use commit::{CommitFailure, commit};
-pub use driver::{BackupProgress, EngineMetrics, EngineStats, ExternalRefused, Failures, Survey, SurveyPage};
+pub use driver::{
+    BackupProgress, Conditions, EngineMetrics, EngineStats, ExternalRefused, Failures, Survey, SurveyPage,
+};
 use driver::{Response, Shared};
 pub use environment::PushNotice;
 use environment::Request;
 pub use error::EngineError;
 pub use jobs::JobAnswer;
 pub use receipt::{Pin, Receipt};
+pub use reset_clock::reset_clock;
 pub use settings::EngineSettings;
 
 /// A handle to a running engine. Clones are cheap and share the same engine.

@@ -243,9 +243,11 @@ impl From<EngineError> for ApiError {
             EngineError::EnvironmentNotFound(name) => {
                 Self::new(ErrorCode::EnvironmentNotFound, format!("environment {name} does not exist"))
             }
-            EngineError::Full => {
-                Self::new(ErrorCode::StorageFull, "storage is full").retry_after_ms(RETRY_UNAVAILABLE_MS)
-            }
+            EngineError::Full => Self::new(
+                ErrorCode::StorageFull,
+                "storage is full; finished jobs free no space until they are purged",
+            )
+            .retry_after_ms(RETRY_UNAVAILABLE_MS),
             EngineError::Overloaded { what, limit } => {
                 Self::overloaded(format!("too many {what} are waiting"), limit)
             }

@@ -8,6 +8,7 @@
 
 mod commands;
 mod entries;
+mod full_disk;
 mod history;
 mod ledger;
 mod liveness;
@@ -79,6 +80,7 @@ impl Simulation for World {
                 invariants::check(&self.driver.open.environment, &self.stored.dump, &self.driver.settings)?;
             }
         }
+        self.exhaust_space()?;
         self.drain()
     }
 

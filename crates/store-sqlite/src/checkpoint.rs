@@ -29,6 +29,14 @@ fn note_frames(_: &mut Wal, frames: c_int) -> Result<(), Error> {
     Ok(())
 }
 
+/// What becomes of the file of a log that is emptied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LogFile {
+    /// Later commits reuse its blocks.
+    Keep,
+    Truncate,
+}
+
 /// The log of one open store.
 #[derive(Debug)]
 pub(crate) struct Log {
@@ -70,12 +78,16 @@ impl Log {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
 
-    /// Moves all of the log and gives its file's room back, unless a reader uses it. Returns whether it did.
-    pub(crate) fn give_back(&self, connection: &Connection) -> Result<bool, Error> {
+    /// Checkpoints the whole log and restarts it, unless a reader uses it. Returns whether it did.
+    pub(crate) fn empty(&self, connection: &Connection, file: LogFile) -> Result<bool, Error> {
+        let sql = match file {
+            LogFile::Keep => "pragma wal_checkpoint(restart)",
+            LogFile::Truncate => "pragma wal_checkpoint(truncate)",
+        };
         connection.busy_timeout(Duration::ZERO)?;
-        let truncated = connection.query_row("pragma wal_checkpoint(truncate)", [], |row| row.get(0));
+        let emptied = connection.query_row(sql, [], |row| row.get(0));
         connection.busy_timeout(BUSY_TIMEOUT)?;
-        let busy: i64 = truncated?;
+        let busy: i64 = emptied?;
         if busy == 0 {
             self.frames.store(0, Ordering::Relaxed);
             self.moved.store(0, Ordering::Relaxed);

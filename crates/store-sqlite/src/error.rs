@@ -1,12 +1,16 @@
 //! Maps SQLite errors to store errors. No other module inspects the driver's error codes.
 
 use millpond_store::{StoreError, StoreErrorKind};
-use rusqlite::{Error, ErrorCode};
+use rusqlite::{Error, ErrorCode, ffi};
 
 /// Something went wrong before COMMIT, or in a read: nothing happened.
 pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
     move |error| {
         let kind = match &error {
+            // SQLite reports this when it cannot allocate the log's index.
+            Error::SqliteFailure(failure, _) if failure.extended_code.get() == ffi::SQLITE_IOERR_SHMSIZE => {
+                StoreErrorKind::Full
+            }
             Error::SqliteFailure(failure, _) => kind_of(failure.code),
             _ => StoreErrorKind::Corrupt,
         };

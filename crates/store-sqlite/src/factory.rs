@@ -23,7 +23,7 @@ use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, WitnessFiles, Witnesses, judg
 use crate::migrate::Schema;
 use crate::row::{QUEUE_COLUMNS, queue_with_counters};
 use crate::settings::SqliteSettings;
-use crate::space::{FileSpace, Space};
+use crate::space::{FileSpace, Space, with_reserve};
 use crate::store::SqliteStore;
 use crate::{directory, segment, trigger};
 
@@ -79,12 +79,14 @@ impl SqliteFactory {
             Database { path: path.join("catalogue.sqlite"), vfs: None, synchronous: settings.synchronous };
         let environments = path.join("environments");
         let missing = catalogue_missing(&catalogue.path, &environments)?;
+        let space = FileSpace::new(path.to_owned(), &settings);
+        let catalogue = with_reserve(&space, || Catalogue::open(&catalogue, missing))?;
         let shared = FactoryState {
             witnesses: Box::new(WitnessFiles::new(path.join("lineage"))),
-            space: Box::new(FileSpace::new(path.to_owned(), &settings)),
+            space: Box::new(space),
             checkpointer: Checkpointer::start(&settings)
                 .map_err(of_file("starting the checkpoint thread"))?,
-            catalogue: Catalogue::open(&catalogue, missing)?,
+            catalogue,
             environments,
             vfs: None,
             open: Mutex::default(),
@@ -176,10 +178,7 @@ impl SqliteFactory {
     }
 
     fn after_full<T>(&self, attempt: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
-        match attempt() {
-            Err(error) if error.kind == StoreErrorKind::Full && self.shared.space.give_up_reserve() => {
-                attempt()
-            }
+        match with_reserve(&*self.shared.space, attempt) {
             // The outcome of an opening or of a note in the catalogue binds nobody: it can simply be done again.
             Err(error) if error.kind == StoreErrorKind::Unknown => {
                 Err(StoreError { kind: StoreErrorKind::Unavailable, ..error })

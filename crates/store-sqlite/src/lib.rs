@@ -45,6 +45,7 @@ mod snapshot;
 mod space;
 mod store;
 mod trigger;
+mod usage;
 mod write;
 
 pub use backup::UNFINISHED;

@@ -202,6 +202,14 @@ impl Space for Disk {
         std::mem::take(&mut self.medium().reserve) > 0
     }
 
+    fn make_room(&self, _: u64) {
+        // Its files have no size that the store can read, so the store never asks for any.
+    }
+
+    fn is_exhausted(&self, _: &Known) -> bool {
+        false
+    }
+
     fn is_low(&self, _: &Known) -> bool {
         let medium = self.medium();
         medium.capacity.is_some() && medium.reserve == 0

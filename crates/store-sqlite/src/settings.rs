@@ -19,7 +19,8 @@ pub struct SqliteSettings {
     /// The size of the reserve file, released when the disk fills up so that acks can continue. 0 disables
     /// it. Default: 32 MiB.
     pub reserve_bytes: u64,
-    /// The free space below which sends are rejected. Default: 64 MiB.
+    /// The free space below which sends are rejected. Below half of it, so is everything else that
+    /// adds data. Default: 64 MiB.
     pub space_low_bytes: u64,
     /// The free space below which sends are rejected, in thousandths of the file system. Default: 10.
     pub space_low_permille: u32,

@@ -5,13 +5,18 @@
 
 use std::time::{Duration, Instant};
 
-use rusqlite::{Connection, Error};
+use rusqlite::{Connection, Error, ErrorCode};
 
-use crate::checkpoint::Log;
 use crate::connection::{get, set};
+use crate::usage::Usage;
 
 /// Shrinking starts when this much is free, and more than is in use. A backlog that only fluctuates keeps its space.
 const START_BYTES: u64 = 32 << 20;
+/// While space is low, shrinking starts when this much is free: the reserve and other environments need it.
+const START_WHEN_LOW_BYTES: u64 = 1 << 20;
+/// The pages released by one statement, and by one transaction while space is low, when the log has little room.
+const STATEMENT_PAGES: u32 = 64;
+const TRANSACTION_WHEN_LOW_PAGES: u32 = 256;
 /// The most live data with which a database is rebuilt.
 const REBUILD_BYTES_MAX: u64 = 64 << 20;
 /// The time for one step if there were commits since the last, and if there were none.
@@ -23,7 +28,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The value of `pragma auto_vacuum` for incremental vacuum.
 pub(crate) const INCREMENTAL: i64 = 2;
 
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Shrinker {
     is_shrinking: bool,
     is_busy: bool,
@@ -36,11 +41,11 @@ impl Shrinker {
     }
 
     /// Takes a step if one is due. No transaction may be open.
-    pub(crate) fn run(&mut self, connection: &Connection, log: &Log, page_bytes: u64) {
+    pub(crate) fn run(&mut self, usage: &Usage<'_>, is_low: bool) {
         if self.not_before.is_some_and(|at| Instant::now() < at) {
             return;
         }
-        let rest = self.step(connection, log, page_bytes).map_or_else(
+        let rest = self.step(usage, is_low).map_or_else(
             |error| {
                 tracing::warn!(%error, "cannot return free space to the file system; retrying in a minute");
                 RETRY_AFTER
@@ -50,16 +55,18 @@ impl Shrinker {
         self.not_before = Some(Instant::now() + rest);
     }
 
-    fn step(&mut self, connection: &Connection, log: &Log, page_bytes: u64) -> Result<(), Error> {
-        let bytes = |pragma| get(connection, pragma).map(|pages| pages.cast_unsigned() * page_bytes);
-        let free = bytes("freelist_count")?;
-        let live = bytes("page_count")?.saturating_sub(free);
+    fn step(&mut self, usage: &Usage<'_>, is_low: bool) -> Result<(), Error> {
+        let (connection, free) = (usage.connection, usage.bytes("freelist_count")?);
+        let live = usage.bytes("page_count")?.saturating_sub(free);
         let is_busy = std::mem::take(&mut self.is_busy);
+        if is_low && free >= START_WHEN_LOW_BYTES && get(connection, "auto_vacuum")? == INCREMENTAL {
+            return release_urgently(usage);
+        }
         if !self.is_shrinking && free < START_BYTES.max(live) {
             return Ok(());
         }
         if get(connection, "auto_vacuum")? == INCREMENTAL {
-            release_pages(connection, if is_busy { BUSY_STEP } else { IDLE_STEP })?;
+            release_pages(connection, if is_busy { BUSY_STEP } else { IDLE_STEP }, u32::MAX)?;
         } else if live <= REBUILD_BYTES_MAX {
             set(connection, "auto_vacuum", INCREMENTAL)?;
             connection.execute_batch("vacuum")?;
@@ -67,18 +74,35 @@ impl Shrinker {
             return Ok(());
         }
         // A checkpoint truncates the file. One that a reader blocks is repeated by the next step.
-        let is_truncated = log.give_back(connection)?;
-        self.is_shrinking = bytes("freelist_count")? > 0 || !is_truncated;
+        let is_truncated = usage.recycle_log()?;
+        self.is_shrinking = usage.bytes("freelist_count")? > 0 || !is_truncated;
         Ok(())
     }
 }
 
-fn release_pages(connection: &Connection, time: Duration) -> Result<(), Error> {
+/// Releases pages in small transactions, and empties the log after each.
+fn release_urgently(usage: &Usage<'_>) -> Result<(), Error> {
+    let until = Instant::now() + IDLE_STEP;
+    while usage.bytes("freelist_count")? > 0 && Instant::now() < until {
+        match release_pages(usage.connection, IDLE_STEP, TRANSACTION_WHEN_LOW_PAGES) {
+            Err(error)
+                if error.sqlite_error_code() == Some(ErrorCode::DiskFull)
+                    && usage.space.give_up_reserve() => {}
+            result => result?,
+        }
+        if !usage.recycle_log()? {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn release_pages(connection: &Connection, time: Duration, most: u32) -> Result<(), Error> {
     let (until, transaction) = (Instant::now() + time, connection.unchecked_transaction()?);
-    while get(&transaction, "freelist_count")? > 0 {
+    for _ in 0..most / STATEMENT_PAGES {
         // The statement returns a row for each page.
-        transaction.pragma(None, "incremental_vacuum", 64, |_| Ok(()))?;
-        if Instant::now() >= until {
+        transaction.pragma(None, "incremental_vacuum", STATEMENT_PAGES, |_| Ok(()))?;
+        if get(&transaction, "freelist_count")? == 0 || Instant::now() >= until {
             break;
         }
     }

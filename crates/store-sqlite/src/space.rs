@@ -1,25 +1,48 @@
-//! Disk space management. Low space stops sends. Deleting rows also needs space, so a reserve file is
-//! released when the disk fills up, letting acks and sweeps continue.
+//! Disk space management. Low space stops sends, and exhausted space stops everything else that adds data.
+//!
+//! Deleting rows also needs space, which another process may have taken. A reserve file provides it. It is released in
+//! parts, each when a write has failed, so that the other process cannot take all of it too.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use millpond_store::{StoreError, StoreErrorKind};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use rustix::io::Errno;
 
 use crate::settings::SqliteSettings;
 
+/// The number of parts in which the reserve is released.
+const RESERVE_PARTS: u64 = 8;
+
 /// Room as the store sees it.
 pub(crate) trait Space: Send + Sync + std::fmt::Debug {
-    /// Gives up the reserve; `false`: there is none.
+    /// Releases a part of the reserve. Returns `false` if none is left.
     fn give_up_reserve(&self) -> bool;
+    /// Releases as much of the reserve as makes this many bytes free, if a part of it then remains.
+    fn make_room(&self, bytes: u64);
+    /// Returns whether the remaining space is needed for deletions.
+    fn is_exhausted(&self, known: &Known) -> bool;
     /// Whether room is short or the reserve is gone. Makes the reserve again when there is room.
     fn is_low(&self, known: &Known) -> bool;
     /// Whether the log should give its room back before it is used again.
     fn is_tight(&self, known: &Known) -> bool;
+}
+
+/// Repeats a write that found the disk full, each time with more of the reserve.
+pub(crate) fn with_reserve<T>(
+    space: &dyn Space,
+    mut write: impl FnMut() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    loop {
+        match write() {
+            Err(error) if error.kind == StoreErrorKind::Full && space.give_up_reserve() => {}
+            result => return result,
+        }
+    }
 }
 
 /// Room that the file system does not know of.
@@ -40,8 +63,8 @@ pub(crate) struct FileSpace {
     reserve_bytes: u64,
     low_bytes: u64,
     low_permille: u64,
-    /// Held while the reserve is made or given up.
-    has_reserve: Mutex<bool>,
+    /// The size of the reserve file, locked while it changes.
+    held_bytes: Mutex<u64>,
     /// Whether the last attempt to create the reserve failed, so that the failure is logged once.
     has_failed: AtomicBool,
 }
@@ -53,15 +76,15 @@ impl FileSpace {
             reserve_bytes: settings.reserve_bytes,
             low_bytes: settings.space_low_bytes,
             low_permille: u64::from(settings.space_low_permille),
-            has_reserve: Mutex::new(false),
+            held_bytes: Mutex::new(0),
             has_failed: AtomicBool::new(false),
         };
         let existing = fs::metadata(space.path()).map_or(0, |found| found.len());
-        if existing != space.reserve_bytes {
-            space.remove();
-        }
-        let has_reserve = existing == space.reserve_bytes || space.make(&Known::default());
-        *space.has_reserve.lock().unwrap_or_else(PoisonError::into_inner) = has_reserve;
+        // What is left of a reserve is kept: the disk may still be full.
+        let mut held = space.held();
+        *held = if existing > space.reserve_bytes { space.shrink_to(space.reserve_bytes) } else { existing };
+        space.replenish(&mut held, &Known::default());
+        drop(held);
         space
     }
 
@@ -76,38 +99,52 @@ impl FileSpace {
         Some((found.f_bavail.saturating_mul(found.f_frsize), part.max(self.low_bytes)))
     }
 
-    /// Whether less room is left than there should be once `wanted` bytes are taken. Free pages of the database count for
-    /// at most half of it: the log has to grow on the file system.
+    /// Returns whether less room is left than there should be once `wanted` bytes are taken.
     fn is_short(&self, known: &Known, wanted: u64) -> bool {
-        self.room().is_some_and(|(free, least)| {
-            let free = free.saturating_add(known.log_bytes).saturating_sub(known.owed_bytes);
-            free < (least / 2).saturating_add(wanted)
-                || free.saturating_add(known.reusable_bytes) < least.saturating_add(wanted)
-        })
+        self.room().is_some_and(|(free, least)| known.lacks(free, least, wanted))
     }
 
-    /// Makes the reserve out of real blocks, if that leaves enough room.
-    fn make(&self, known: &Known) -> bool {
-        if self.reserve_bytes == 0 {
-            return true;
+    fn held(&self) -> MutexGuard<'_, u64> {
+        self.held_bytes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn part_bytes(&self) -> u64 {
+        self.reserve_bytes.div_ceil(RESERVE_PARTS)
+    }
+
+    /// Brings the reserve to its full size, if that leaves enough room.
+    fn replenish(&self, held: &mut u64, known: &Known) {
+        if *held == self.reserve_bytes || self.is_short(known, self.reserve_bytes - *held) {
+            return;
         }
-        if self.is_short(known, self.reserve_bytes) {
-            return false;
-        }
-        let created = File::create(self.path()).and_then(|file| allocate(file, self.reserve_bytes));
+        let file = File::options().write(true).create(true).truncate(false).open(self.path());
+        let created = file.and_then(|file| allocate(file, self.reserve_bytes));
         let had_failed = self.has_failed.swap(created.is_err(), Ordering::Relaxed);
-        if let Err(error) = &created {
-            self.remove();
-            if !had_failed {
-                tracing::error!(%error, path = %self.path().display(), "cannot create the reserve file; sends are rejected until it exists");
-            }
+        *held = if created.is_ok() { self.reserve_bytes } else { self.shrink_to(*held) };
+        if let (Err(error), false) = (created, had_failed) {
+            tracing::error!(%error, path = %self.path().display(), "cannot create the reserve file; sends are rejected until it exists");
         }
-        created.is_ok()
     }
 
-    fn remove(&self) {
-        // Whether it was there does not matter: what counts is that it is not any more.
-        let _: std::io::Result<()> = fs::remove_file(self.path());
+    /// Truncates the reserve, or else removes it. Returns its new size.
+    fn shrink_to(&self, bytes: u64) -> u64 {
+        let truncate = || File::options().write(true).open(self.path())?.set_len(bytes);
+        if bytes > 0 && truncate().is_ok() {
+            return bytes;
+        }
+        // It may not exist.
+        let _: io::Result<()> = fs::remove_file(self.path());
+        0
+    }
+}
+
+impl Known {
+    /// Returns whether less than `least` remains of `free` once `wanted` bytes are taken. Free pages of the database count
+    /// for at most half of it: the log has to grow on the file system.
+    fn lacks(&self, free: u64, least: u64, wanted: u64) -> bool {
+        let free = free.saturating_add(self.log_bytes).saturating_sub(self.owed_bytes);
+        free < (least / 2).saturating_add(wanted)
+            || free.saturating_add(self.reusable_bytes) < least.saturating_add(wanted)
     }
 }
 
@@ -128,18 +165,28 @@ fn allocate(mut file: File, bytes: u64) -> io::Result<()> {
 
 impl Space for FileSpace {
     fn give_up_reserve(&self) -> bool {
-        let mut has_reserve = self.has_reserve.lock().unwrap_or_else(PoisonError::into_inner);
-        let had = std::mem::take(&mut *has_reserve);
-        self.remove();
-        had && self.reserve_bytes > 0
+        let mut held = self.held();
+        let had = *held;
+        *held = self.shrink_to(had.saturating_sub(self.part_bytes()));
+        had > 0
+    }
+
+    fn make_room(&self, bytes: u64) {
+        let mut held = self.held();
+        let missing = self.room().map_or(0, |(free, _)| bytes.saturating_sub(free));
+        if missing > 0 && missing.saturating_add(self.part_bytes()) <= *held {
+            *held = self.shrink_to(*held - missing);
+        }
+    }
+
+    fn is_exhausted(&self, known: &Known) -> bool {
+        self.room().is_some_and(|(free, _)| known.lacks(free, self.low_bytes / 2, 0))
     }
 
     fn is_low(&self, known: &Known) -> bool {
-        let mut has_reserve = self.has_reserve.lock().unwrap_or_else(PoisonError::into_inner);
-        if !*has_reserve {
-            *has_reserve = self.make(known);
-        }
-        !*has_reserve || self.is_short(known, 0)
+        let mut held = self.held();
+        self.replenish(&mut held, known);
+        *held < self.reserve_bytes || self.is_short(known, 0)
     }
 
     fn is_tight(&self, known: &Known) -> bool {
@@ -164,15 +211,19 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_is_made_of_blocks_given_up_once_and_made_again() {
+    fn the_reserve_is_made_of_blocks_released_in_parts_and_replenished() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let space = space(&directory, 0);
         let blocks = || fs::metadata(directory.path().join("reserve")).map(|found| found.blocks() * 512);
         assert!(blocks().expect("it is there") >= 1 << 20);
         assert!(!space.is_low(&Known::default()));
+        for left in (1..RESERVE_PARTS).rev() {
+            assert!(space.give_up_reserve());
+            assert_eq!(fs::metadata(space.path()).map(|found| found.len()).ok(), Some(left << 17));
+        }
         assert!(space.give_up_reserve());
         assert!(blocks().is_err());
-        assert!(!space.give_up_reserve(), "there is only one");
+        assert!(!space.give_up_reserve(), "nothing is left");
         assert!(!space.is_low(&Known::default()), "there is room, so it is made again");
         assert!(blocks().expect("it is there again") >= 1 << 20);
     }
@@ -184,6 +235,15 @@ mod tests {
         assert!(space.is_low(&Known::default()));
         assert!(!space.give_up_reserve());
         assert!(!directory.path().join("reserve").exists());
+    }
+
+    #[test]
+    fn the_rest_of_a_reserve_survives_a_restart_on_a_full_disk() {
+        let directory = tempfile::tempdir().expect("a directory can be made");
+        assert!(space(&directory, 0).give_up_reserve());
+        let restarted = space(&directory, u64::MAX / 2);
+        assert!(restarted.is_exhausted(&Known::default()));
+        assert_eq!((0..RESERVE_PARTS).filter(|_| restarted.give_up_reserve()).count(), 7);
     }
 
     #[test]

@@ -21,7 +21,8 @@ use crate::lineage::Marker;
 use crate::migrate::Schema;
 use crate::reader::SqliteReader;
 use crate::shrink::Shrinker;
-use crate::space::Known;
+use crate::space::with_reserve;
+use crate::usage::Usage;
 use crate::write;
 
 /// The owner of one environment.
@@ -39,6 +40,8 @@ pub(crate) struct SqliteStore {
     file: String,
     marker: Box<dyn Marker>,
     shrinker: Shrinker,
+    /// The result of the last measurement.
+    is_space_exhausted: bool,
     /// A commit whose outcome is unknown; nothing is written before it is resolved.
     unresolved: Option<CommitSequence>,
     /// How long the last `commit` statement took: it writes the log and flushes it.
@@ -71,6 +74,7 @@ impl SqliteStore {
             file,
             marker,
             shrinker: Shrinker::default(),
+            is_space_exhausted: false,
             unresolved: None,
             last_flush: Cell::new(None),
             open,
@@ -138,16 +142,24 @@ impl SqliteStore {
         result
     }
 
-    fn retry_when_full<T>(
-        &mut self,
-        mut attempt: impl FnMut(&mut Self) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
-        match attempt(self) {
-            Err(error) if error.kind == StoreErrorKind::Full && self.open.shared.space.give_up_reserve() => {
-                attempt(self)
-            }
-            other => other,
+    fn usage(&self) -> Result<Usage<'_>, StoreError> {
+        Ok(Usage {
+            connection: self.connection()?,
+            path: &self.database.path,
+            log: &self.log,
+            space: &*self.open.shared.space,
+            page_bytes: self.page_bytes,
+        })
+    }
+
+    /// Commits. On a full disk it first reuses the blocks of the log, and only then takes from the reserve.
+    fn commit_making_room(&self, changes: &ChangeSet) -> Result<(), StoreError> {
+        match self.try_commit(changes) {
+            Err(error) if error.kind == StoreErrorKind::Full => {}
+            result => return result,
         }
+        let _: Result<bool, Error> = self.usage()?.relieve();
+        with_reserve(&*self.open.shared.space, || self.try_commit(changes))
     }
 }
 
@@ -157,7 +169,7 @@ impl Store for SqliteStore {
             let context = format!("commit {commit} has to be resolved first");
             return Err(StoreError::new(StoreErrorKind::Unavailable, context));
         }
-        let result = self.retry_when_full(|store| store.try_commit(changes));
+        let result = self.commit_making_room(changes);
         match &result {
             Ok(()) => self.after_commit(changes.commit),
             Err(error) if error.kind == StoreErrorKind::Unknown => self.unresolved = Some(changes.commit),
@@ -173,7 +185,8 @@ impl Store for SqliteStore {
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
         // The claim is itself a write. If its flush fails, the log holds frames that may not be on the disk, so the
         // store must stay unresolved even if it never attempted this commit.
-        let resolution = self.retry_when_full(|store| store.claim(commit)).inspect_err(|error| {
+        let shared = Arc::clone(&self.open.shared);
+        let resolution = with_reserve(&*shared.space, || self.claim(commit)).inspect_err(|error| {
             if error.kind == StoreErrorKind::Unknown {
                 self.unresolved.get_or_insert(commit);
             }
@@ -192,30 +205,24 @@ impl Store for SqliteStore {
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {
-        if let (Some(connection), None, None) = (&self.connection, &self.copying, self.unresolved) {
-            self.shrinker.run(connection, &self.log, self.page_bytes);
+        let mut shrinker = self.shrinker;
+        let usage = self.usage()?;
+        let known = || usage.known().map_err(before_commit("counting pages"));
+        // If a reader uses the log right now, the next call tries again.
+        let _: Result<bool, Error> = usage.relieve();
+        if self.copying.is_none() && self.unresolved.is_none() {
+            shrinker.run(&usage, usage.space.is_low(&known()?));
         }
-        let connection = self.connection()?;
-        let count = |pragma| get(connection, pragma).map_err(before_commit("counting pages"));
-        let size_bytes = count("page_count")?.cast_unsigned() * self.page_bytes;
-        let reusable_bytes = count("freelist_count")?.cast_unsigned() * self.page_bytes;
-        let known = || {
-            let file = |path: &Path| std::fs::metadata(path).map(|file| file.len());
-            let mut log = self.database.path.clone().into_os_string();
-            log.push("-wal");
-            Known {
-                log_bytes: file(Path::new(&log)).unwrap_or(0),
-                owed_bytes: size_bytes.saturating_sub(file(&self.database.path).unwrap_or(size_bytes)),
-                reusable_bytes,
-            }
-        };
-        let space = &self.open.shared.space;
-        if self.log.bytes() > 0 && space.is_tight(&known()) {
-            // If somebody uses the log right now, it is asked for again at the next look.
-            let _: Result<bool, Error> = self.log.give_back(connection);
-        }
-        let space_low = space.is_low(&known());
-        Ok(StoreStats { used_bytes: size_bytes + self.log.bytes(), space_low })
+        let known = known()?;
+        let size_bytes = usage.bytes("page_count").map_err(before_commit("counting pages"))?;
+        let stats =
+            StoreStats { used_bytes: size_bytes + self.log.bytes(), space_low: usage.space.is_low(&known) };
+        (self.is_space_exhausted, self.shrinker) = (usage.space.is_exhausted(&known), shrinker);
+        Ok(stats)
+    }
+
+    fn is_space_exhausted(&self) -> bool {
+        self.is_space_exhausted
     }
 
     fn begin_copy(&mut self, to: &Path) -> Result<(), StoreError> {

@@ -182,6 +182,11 @@ pub trait Store: Send {
     /// `Unavailable`, `Closed`.
     fn stats(&mut self) -> Result<StoreStats, StoreError>;
 
+    /// Returns whether the last [`Store::stats`] found so little space that the rest is needed for deletions.
+    fn is_space_exhausted(&self) -> bool {
+        false
+    }
+
     /// Starts an online copy into a new file, cancelling any copy in progress. Advance it with
     /// [`Store::copy_on`]. The result is consistent as of the last step.
     ///

@@ -86,6 +86,7 @@ struct Contents {
     /// How often a copy was put in place of the data.
     restores: u64,
     space_low: bool,
+    space_exhausted: bool,
     watcher: Watcher,
 }
 
@@ -137,6 +138,7 @@ impl MemoryDisk {
             next_lineage: contents.next_lineage,
             restores: 0,
             space_low: false,
+            space_exhausted: false,
             watcher: Watcher::default(),
         };
         Self { shared: Arc::new(Mutex::new(copy)) }
@@ -170,6 +172,11 @@ impl MemoryDisk {
     /// Sets the `space_low` flag that [`Store::stats`] reports.
     pub fn set_space_low(&self, space_low: bool) {
         self.lock().space_low = space_low;
+    }
+
+    /// Sets what [`Store::is_space_exhausted`] returns.
+    pub fn set_space_exhausted(&self, exhausted: bool) {
+        self.lock().space_exhausted = exhausted;
     }
 
     /// Tells whoever watches that commands wait.

@@ -1,16 +1,17 @@
-//! A full disk: sends are refused with `storage_full`, what was taken is handed out and acked all the same, and
-//! once that made room sends are taken again.
+//! A full disk: sends are refused with `storage_full`, reads, acks and deletions work all the same, and sends resume once
+//! those have made room.
 //!
-//! The server gets a small file system of its own: a tmpfs in a mount namespace that nobody else sees and that ends with
-//! it. Its files are reached through `/proc/PID/root`.
+//! The server gets a small file system of its own: a tmpfs in a private mount namespace that ends with the test. Its
+//! files are reached through `/proc/PID/root`.
 
 use std::fs::File;
-use std::io::{ErrorKind, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use millpond_blackbox::client::{CallError, Client, Counts, Lease, event};
 use millpond_blackbox::server::{Launch, Server};
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 const QUEUE: &str = "work";
@@ -23,15 +24,15 @@ const PATIENCE_SECONDS: u64 = 10;
 
 #[test]
 fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
-    let server = on_small_file_system(directory.path());
+    let volume = Volume::mount();
+    let server = volume.serve();
     let mut client = server.client();
     client.create_queue(QUEUE, json!({"visibility_timeout": "3600s"})).expect("the queue is made");
     let sent = fill(&mut client);
     assert!(sent > 20, "only {sent} calls were taken");
 
     // The rest of the file system goes to someone else, to the last byte.
-    let junk = seen_from_outside(&server, &directory.path().join("junk"));
+    let junk = volume.path("junk");
     fill_up(&junk);
     refused(&mut client);
     let held = take(&mut client, 30);
@@ -58,11 +59,10 @@ fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
     server.stop();
 }
 
-/// Room that acks make is room for sends, although a database does not give it back to the file system.
 #[test]
 fn what_acks_free_is_used_again_without_help_from_outside() {
-    let directory = tempfile::tempdir().expect("a directory can be made");
-    let server = on_small_file_system(directory.path());
+    let volume = Volume::mount();
+    let server = volume.serve();
     let mut client = server.client();
     client.create_queue(QUEUE, json!({"visibility_timeout": "3600s"})).expect("the queue is made");
     let first = fill(&mut client);
@@ -78,21 +78,98 @@ fn what_acks_free_is_used_again_without_help_from_outside() {
     assert!(again * 2 > first, "{first} calls were taken at first, {again} after that");
 }
 
-fn on_small_file_system(mount: &Path) -> Server {
-    let user = Command::new("id").arg("-u").output().expect("id can be run");
-    let script =
-        format!("mount -t tmpfs -o size={FILE_SYSTEM_MIB}m none '{}' && exec \"$@\"", mount.display());
-    let mut words = vec!["unshare", "--mount"];
-    if user.stdout != b"0\n" {
-        words.extend(["--user", "--map-root-user"]);
+#[test]
+fn completions_leave_room_for_purges_also_after_a_restart() {
+    let volume = Volume::mount();
+    let server = volume.serve();
+    let mut client = server.client();
+    for (queue, spec) in [("done", json!({})), ("jobs", json!({ "on_complete": "done" }))] {
+        client
+            .call("POST", &format!("/v1/jobQueues?queue_id={queue}"), &[], Some(&spec))
+            .expect("a job queue");
     }
-    words.extend(["sh", "-c", &script, "sh"]);
-    Launch::on_files(&mount.join("data")).run_by(&words).start()
+    let text = "x".repeat(EVENT_BYTES);
+    let batch = json!({ "jobs": vec![json!({ "data": text }); EVENTS_PER_CALL] });
+    assert_full(&until_refused(|| job_call(&mut client, "jobs:send", &batch)));
+    let error = until_refused(|| {
+        let fetched = job_call(&mut client, "jobs:fetch", &json!({ "max_jobs": 5 }))?;
+        let jobs = fetched["jobs"].as_array().expect("jobs").iter();
+        let jobs: Vec<_> = jobs.map(|job| json!({ "id": job["id"], "output": text })).collect();
+        job_call(&mut client, "jobs:complete", &json!({ "jobs": jobs }))
+    });
+    assert_full(&error);
+    assert!(format!("{error:?}").contains("until they are purged"), "{error:?}");
+
+    // Another process takes every byte that becomes free.
+    let mut server = server;
+    for (round, stop) in [Server::stop, Server::kill].into_iter().enumerate() {
+        stop(server);
+        fill_up(&volume.path(&format!("junk-{round}")));
+        server = volume.serve();
+        let found = job_call(&mut server.client(), "done:find", &json!({ "page_size": 1 })).expect("a read");
+        fill_up(&volume.path(&format!("more-{round}")));
+        let job = json!({ "jobs": [{ "id": found["jobs"][0]["id"] }] });
+        job_call(&mut server.client(), "done:delete", &job).expect("a deletion");
+    }
+    let mut client = server.client();
+    job_call(&mut client, "jobs:purge", &json!({ "states": ["created", "completed"] })).expect("a purge");
+    client.call("DELETE", "/v1/jobQueues/done?force=true", &[], None).expect("a deletion");
+    for name in ["junk-0", "junk-1", "more-0", "more-1"] {
+        std::fs::remove_file(volume.path(name)).expect("it is removed");
+    }
+    eventually("sends resume", || job_call(&mut client, "jobs:send", &batch).is_ok());
 }
 
-fn seen_from_outside(server: &Server, path: &Path) -> PathBuf {
-    let root = PathBuf::from(format!("/proc/{}/root", server.id()));
-    root.join(path.strip_prefix("/").expect("an absolute path"))
+fn job_call(client: &mut Client, call: &str, body: &Value) -> Result<Value, CallError> {
+    client.call("POST", &format!("/v1/jobQueues/{call}"), &[], Some(body))
+}
+
+fn until_refused<T>(mut call: impl FnMut() -> Result<T, CallError>) -> CallError {
+    (0..FILE_SYSTEM_MIB).find_map(|_| call().err()).expect("more was stored than there is room for")
+}
+
+/// A small file system, kept by a process that waits for its input to close.
+struct Volume {
+    keeper: Child,
+    directory: tempfile::TempDir,
+    is_root: bool,
+}
+
+impl Volume {
+    fn mount() -> Self {
+        let directory = tempfile::tempdir().expect("a directory can be made");
+        let is_root = Command::new("id").arg("-u").output().expect("id can be run").stdout == b"0\n";
+        let script = format!("mount -t tmpfs -o size={FILE_SYSTEM_MIB}m none \"$0\" && echo && exec cat");
+        let mut command = Command::new("unshare");
+        command.arg("--mount").args(if is_root { &[][..] } else { &["--user", "--map-root-user"] });
+        command
+            .args(["sh", "-c", &script])
+            .arg(directory.path())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut keeper = command.spawn().expect("unshare can be run");
+        keeper.stdout.take().expect("a pipe").read_exact(&mut [0]).expect("it is mounted");
+        Self { keeper, directory, is_root }
+    }
+
+    fn serve(&self) -> Server {
+        let keeper = self.keeper.id().to_string();
+        let mut words = vec!["nsenter", "--target", &keeper, "--mount"];
+        words.extend(if self.is_root { &[][..] } else { &["--user", "--preserve-credentials"] });
+        Launch::on_files(&self.directory.path().join("data")).run_by(&words).start()
+    }
+
+    /// Returns the path of a file on it, as the test sees it.
+    fn path(&self, name: &str) -> PathBuf {
+        PathBuf::from(format!("/proc/{}/root{}/{name}", self.keeper.id(), self.directory.path().display()))
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        // This closes its input first.
+        let _ = self.keeper.wait();
+    }
 }
 
 fn fill_up(path: &Path) {

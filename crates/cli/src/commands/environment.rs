@@ -1,10 +1,11 @@
-//! `millpond environment`: creates, lists and deletes environments.
+//! `millpond environment`: creates, lists and deletes environments, and resets their clocks.
 
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::Common;
 use super::offline::environment_name;
+use super::reset_clock::ResetClock;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::Table;
@@ -17,6 +18,8 @@ pub(crate) enum EnvironmentCommand {
     Delete(Delete),
     /// List the environments that the key may access
     List(Common),
+    /// Set an offline environment's time back after a clock that was ahead has been corrected
+    ResetClock(ResetClock),
 }
 
 impl EnvironmentCommand {
@@ -25,6 +28,7 @@ impl EnvironmentCommand {
             EnvironmentCommand::Create(command) => command.run().await,
             EnvironmentCommand::Delete(command) => command.run().await,
             EnvironmentCommand::List(common) => list(common).await,
+            EnvironmentCommand::ResetClock(command) => command.run().await,
         }
     }
 }

@@ -72,6 +72,14 @@ impl DataLocation {
         })
     }
 
+    /// Opens the location for exclusive writing, with the clock that a server would use.
+    pub(crate) fn open(&self) -> Result<wiring::Opened, StoreError> {
+        match self {
+            Self::Database(database) => wiring::database_store(database, false),
+            Self::Directory(path) => Ok(wiring::Opened::of_directory(wiring::open_directory(path)?, path)),
+        }
+    }
+
     /// Converts a store error into a failure with advice. `what` completes "cannot".
     pub(crate) fn failure(&self, what: &str, error: &StoreError) -> Failure {
         if matches!(self, Self::Directory(_)) {

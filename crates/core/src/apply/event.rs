@@ -76,7 +76,7 @@ impl Core {
             EventOutcome::Subscription(view) => Remembered::Subscription(view.clone()),
             _ => return Ok(outcome),
         };
-        let expires_at = stamp.now.plus(window_max(&key.key));
+        let expires_at = self.jump.keep_until(stamp.now.plus(window_max(&key.key)));
         self.remember(DedupRow { key, digest: idempotency.digest, answer, expires_at });
         Ok(outcome)
     }

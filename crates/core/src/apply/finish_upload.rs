@@ -47,7 +47,7 @@ impl Core {
         let (Some(queue), Some(message)) = (self.queues.get_mut(&number), send.messages.first()) else {
             return none;
         };
-        let mut row = new_row(message, queue, id.sequence, id.nonce, stamp.now);
+        let mut row = new_row(message, queue, id.sequence, id.nonce, stamp.now, self.jump);
         row.entered = entered;
         row.chunks = chunks;
         queue.note_sent(stamp.now);

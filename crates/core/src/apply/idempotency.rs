@@ -45,7 +45,7 @@ impl Core {
         }
         let outcome = self.dispatch(command, stamp)?;
         if let Some(answer) = Remembered::of(command, &outcome) {
-            let expires_at = stamp.now.plus(window_max(&key.key));
+            let expires_at = self.jump.keep_until(stamp.now.plus(window_max(&key.key)));
             self.remember(DedupRow { key, digest: idempotency.digest, answer, expires_at });
         }
         Ok(outcome)

@@ -111,6 +111,7 @@ impl Core {
 
     fn run_job_task(&mut self, task: Task, stamp: &Stamp) -> Result<(), Unfinished> {
         match task {
+            Task::Cancel(_) | Task::Schedules if self.space_exhausted => Err(Unfinished::Watch),
             Task::Call(id) => self.run_job_call(id, stamp),
             Task::Cancel(queue) => self.cancel_queued_jobs(queue, stamp),
             Task::Due(queue) => self.run_due_jobs(queue, stamp),
@@ -186,6 +187,7 @@ impl Core {
             }
             JobCommand::Publish(event, job) => self.transact(stamp, |own| own.publish(event, job)),
             JobCommand::Purge(queue, find) => self.transact(stamp, |own| own.purge(queue, find)),
+            JobCommand::PutSchedule(..) if self.space_exhausted => Err(Rejection::StorageFull.into()),
             JobCommand::PutSchedule(queue, spec) => self.put_schedule(queue, spec, stamp),
             JobCommand::Redrive(queue, redrive) => self.transact(stamp, |own| own.redrive(queue, redrive)),
             JobCommand::Related(queue, job, relation) => {
@@ -207,8 +209,23 @@ impl Core {
         outcome.map(Some)
     }
 
-    /// Runs `work` and applies its writes, unless it lacks rows or is rejected.
+    /// Runs a client's `work` and applies its writes, unless it lacks rows, is rejected or adds data for which there is
+    /// no space.
     fn transact<T>(&mut self, stamp: &Stamp, work: impl FnOnce(&mut Transaction<'_>) -> Step<T>) -> Step<T> {
+        self.run_transaction(stamp, |own| {
+            let value = work(own)?;
+            if own.core.space_exhausted && own.writes.add_data() {
+                return Err(Rejection::StorageFull.into());
+            }
+            Ok(value)
+        })
+    }
+
+    fn run_transaction<T>(
+        &mut self,
+        stamp: &Stamp,
+        work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
+    ) -> Step<T> {
         let mut transaction = Transaction::new(self, stamp);
         let result = work(&mut transaction);
         let writes = transaction.finish()?;
@@ -223,7 +240,7 @@ impl Core {
         stamp: &Stamp,
         work: impl FnOnce(&mut Transaction<'_>) -> Step<T>,
     ) -> Result<T, Unfinished> {
-        self.transact(stamp, work).map_err(Halt::unfinished)
+        self.run_transaction(stamp, work).map_err(Halt::unfinished)
     }
 
     /// Returns what background work would return, without applying its writes.

@@ -33,6 +33,7 @@ impl Core {
             return Err(Rejection::Unsuited { name: lease.queue.clone(), wanted }.into());
         }
         check_lease(lease)?;
+        self.check_space_to_lease(number)?;
         // Calls for pushes are bounded by triggers and topics, and take no place from those who poll.
         let is_bounded = !lease.wait.is_zero() && !lease.reading.pushes;
         if is_bounded && self.polls_waiting() >= self.settings.waiters {
@@ -287,13 +288,14 @@ impl Core {
         let Some(keys) = self.candidates(number, waiter, stamp) else { return Vec::new() };
         // A call that waits gets the timeout that the queue has by now.
         let visibility = self.lease_timeout(number, waiter.visibility_timeout);
-        let until = stamp.now.plus(visibility);
+        let leased_at = self.jump.start(stamp.now, visibility);
+        let until = leased_at.plus(visibility);
         let mut grants = Vec::with_capacity(keys.len());
         for key in keys {
             let Some(mut row) = self.rows.live(key.sequence).cloned() else { continue };
             row.lease_generation = self.next_generation(&row);
             row.state = DeliveryState::Leased;
-            row.leased_at = stamp.now;
+            row.leased_at = leased_at;
             row.hold = Hold::Granted;
             row.due_at = until;
             row.delivery_count += 1;
@@ -302,7 +304,7 @@ impl Core {
                 message: row.message_id(),
                 generation: row.lease_generation,
                 delivery_count: row.delivery_count,
-                leased_at: stamp.now,
+                leased_at,
                 lease_until: until,
                 sent_at: row.sent_at,
                 expires_at: row.expires_at,

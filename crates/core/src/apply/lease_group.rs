@@ -62,7 +62,7 @@ impl Core {
         if picks.is_empty() || picks.len() < wanted && !waiter.reading.look {
             return Vec::new();
         }
-        let until = stamp.now.plus(self.lease_timeout(number, waiter.visibility_timeout));
+        let until = self.jump.end(stamp.now, self.lease_timeout(number, waiter.visibility_timeout));
         let grants = picks.into_iter().filter_map(|pick| {
             if waiter.reading.look {
                 self.show(&pick, stamp.now)

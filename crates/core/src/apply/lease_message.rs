@@ -65,7 +65,7 @@ impl Core {
             return Ok(Outcome::Leased(self.show(&pick, stamp.now).into_iter().collect()));
         }
         self.check_in_flight(number, lease)?;
-        let until = stamp.now.plus(self.lease_timeout(number, lease.visibility_timeout));
+        let until = self.jump.end(stamp.now, self.lease_timeout(number, lease.visibility_timeout));
         let pick = match pick.what {
             Picked::Fresh(row) => Pick { what: self.take_ahead(number, lane, *row, stamp)?, ..pick },
             Picked::Again(_) => pick,
@@ -173,7 +173,7 @@ impl Core {
             if planted!(ReservedLeasedAnew) {
                 row.lease_generation = self.next_generation(&row);
             }
-            row.due_at = stamp.now.plus(self.lease_timeout(row.queue, lease.visibility_timeout));
+            row.due_at = self.jump.end(stamp.now, self.lease_timeout(row.queue, lease.visibility_timeout));
             self.write_row(row.clone());
         }
         Grant {

@@ -64,7 +64,7 @@ impl Core {
         let Some(mut message) = self.rows.live(sequence).cloned() else { return };
         // It may be older than the topic's retention, so it gets as long as a new message does.
         if let Some(retention) = self.queues.get(&topic).and_then(|topic| topic.row.spec.retention) {
-            message.expires_at = message.expires_at.max(stamp.now.plus(retention));
+            message.expires_at = message.expires_at.max(self.jump.keep_until(stamp.now.plus(retention)));
         }
         let cursor = self.cursor_of(group, Lane { log: topic, cursor: None }, stamp);
         let delivery = self.first_delivery(cursor, &message);

@@ -64,7 +64,7 @@ impl Core {
             Ended::Lost if !spec.lost_lease.backs_off => Duration::ZERO,
             Ended::Nacked(None) | Ended::Lost => backoff(spec.backoff, &row, stamp),
         };
-        make_available(&mut row, spec, at, wait);
+        make_available(&mut row, spec, self.jump.start(at, wait), wait);
         self.write_row(row);
     }
 

@@ -107,7 +107,10 @@ impl Core {
         while let Some(oldest) = self.fan_outs.oldest() {
             let (entered, most) = (oldest.entered, self.copies_allowed(oldest.size_bytes));
             // The store can only copy a message that an earlier commit has written.
-            if most == 0 || self.batch.first_fan_out.is_some_and(|first| first <= entered) {
+            if most == 0
+                || self.space_exhausted
+                || self.batch.first_fan_out.is_some_and(|first| first <= entered)
+            {
                 return;
             }
             let Some(step) = self.fan_outs.take(entered, most) else { return };
@@ -152,9 +155,11 @@ impl Core {
             row.size_bytes = fan_out.size_bytes;
             // Retention starts after the topic's delay, which may be longer than the queue's retention.
             let arrives_at = now.max(fan_out.visible_at);
-            row.due_at = arrives_at.max(now.plus(spec.delay));
+            row.due_at = arrives_at.max(self.jump.end(now, spec.delay));
             row.state = if row.due_at > now { DeliveryState::Delayed } else { DeliveryState::Ready };
-            row.expires_at = spec.retention.map_or(Timestamp::NEVER, |retention| arrives_at.plus(retention));
+            row.expires_at = spec.retention.map_or(Timestamp::NEVER, |retention| {
+                arrives_at.plus(retention).max(self.jump.keep_until(now.plus(retention)))
+            });
             take_place(&mut row, spec);
             queue.note_sent(now);
             match content {

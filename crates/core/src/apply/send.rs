@@ -13,6 +13,7 @@ use crate::apply::retry::take_place;
 use crate::change::RowKey;
 use crate::command::{NewMessage, Send};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
+use crate::jump::ClockJump;
 use crate::limits::{self, CoreSettings};
 use crate::outcome::{Outcome, Rejection, Sent, show_duration};
 use crate::remembered::{Remembered, SentIds};
@@ -167,7 +168,7 @@ impl Core {
         for message in &send.messages {
             let sequence = self.draw_sequence();
             let Some(queue) = self.queues.get_mut(&number) else { continue };
-            let mut row = new_row(message, queue, sequence, nonce(seed, sequence.0), stamp.now);
+            let mut row = new_row(message, queue, sequence, nonce(seed, sequence.0), stamp.now, self.jump);
             row.chunks = u32::from(message.content.data.held().len() > self.settings.inline_bytes);
             queue.note_sent(stamp.now);
             ids.push(row.message_id());
@@ -200,7 +201,7 @@ impl Core {
             key: DedupKey { queue: Some(number), key: idempotency.key.clone() },
             digest: idempotency.digest,
             answer: Remembered::Sent(sent),
-            expires_at: now.plus(window),
+            expires_at: self.jump.keep_until(now.plus(window)),
         });
     }
 
@@ -284,17 +285,18 @@ pub(super) fn new_row(
     sequence: Sequence,
     nonce: u64,
     now: Timestamp,
+    jump: ClockJump,
 ) -> DeliveryRow {
     let spec = &queue.row.spec;
     let delay = message.delay.unwrap_or(spec.delay);
-    let visible_at = now.plus(delay);
+    let visible_at = jump.end(now, delay);
     let life = [spec.retention, message.time_to_live].into_iter().flatten().min();
     let mut row = DeliveryRow {
         size_bytes: Totals::of_content(&message.content).bytes,
         state: if delay.is_zero() { DeliveryState::Ready } else { DeliveryState::Delayed },
         priority: message.priority,
         due_at: visible_at,
-        expires_at: life.map_or(Timestamp::NEVER, |life| now.plus(life)),
+        expires_at: life.map_or(Timestamp::NEVER, |life| jump.keep_until(now.plus(life))),
         ..first_delivery(queue.number(), sequence, nonce, now)
     };
     take_place(&mut row, spec);

@@ -338,14 +338,20 @@ impl Core {
         }
         row.state = DeliveryState::Completed;
         row.due_at = now;
-        row.expires_at = now.plus(keep);
+        row.expires_at = self.jump.keep_until(now.plus(keep));
         self.write_row(row);
     }
 
     pub(super) fn extend(&mut self, sequence: Sequence, timeout: Option<Duration>, now: Timestamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         self.claims.note_extended(LeaseKey::of(&row));
-        row.due_at = now.plus(self.lease_timeout(row.queue, timeout));
+        let timeout = self.lease_timeout(row.queue, timeout);
+        let start = self.jump.start(now, timeout);
+        if row.leased_at <= now {
+            // A pending jump of the clock must not count towards the longest lease.
+            row.leased_at = row.leased_at.plus(start.since(now));
+        }
+        row.due_at = start.plus(timeout);
         row.hold = Hold::Extended;
         self.write_row(row);
     }
@@ -361,7 +367,7 @@ impl Core {
             Hold::Granted => {}
             Hold::Extended if planted!(EndCallKeepsSlot) => {}
             Hold::Extended => {
-                let wait = row.due_at.since(stamp.now);
+                let wait = self.jump.remaining(stamp.now, row.due_at);
                 self.end_attempt(sequence, Ended::Nacked(Some(wait)), stamp);
             }
             Hold::Reserved => self.end_attempt(sequence, Ended::Nacked(None), stamp),

@@ -103,7 +103,7 @@ impl Core {
         let message = send.message;
         let entered = self.draw_sequence();
         let Some(queue) = self.queues.get_mut(&number) else { return };
-        let mut row = new_row(&send.content, queue, message.sequence, message.nonce, stamp.now);
+        let mut row = new_row(&send.content, queue, message.sequence, message.nonce, stamp.now, self.jump);
         row.sent_at = message.sent_at;
         row.entered = entered;
         row.chunks = u32::from(send.content.content.data.held().len() > self.settings.inline_bytes);
@@ -166,7 +166,7 @@ impl Core {
             key: DedupKey { queue: Some(number), key: key.clone() },
             digest: 0,
             answer: Remembered::Sent(SentIds::single(send.message)),
-            expires_at: now.plus(window),
+            expires_at: self.jump.keep_until(now.plus(window)),
         });
     }
 
@@ -249,7 +249,7 @@ impl Core {
         } else {
             row.state = DeliveryState::Cancelled;
             row.due_at = now;
-            row.expires_at = now.plus(keep);
+            row.expires_at = self.jump.keep_until(now.plus(keep));
             row.dead_letter = Some(Box::new(dead_letter));
             self.write_row(row);
         }

@@ -199,7 +199,7 @@ impl Core {
             nonce_seed,
             bytes: 0,
             reserved,
-            progress_at: stamp.now,
+            progress_at: self.jump.start(stamp.now, limits::UPLOAD_STALL_MAX),
         };
         let changed_in = CommitSequence::default();
         let kind = Kind::Open(upload);
@@ -217,7 +217,7 @@ impl Core {
         let number = loose.chunks;
         loose.chunks += 1;
         self.uploads.stalls.remove(&(stalls_at(upload), sequence));
-        upload.progress_at = now;
+        upload.progress_at = self.jump.start(now, limits::UPLOAD_STALL_MAX);
         self.uploads.stalls.insert((stalls_at(upload), sequence));
         upload.bytes += u64::try_from(data.len()).unwrap_or(u64::MAX);
         let more = upload.bytes.saturating_sub(upload.reserved);

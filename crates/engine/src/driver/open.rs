@@ -13,7 +13,7 @@ use millpond_core::time::Timestamp;
 use millpond_store::{Lineage, Opened, Outage, Store, StoreError, StoreErrorKind};
 
 use crate::EngineError;
-use crate::clock::{Reading, StampClock};
+use crate::clock::Reading;
 use crate::commit::CommitFailure;
 use crate::driver::slot::{Failed, Failure, OpenEnvironment, Phase, Slot, State};
 use crate::driver::{Shared, lock, unavailable};
@@ -40,20 +40,21 @@ impl Slot {
             Ok((records, mut store, opened)) => {
                 let restored = opened.lineage == Lineage::Restored;
                 if restored {
-                    tracing::warn!(environment = %self.name, "opened a restored copy; its leases are void");
+                    tracing::warn!(environment = %self.name, "opened a restored copy; its leases are void, and it may lack recent revocations of access keys");
                 }
                 let left = failed.as_ref().map(|failed| failed.left.incarnation()).unwrap_or_default();
                 let reading = await_incarnation(shared, opened.environment.incarnation.max(left), restored);
-                let clock = StampClock::new(opened.environment.stamp, reading);
-                let now = Timestamp::from_millis(reading.wall_millis);
+                let (trusted, clock) = lock(&shared.trusted_clock).open(opened.environment.stamp, reading);
+                // The generations of a restored copy must exceed all that were granted before.
+                let now = if restored { Timestamp::from_millis(reading.wall_millis) } else { trusted };
                 let mut environment = Environment::new(shared.settings.environment, opened, now);
                 if let Some(records) = records {
                     environment.load_records(records);
                     environment.keep_statistics();
                 }
                 // Before anything else: sends that come first may not eat what is kept for acks.
-                let low = store.stats().is_ok_and(|stats| stats.space_low);
-                environment.notify(Command::SetSpace { low });
+                let space = self.measure_space(store.as_mut(), reading.monotonic).unwrap_or_default();
+                environment.notify(Command::SetSpace { low: space.is_low });
                 let again = failed.is_some();
                 if let Some(mut failed) = failed {
                     environment.resume(failed.left);
@@ -61,12 +62,14 @@ impl Slot {
                     tracing::info!(environment = %self.name, ?lasted, "environment reopened");
                 }
                 *lock(&self.store) = Some((state.opening, store));
-                state.space_low = low;
+                state.space_low = space.is_low;
                 state.armed = None;
                 // Being opened is work: whoever was opened for something that is due is not idle.
                 state.last_work = reading.monotonic;
                 state.phase =
                     Phase::Open(Box::new(OpenEnvironment { environment, clock, hold, seen: Vec::new() }));
+                self.set_space(state, space);
+                self.check_clock(state, reading);
                 self.set_failed(false);
                 self.set_open(true);
                 if again {
@@ -132,6 +135,9 @@ impl Slot {
                 StoreError::new(StoreErrorKind::Unavailable, "an engine invariant was violated"),
             ),
         };
+        if error.kind == StoreErrorKind::Full {
+            self.note_full(now);
+        }
         tracing::error!(environment = %self.name, %error, unknown, "store failed; reopening the environment");
         // That was told: attempts to open it that fail go on with it.
         let mut outage = Outage::default();
@@ -208,7 +214,9 @@ impl Slot {
 }
 
 /// Refuses what an import has not finished: half of an environment looks like a whole one.
-fn finished((store, opened): (Box<dyn Store>, Opened)) -> Result<(Box<dyn Store>, Opened), StoreError> {
+pub(crate) fn finished(
+    (store, opened): (Box<dyn Store>, Opened),
+) -> Result<(Box<dyn Store>, Opened), StoreError> {
     if opened.environment.incarnation != Incarnation::IMPORTING {
         return Ok((store, opened));
     }

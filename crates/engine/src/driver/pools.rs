@@ -135,7 +135,7 @@ fn run_write(job: WriteJob) {
     let event = match (job.work, store) {
         (WriteWork::Commit { changes, commands, handed_over_at }, Some((_, store))) => {
             let result = timed_commit(&job.slot, store.as_mut(), &changes, commands, handed_over_at);
-            if result.is_ok() && job.slot.note_sent(&changes) {
+            if result.is_ok() && job.slot.note_stored(&changes) {
                 space = measure(&job.slot, store.as_mut());
             }
             if result.is_err() {
@@ -198,12 +198,12 @@ fn timed_commit(
 fn measure(slot: &Slot, store: &mut dyn Store) -> Option<Event> {
     let now = slot.shared.upgrade()?.clock.read().monotonic;
     let mut outage = lock(&slot.unmeasurable);
-    match store.stats() {
-        Ok(stats) => {
+    match slot.measure_space(store, now) {
+        Ok(space) => {
             if let Some(lasted) = outage.over(now) {
                 tracing::info!(environment = %slot.name, ?lasted, "free space check recovered");
             }
-            Some(Event::Space(stats.space_low))
+            Some(Event::Space(space))
         }
         Err(error) => {
             if let Some(lasted) = outage.failed(now) {

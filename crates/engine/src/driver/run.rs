@@ -151,7 +151,7 @@ impl Slot {
     ) -> Option<Failure> {
         let opening = state.opening;
         let Phase::Open(open) = &mut state.phase else { return None };
-        let environment = &mut open.environment;
+        let (environment, mut measured) = (&mut open.environment, None);
         for (of, event) in events {
             if of != opening {
                 continue;
@@ -171,13 +171,11 @@ impl Slot {
                 | Event::Page(_, Err(error)) => {
                     return Some(Failure::Read(error));
                 }
-                Event::Space(low) => {
-                    if state.space_low != low {
-                        state.space_low = low;
-                        environment.notify(Command::SetSpace { low });
-                    }
-                }
+                Event::Space(space) => measured = Some(space),
             }
+        }
+        if let Some(space) = measured {
+            self.set_space(state, space);
         }
         None
     }
@@ -199,6 +197,7 @@ impl Slot {
             }
             state.last_work = reading.monotonic;
             let entropy = entropy(reading.monotonic, now);
+            open.environment.expect_jump(open.clock.pending_jump(reading));
             open.environment.step(&Stamp { now, entropy }, actions);
             self.carry_out(shared, state, actions);
         }

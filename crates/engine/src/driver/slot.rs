@@ -11,14 +11,17 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millpond_core::id::{CommitSequence, MessageId};
+use millpond_core::job::{JobEntry, JobValue};
+use millpond_core::record::Record;
 use millpond_core::row::MessageContent;
-use millpond_core::{ChangeSet, Command, EventOutcome, Page, Rows};
+use millpond_core::{ChangeSet, Command, DeliveryChange, EventOutcome, Page, Rows};
 use millpond_store::{ExternalPage, Outage, Store, StoreError, StoreReader};
 use tokio::sync::oneshot;
 
 use crate::clock::StampClock;
 use crate::commit::CommitFailure;
 use crate::driver::backup::CopyJob;
+use crate::driver::conditions::Space;
 use crate::driver::pools::ReadJob;
 use crate::driver::survey::{Asked, Seen};
 use crate::driver::turn::Turn;
@@ -53,7 +56,7 @@ pub(crate) enum Event {
     Damaged(MessageId),
     /// The store broke a promise in a way that only a panic tells.
     Panicked,
-    Space(bool),
+    Space(Space),
 }
 
 /// Why an environment's memory ends.
@@ -107,6 +110,7 @@ pub(crate) struct State {
     pub(crate) opening: u64,
     pub(crate) closing: Vec<oneshot::Sender<()>>,
     pub(crate) space_low: bool,
+    pub(crate) clock_ahead: Outage,
     pub(crate) last_work: Duration,
     /// When the alarm that was set last goes off, by the monotonic clock. Not by the stamps: while they run slower than
     /// it, an alarm goes off before what it was set for is due, and another one is needed.
@@ -144,9 +148,8 @@ pub(crate) struct Failed {
     pub(crate) error: EngineError,
 }
 
-/// After so many bytes of sends room is asked for without waiting for the next look: a second is enough to fill what is
-/// kept free.
-const SENT_BYTES: usize = 8 * 1024 * 1024;
+/// Free space is measured after this many bytes have been stored, since a second is enough to fill what is kept free.
+const STORED_BYTES: usize = 4 * 1024 * 1024;
 
 pub(crate) struct Slot {
     pub(crate) name: Box<str>,
@@ -156,7 +159,7 @@ pub(crate) struct Slot {
     pub(crate) state: Mutex<State>,
     pub(crate) store: Mutex<Option<(u64, Box<dyn Store>)>>,
     pub(crate) readers: Mutex<Vec<(u64, Box<dyn StoreReader>)>>,
-    /// Bytes sent since room was last asked for.
+    /// Bytes stored since room was last asked for.
     unmeasured: AtomicUsize,
     turn: Turn,
     /// Commands and bytes of sends taken in and not answered yet.
@@ -174,6 +177,8 @@ pub(crate) struct Slot {
     pub(crate) copies: Arc<AtomicUsize>,
     /// Since when its store does not say how much room there is.
     pub(crate) unmeasurable: Mutex<Outage>,
+    /// Until when space counts as exhausted, whatever the store says.
+    pub(crate) full_until: Mutex<Duration>,
 }
 
 impl fmt::Debug for Slot {
@@ -190,6 +195,7 @@ impl Slot {
             opening: 0,
             closing: Vec::new(),
             space_low: false,
+            clock_ahead: Outage::default(),
             last_work: Duration::ZERO,
             armed: None,
         };
@@ -212,6 +218,7 @@ impl Slot {
             leaving: AtomicBool::new(false),
             copies: Arc::default(),
             unmeasurable: Mutex::default(),
+            full_until: Mutex::default(),
         }
     }
 
@@ -345,11 +352,9 @@ impl Slot {
     }
 
     /// Counts what a commit stored. `true`: it is time to ask for room.
-    pub(crate) fn note_sent(&self, changes: &ChangeSet) -> bool {
-        let messages: usize = changes.messages.iter().map(|message| message.content.held_bytes()).sum();
-        let sent = messages + changes.chunks.iter().map(|chunk| chunk.data.len()).sum::<usize>();
-        let unmeasured = self.unmeasured.fetch_add(sent, Ordering::Relaxed) + sent;
-        let is_time = unmeasured >= SENT_BYTES;
+    pub(crate) fn note_stored(&self, changes: &ChangeSet) -> bool {
+        let stored = data_bytes(changes);
+        let is_time = self.unmeasured.fetch_add(stored, Ordering::Relaxed) + stored >= STORED_BYTES;
         if is_time {
             self.unmeasured.store(0, Ordering::Relaxed);
         }
@@ -417,4 +422,17 @@ impl Slot {
             && self.taken_commands.load(Ordering::Relaxed) == 0
             && lock(&self.inbox).is_empty()
     }
+}
+
+/// Estimates the bytes of the payloads, copies and outputs that a commit adds.
+fn data_bytes(changes: &ChangeSet) -> usize {
+    let messages = changes.deliveries.iter().map(|change| match change {
+        DeliveryChange::Insert(row) if !row.is_progress() => usize::try_from(row.size_bytes).unwrap_or(0),
+        _ => 0,
+    });
+    let outputs = changes.records_put.iter().map(|record| match record {
+        Record::Job(JobEntry { value: JobValue::Text(text), .. }) => text.len(),
+        _ => 0,
+    });
+    messages.chain(outputs).chain(changes.chunks.iter().map(|chunk| chunk.data.len())).sum()
 }

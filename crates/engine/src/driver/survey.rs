@@ -4,18 +4,20 @@
 //! Statistics are cached when an idle environment closes. Otherwise a backlog would vanish from the metrics
 //! exactly when its workers stopped.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use millpond_core::id::CommitSequence;
+use millpond_core::time::Timestamp;
 use millpond_core::{Details, QueueReading};
 use millpond_store::StoreFactory;
 use tokio::sync::oneshot;
 
-use crate::Engine;
 use crate::driver::slot::{Phase, Slot, State};
 use crate::driver::{Shared, lock};
 use crate::environment::{Action, Environment};
+use crate::{Engine, EngineError};
 
 /// The most steps of [`Details`] that are read when an environment closes.
 const CLOSING_STEPS_MAX: usize = 16;
@@ -27,6 +29,16 @@ pub struct Survey {
     pub queues: Vec<QueueReading>,
     /// Whether sends are being rejected for lack of space.
     pub space_low: bool,
+}
+
+/// The conditions under which an environment runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Conditions {
+    /// Whether everything that adds data is stopped for lack of space; `None` if the environment is closed.
+    pub space_exhausted: Option<bool>,
+    /// How far the environment's last stamp is ahead of the wall clock.
+    pub clock_ahead: Duration,
 }
 
 /// The page of queues to survey.
@@ -78,11 +90,13 @@ pub(crate) struct ClosedSurveys {
     held: Mutex<Held>,
 }
 
-type Remembered = (Arc<[QueueReading]>, Arc<Details>);
+type Remembered = (Arc<[QueueReading]>, Arc<Details>, Timestamp);
 
 #[derive(Debug, Default)]
 struct Held {
     environments: HashMap<Box<str>, Remembered>,
+    /// The environments for which there was no room.
+    left_out: HashSet<Box<str>>,
     /// Environments and queues in them.
     entries: usize,
     /// Readings in all [`Details`]. They have a limit of their own, so that they never displace queues.
@@ -112,14 +126,17 @@ impl ClosedSurveys {
                 }
             }
             held.details += details.count();
-            held.environments.insert(name.into(), (queues.into(), Arc::new(details)));
+            held.environments.insert(name.into(), (queues.into(), Arc::new(details), environment.stamp()));
+        } else {
+            held.left_out.insert(name.into());
         }
     }
 
     /// The environment is open again.
     pub(crate) fn forget(&self, name: &str) {
         let mut held = lock(&self.held);
-        if let Some((queues, details)) = held.environments.remove(name) {
+        held.left_out.remove(name);
+        if let Some((queues, details, _)) = held.environments.remove(name) {
             held.details -= details.count();
             held.entries -= entries(&queues);
         }
@@ -136,11 +153,20 @@ impl ClosedSurveys {
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Arc<[QueueReading]>> {
-        lock(&self.held).environments.get(name).map(|(queues, _)| Arc::clone(queues))
+        lock(&self.held).environments.get(name).map(|(queues, ..)| Arc::clone(queues))
     }
 
     fn details(&self, name: &str) -> Option<Arc<Details>> {
-        lock(&self.held).environments.get(name).map(|(_, details)| Arc::clone(details))
+        lock(&self.held).environments.get(name).map(|(_, details, _)| Arc::clone(details))
+    }
+
+    fn stamp(&self, name: &str) -> Option<Timestamp> {
+        lock(&self.held).environments.get(name).map(|(.., stamp)| *stamp)
+    }
+
+    fn has_seen(&self, name: &str) -> bool {
+        let held = lock(&self.held);
+        held.environments.contains_key(name) || held.left_out.contains(name)
     }
 
     pub(crate) fn names(&self) -> Vec<Box<str>> {
@@ -149,6 +175,30 @@ impl ClosedSurveys {
 }
 
 impl Engine {
+    /// Returns the names of the environments that have to be opened once before they can be surveyed: those that this
+    /// engine serves but has not opened since it started or took them over.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    pub async fn environments_unseen(&self) -> Result<Vec<String>, EngineError> {
+        let mut names = self.environments().await?;
+        let slots = self.shared.slots();
+        let live = slots.iter().filter(|slot| slot.is_open() || slot.has_failed());
+        let live: HashSet<&str> = live.map(|slot| &*slot.name).collect();
+        names.retain(|name| self.owns(name) && !live.contains(&**name) && !self.shared.closed.has_seen(name));
+        Ok(names)
+    }
+
+    /// Returns an environment's conditions, or `None` if it can be surveyed neither open nor closed.
+    pub async fn survey_conditions(&self, environment: &str) -> Option<Conditions> {
+        let read = self
+            .shared
+            .inspect(environment, |open, _, _| (Some(open.core().is_space_exhausted()), open.stamp()));
+        let (space_exhausted, stamp) =
+            read.await.or_else(|| Some((None, self.shared.closed.stamp(environment)?)))?;
+        Some(Conditions { space_exhausted, clock_ahead: stamp.since(self.now()) })
+    }
+
     /// Returns durable readings of an environment's groups, job queues and schedules, at most `most` of each. They
     /// are read in steps of bounded cost, so they are not a snapshot. For a closed environment, returns those cached
     /// when it closed, or `None` under the conditions of [`Engine::closed_survey`].

@@ -134,10 +134,12 @@ pub(super) fn look_after_slots(shared: &Arc<Shared>) {
         return;
     }
     let now = shared.clock.read();
+    lock(&shared.trusted_clock).advance(now);
     let mut open = Vec::new();
     for slot in shared.slots() {
         // A slot that is being worked on needs no looking after.
-        let Ok(state) = slot.state.try_lock() else { continue };
+        let Ok(mut state) = slot.state.try_lock() else { continue };
+        slot.check_clock(&mut state, shared.clock.read());
         let idle = now.monotonic.saturating_sub(state.last_work);
         let opening = state.opening;
         match &state.phase {

@@ -62,10 +62,11 @@ impl From<Rejection> for ApiError {
             Rejection::QueueLimit { what, limit } => queue_limit(what, limit),
             Rejection::QueueNotFound { name } => invalid_or_not_found(&name),
             Rejection::RunLimit { limit } => run_limit(limit),
-            Rejection::StorageFull => {
-                Self::new(ErrorCode::StorageFull, "storage is too full to accept new messages")
-                    .retry_after_ms(RETRY_UNAVAILABLE_MS)
-            }
+            Rejection::StorageFull => Self::new(
+                ErrorCode::StorageFull,
+                "storage is too full to accept new data; finished jobs free no space until they are purged",
+            )
+            .retry_after_ms(RETRY_UNAVAILABLE_MS),
             Rejection::TriggerAlreadyExists { id } => {
                 Self::new(ErrorCode::TriggerAlreadyExists, format!("trigger {id} already exists"))
                     .about("trigger_id")

@@ -27,7 +27,8 @@ pub(crate) fn liveness(shutdown: &ShutdownWatch) -> Result<Response, ApiError> {
     Ok(json(r#"{"status":"ok"}"#))
 }
 
-/// A server stays ready during a handover, because it holds requests until their environment has an owner.
+/// A server stays ready during a handover, because it holds requests until their environment has an owner. It
+/// also stays ready on a full disk, because the requests that free space must still reach it.
 pub(crate) fn readiness(
     shutdown: &ShutdownWatch,
     servers: Option<&dyn Servers>,

@@ -106,6 +106,16 @@ pub(super) const ENVIRONMENT_SPACE_LOW: Family = family(
     Gauge,
     "1 if an open environment refuses sends because storage is full, else 0.",
 );
+pub(super) const ENVIRONMENT_SPACE_EXHAUSTED: Family = family(
+    "millpond_environment_space_exhausted",
+    Gauge,
+    "1 if an open environment has also paused its jobs because storage is full, else 0.",
+);
+pub(super) const ENVIRONMENT_CLOCK_AHEAD: Family = family(
+    "millpond_environment_clock_ahead_seconds",
+    Gauge,
+    "Seconds by which the environment's time is ahead of the wall clock.",
+);
 pub(super) const ENVIRONMENT_QUEUES: Family =
     family("millpond_environment_queues", Gauge, "Queues in the environment.");
 pub(super) const ENVIRONMENT_QUEUES_PAUSED: Family =

@@ -1,18 +1,18 @@
 //! Queue metrics, collected on each scrape.
 //!
 //! Open environments are read a bounded number of queues at a time, and the engine remembers the counts of
-//! closed ones. A scrape opens nothing, so environments unused since startup are missing. Queues get their
+//! closed ones. A scrape opens only the environments that the engine has not seen yet. Queues get their
 //! own series up to a limit, in name order; environment totals cover all queues.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use millpond_api::access::Parent;
-use millpond_core::QueueReading;
 use millpond_core::row::CountersRow;
 use millpond_core::time::Timestamp;
-use millpond_engine::{Engine, SurveyPage};
-use tokio::time::{Instant, timeout_at};
+use millpond_core::{Command, QueueReading};
+use millpond_engine::{Conditions, Engine, SurveyPage};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::names;
 use super::text::{Family, Text};
@@ -24,6 +24,8 @@ const ENVIRONMENTS_MAX: usize = 1_000;
 /// How long one environment may take to answer, and all of them.
 pub(super) const ENVIRONMENT_WAIT_MAX: Duration = Duration::from_secs(1);
 const SURVEY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The part of that time in which environments are opened.
+const OPENING_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Reads one of a queue's counts.
 type Count = fn(&CountersRow) -> u64;
@@ -60,6 +62,8 @@ struct Environment {
     name: Box<str>,
     /// `None`: it is closed, and nobody looks at its store.
     space_low: Option<bool>,
+    space_exhausted: Option<bool>,
+    clock_ahead: Duration,
     /// Those that are shown.
     queues: Vec<QueueReading>,
     sums: Sums,
@@ -91,9 +95,14 @@ impl Queues {
     /// Looks at everything; `most` queues are shown singly.
     pub(crate) async fn survey(engine: &Engine, parent: &Parent, most: usize, risen: &mut Risen) -> Self {
         let until = Instant::now() + SURVEY_WAIT_MAX;
+        // If the store does not respond, the environments that the engine knows are still reported.
+        let unseen =
+            timeout(ENVIRONMENT_WAIT_MAX, engine.environments_unseen()).await.ok().and_then(Result::ok);
+        let unseen: BTreeSet<Box<str>> = unseen.into_iter().flatten().map(String::into_boxed_str).collect();
         // In this order: what is closed or opened meanwhile is in one of them, or in both.
         let names = engine.environments_remembered().into_iter().chain(engine.environments_open());
-        let names: BTreeSet<Box<str>> = names.filter(|name| parent.contains(name)).collect();
+        let names: BTreeSet<Box<str>> =
+            names.chain(unseen.iter().cloned()).filter(|name| parent.contains(name)).collect();
         let mut seen = Self {
             now: engine.now(),
             environments: Vec::new(),
@@ -101,7 +110,9 @@ impl Queues {
             environments_left_out: number(names.len().saturating_sub(ENVIRONMENTS_MAX)),
         };
         let mut room = most;
-        for name in names.into_iter().take(ENVIRONMENTS_MAX) {
+        let names: Vec<_> = names.into_iter().take(ENVIRONMENTS_MAX).collect();
+        open(engine, names.iter().filter(|name| unseen.contains(*name))).await;
+        for name in names {
             let until = until.min(Instant::now() + ENVIRONMENT_WAIT_MAX);
             let Ok(Some(mut environment)) = timeout_at(until, Environment::look(engine, name, room)).await
             else {
@@ -132,19 +143,23 @@ impl Queues {
     }
 
     fn write_environments(&self, text: &mut Text) {
-        text.begin(&names::ENVIRONMENT_SPACE_LOW);
-        for environment in &self.environments {
-            if let Some(low) = environment.space_low {
-                let labels = [("environment", &*environment.name)];
-                text.sample(&names::ENVIRONMENT_SPACE_LOW, &labels, u8::from(low));
+        let mut flag = |family: &Family, value: fn(&Environment) -> Option<bool>| {
+            text.begin(family);
+            for environment in &self.environments {
+                if let Some(is_set) = value(environment) {
+                    text.sample(family, &[("environment", &environment.name)], u8::from(is_set));
+                }
             }
-        }
+        };
+        flag(&names::ENVIRONMENT_SPACE_LOW, |environment| environment.space_low);
+        flag(&names::ENVIRONMENT_SPACE_EXHAUSTED, |environment| environment.space_exhausted);
         let mut family = |family: &Family, value: &dyn Fn(&Environment) -> f64| {
             text.begin(family);
             for environment in &self.environments {
                 text.sample(family, &[("environment", &environment.name)], value(environment));
             }
         };
+        family(&names::ENVIRONMENT_CLOCK_AHEAD, &|environment| environment.clock_ahead.as_secs_f64());
         family(&names::ENVIRONMENT_QUEUES, &|environment| environment.sums.queues as f64);
         family(&names::ENVIRONMENT_QUEUES_PAUSED, &|environment| environment.sums.paused as f64);
         family(&names::ENVIRONMENT_WAITING_CALLS, &|environment| environment.sums.waiting as f64);
@@ -206,6 +221,17 @@ impl Queues {
     }
 }
 
+/// Opens environments one at a time, for a limited time. The next scrape continues with the rest.
+async fn open(engine: &Engine, names: impl Iterator<Item = &Box<str>>) {
+    let until = Instant::now() + OPENING_WAIT_MAX;
+    for name in names {
+        // One that cannot be opened is counted as left out.
+        if timeout_at(until, engine.submit(name, Command::Tick)).await.is_err() {
+            return;
+        }
+    }
+}
+
 /// Returns the seconds since a queue's or group's last lease request, or 0 during a long poll.
 pub(super) fn consumer_age(queue: &QueueReading, now: Timestamp) -> f64 {
     let seen = if queue.waiting > 0 { now } else { queue.consumer_seen_at.unwrap_or(queue.created_at) };
@@ -216,7 +242,8 @@ impl Environment {
     /// Looks at all queues of an environment and keeps the first `room` of them. `None`: it is closed and not remembered,
     /// or its store fails.
     async fn look(engine: &Engine, name: Box<str>, room: usize) -> Option<Self> {
-        let mut seen = Self { name: name.clone(), ..Self::default() };
+        let Conditions { space_exhausted, clock_ahead, .. } = engine.survey_conditions(&name).await?;
+        let mut seen = Self { name: name.clone(), space_exhausted, clock_ahead, ..Self::default() };
         let mut after = None;
         loop {
             let read_heads = seen.queues.len() < room;
@@ -232,7 +259,7 @@ impl Environment {
             after = last;
         }
         let closed = engine.closed_survey(&name)?;
-        let mut seen = Self { name, ..Self::default() };
+        let mut seen = Self { name, clock_ahead, ..Self::default() };
         closed.iter().for_each(|queue| seen.add(queue.clone(), room));
         Some(seen)
     }

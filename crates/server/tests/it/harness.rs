@@ -38,13 +38,18 @@ pub(crate) struct Server {
     pub(crate) store: Option<TestStore>,
 }
 
-/// An engine's clock that the test moves; both of its clocks show the same.
+/// An engine's clock that the test moves: the elapsed time and the wall clock's jumps, in milliseconds.
 #[derive(Default)]
-pub(crate) struct ManualClock(AtomicI64);
+pub(crate) struct ManualClock(AtomicI64, AtomicI64);
 
 impl ManualClock {
     pub(crate) fn advance(&self, time: Duration) {
         self.0.fetch_add(i64::try_from(time.as_millis()).expect("small"), Ordering::SeqCst);
+    }
+
+    /// Moves only the wall clock.
+    pub(crate) fn jump(&self, seconds: i64) {
+        self.1.fetch_add(seconds * 1_000, Ordering::SeqCst);
     }
 
     pub(crate) fn now(&self) -> Duration {
@@ -56,7 +61,7 @@ impl Clock for ManualClock {
     fn read(&self) -> Reading {
         let millis = self.0.load(Ordering::SeqCst);
         let monotonic = Duration::from_millis(u64::try_from(millis).expect("it only advances"));
-        Reading { monotonic, wall_millis: 1_700_000_000_000 + millis }
+        Reading { monotonic, wall_millis: 1_700_000_000_000 + millis + self.1.load(Ordering::SeqCst) }
     }
 }
 

@@ -1,9 +1,11 @@
 //! The job API, on a clock that the tests move.
 
 mod bad_input;
+mod clock;
 mod complete_and_fetch;
 mod dead_letters;
 mod flows;
+mod full_disk;
 mod outages;
 mod plain_calls;
 mod policies;

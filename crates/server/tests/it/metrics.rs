@@ -196,7 +196,7 @@ async fn alerts_name_metrics_that_exist() {
         let histogram = name.strip_suffix("_bucket").unwrap_or(name);
         assert!(page.types.contains_key(*name) || page.types.get(histogram) == Some(&"histogram"), "{name}");
     }
-    assert_eq!(alerts.matches("- alert: ").count(), 10);
+    assert_eq!(alerts.matches("- alert: ").count(), 11);
     assert!(named.len() >= 5, "{named:?}");
 }
 
@@ -326,7 +326,6 @@ async fn a_closed_environment_is_remembered_and_not_opened() {
     let (server, clock) = server_on_a_clock().await;
     server.send(&["1", "2"]).await;
     let sent_at = clock.now();
-    server.engine.create_environment("orgs/o/projects/p/envs/never-used").await.expect("it is made");
     close(&server, &clock).await;
     for _ in 0..2 {
         clock.advance(Duration::from_secs(20));
@@ -334,7 +333,6 @@ async fn a_closed_environment_is_remembered_and_not_opened() {
         assert_eq!(page.value("millpond_environments state=open"), 0.0);
         assert_eq!(page.value("millpond_metrics_environments_left_out"), 0.0);
         assert_eq!([page.messages("ready"), page.queue("messages_sent_total")], [2.0, 2.0]);
-        assert!(!page.text.contains("never-used"));
         assert_eq!(server.engine.stats().environments_open, 0);
     }
     let page = Page::of(&server).await;
@@ -345,6 +343,33 @@ async fn a_closed_environment_is_remembered_and_not_opened() {
     assert_eq!(page.value("millpond_environments state=open"), 1.0);
     assert_eq!(page.messages("ready"), 3.0);
     assert_eq!(server.engine.environments_remembered().len(), 0);
+}
+
+#[tokio::test]
+async fn an_environment_that_is_unused_since_startup_is_opened_once() {
+    for closed_entries in [100, 0] {
+        let (store, clock) = (new_store(), Arc::new(ManualClock::default()));
+        let settings = EngineSettings { closed_entries, ..EngineSettings::default() };
+        let start =
+            || Server::over(Engine::start_with_clock(settings, Arc::new(store.clone()), clock.clone()));
+        let server = start().await;
+        server.post("/v1/queues?queue_id=q", json!({})).await.ok();
+        server.send(&["1", "2"]).await;
+        close(&server, &clock).await;
+        server.engine.shut_down().await;
+
+        let server = start().await;
+        let is_shown = async || Page::of(&server).await.text.contains("queue=\"q\"");
+        eventually_async("the queue is reported", is_shown).await;
+        assert_eq!(Page::of(&server).await.messages("ready"), 2.0);
+        close(&server, &clock).await;
+        eventually_async("it is known", async || {
+            server.engine.environments_unseen().await.is_ok_and(|names| names.is_empty())
+        })
+        .await;
+        assert_eq!(is_shown().await, closed_entries > 0);
+        assert_eq!(server.engine.stats().environments_open, 0);
+    }
 }
 
 #[tokio::test]

@@ -69,6 +69,10 @@ impl Store for MemoryStore {
         Ok(StoreStats { used_bytes: known.data.used_bytes(), space_low: contents.space_low })
     }
 
+    fn is_space_exhausted(&self) -> bool {
+        self.disk.lock().space_exhausted
+    }
+
     fn close(self: Box<Self>) -> Result<(), StoreError> {
         Ok(())
     }

@@ -8,7 +8,7 @@ use crate::apply::claim::next_look;
 use crate::change::LeaseKey;
 use crate::command::LeaseRef;
 use crate::id::{QueueNumber, Sequence};
-use crate::job::limits::RERUNS_MAX;
+use crate::job::limits::{HELD_WITHOUT_SPACE, RERUNS_MAX};
 use crate::job::{JobKey, JobState};
 use crate::record::RecordKey;
 use crate::row::{DeliveryRow, DeliveryState, DueKey, Hold};
@@ -105,7 +105,7 @@ impl Transaction<'_> {
         let Some(queue) = self.core.jobs.queues.get(&delivery.queue) else { return Ok(()) };
         let (visible_at, expires_at) = (delivery.order_at, delivery.expires_at);
         let mut job = self.blank(queue, delivery);
-        job.start_from(visible_at, self.now);
+        self.start(&mut job, visible_at);
         job.edit().keep_until = job.row.keep_until.min(expires_at);
         job.enqueue(self.now);
         if let Some(refusal) = self.save(None, Some(&job))? {
@@ -121,13 +121,20 @@ impl Transaction<'_> {
             return self.replace(job, &extended);
         }
         let delivery = &job.delivery;
+        let is_void = delivery.lease_generation < self.core.environment.leases_void_below;
+        // Its worker may be retrying a completion for which there is no space.
+        if self.core.space_exhausted && !is_void {
+            let mut held = job.clone();
+            held.delivery.due_at = self.now.plus(HELD_WITHOUT_SPACE.duration());
+            return self.replace(job, &held);
+        }
         if !self.claim(job) {
             let mut held = job.clone();
             held.delivery.due_at = next_look(self.now);
             self.tally(delivery.queue, Tally::Prolonged(LeaseKey::of(delivery), delivery.due_at));
             return self.replace(job, &held);
         }
-        if delivery.lease_generation < self.core.environment.leases_void_below {
+        if is_void {
             return self.release(job);
         }
         let timed_out = delivery.due_at >= delivery.leased_at.plus(job.row.settings.expire_in.duration());

@@ -145,12 +145,14 @@ impl Transaction<'_> {
         if job.row.outage_graces > 0 {
             leased.edit().outage_graces = 0;
         }
+        let leased_at =
+            self.core.jump.start(self.now, job.row.settings.expire_in.duration() + fetch.grace.duration());
         let delivery = &mut leased.delivery;
         delivery.lease_generation = self.generation_for(delivery);
         (delivery.state, delivery.hold, delivery.leased_at) =
-            (DeliveryState::Leased, Hold::Granted, self.now);
+            (DeliveryState::Leased, Hold::Granted, leased_at);
         delivery.delivery_count = delivery.delivery_count.saturating_add(1);
-        leased.delivery.due_at = leased.lease_end(self.now, fetch.grace);
+        leased.delivery.due_at = leased.lease_end(self.beat(job), fetch.grace);
         leased
     }
 

@@ -123,7 +123,7 @@ impl Transaction<'_> {
             let mut next = child.clone();
             next.edit().pending_parents = child.row.pending_parents.saturating_sub(1);
             if next.row.pending_parents == 0 && next.state().is_queued() {
-                next.start_from(child.row.start_at.max(own.now), own.now);
+                own.start(&mut next, child.row.start_at.max(own.now));
             }
             own.replace(&child, &next)
         };

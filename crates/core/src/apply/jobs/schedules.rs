@@ -76,6 +76,18 @@ impl Core {
         Ok(JobOutcome::Schedules(vec![row]))
     }
 
+    /// Resumes the schedules from an earlier time. They would otherwise be silent until the old time came round again.
+    pub(crate) fn rewind_schedules(&mut self, now: Timestamp) {
+        let rows: Vec<_> = self.jobs.schedules.values().cloned().collect();
+        for old in rows.iter().filter(|old| old.next_at.is_some_and(|next| next > now)) {
+            let Ok(recurrence) = old.spec.recurrence() else { continue };
+            let mut row =
+                ScheduleRow { last_at: old.last_at.filter(|last| *last <= now), ..ScheduleRow::clone(old) };
+            row.advance(&recurrence, now.as_millis());
+            self.write_schedule(row.id(), Some(Arc::new(row)));
+        }
+    }
+
     fn check_schedule(&self, name: &str, spec: &NewSchedule) -> Result<(), Rejection> {
         self.check_new_job(self.job_queue(name)?, &spec.job)?;
         check_text("key", Some(&*spec.key).filter(|key| !key.is_empty()), NAME_BYTES_MAX)?;

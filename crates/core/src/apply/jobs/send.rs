@@ -16,15 +16,6 @@ use crate::stamp::nonce;
 use crate::state::Totals;
 use crate::time::Timestamp;
 
-impl StartTime {
-    pub(super) fn resolve(self, now: Timestamp) -> Timestamp {
-        match self {
-            Self::After(delay) => now.plus(delay.duration()),
-            Self::At(at) => at,
-        }
-    }
-}
-
 impl Job {
     /// Puts the job in the queued state that its start time and parents call for.
     pub(super) fn enqueue(&mut self, now: Timestamp) {
@@ -50,6 +41,25 @@ impl Job {
 }
 
 impl Transaction<'_> {
+    pub(super) fn start_time(&self, start: StartTime) -> Timestamp {
+        match start {
+            StartTime::After(delay) => self.core.jump.end(self.now, delay.duration()),
+            StartTime::At(at) => at,
+        }
+    }
+
+    /// As [`Job::start_from`], with a retention that a pending jump of the clock does not shorten.
+    pub(super) fn start(&self, job: &mut Job, start_at: Timestamp) {
+        job.start_from(start_at, self.now);
+        let (retention, jump) = (job.row.settings.retention.duration(), self.core.jump);
+        let from = self.now.plus(jump.remaining(self.now, start_at));
+        let (plain, moved) = (from.plus(retention), jump.keep_until(from.plus(retention)));
+        if moved > plain.max(job.row.keep_until) {
+            job.edit().keep_until = moved;
+            job.enqueue(self.now);
+        }
+    }
+
     pub(super) fn send(&mut self, name: &str, jobs: &[NewJob]) -> Step<JobOutcome> {
         let queue = self.core.job_queue(name)?;
         check_count("jobs", jobs.len())?;
@@ -110,7 +120,7 @@ impl Transaction<'_> {
         let row =
             JobRow { id, delivery: delivery.sequence, settings: queue.settings.clone(), ..JobRow::default() };
         let mut job = Job { queue: Arc::clone(queue), row: Arc::new(row), delivery };
-        job.start_from(self.now, self.now);
+        self.start(&mut job, self.now);
         job
     }
 
@@ -131,7 +141,7 @@ impl Transaction<'_> {
         (row.key, row.group) = (new.key.clone(), new.group.clone());
         row.settings = new.options.over(&queue.settings);
         row.throttled_at = new.throttle.map(|window| now.floor(window.duration()));
-        job.start_from(new.start.map_or(now, |start| start.resolve(now)), now);
+        self.start(&mut job, new.start.map_or(now, |start| self.start_time(start)));
         let payload = self.new_message(&mut job, new.data.as_deref());
         (job, payload)
     }
@@ -174,7 +184,7 @@ impl Transaction<'_> {
         let Some((length, start)) = window else { return Ok(refusal) };
         let (mut later, next) = (job.clone(), start.plus(length.duration()));
         later.edit().throttled_at = Some(next);
-        later.start_from(next.max(job.row.start_at), self.now);
+        self.start(&mut later, next.max(job.row.start_at));
         self.admit(&later, payload)
     }
 

@@ -22,6 +22,7 @@ impl Core {
     pub(super) fn begin_fetch(&mut self, id: WaiterId, name: &str, fetch: &Fetch, stamp: &Stamp) -> Step<()> {
         let queue = self.job_queue(name)?.queue;
         check_fetch(fetch)?;
+        self.check_space()?;
         self.join_fetches(id, queue, fetch.wait, stamp)?;
         // The roster shows whether a worker with an identity is still there.
         if fetch.worker.is_none() {

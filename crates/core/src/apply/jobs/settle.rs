@@ -110,8 +110,11 @@ impl Transaction<'_> {
     pub(super) fn finish_as(&self, job: &mut Job, state: DeliveryState, reason: Option<DeadReason>) {
         let (keep, delivery) = (job.row.settings.delete_after, &mut job.delivery);
         (delivery.state, delivery.due_at) = (state, self.now);
-        delivery.expires_at =
-            if keep == Span::ZERO { Timestamp::NEVER } else { self.now.plus(keep.duration()) };
+        delivery.expires_at = if keep == Span::ZERO {
+            Timestamp::NEVER
+        } else {
+            self.core.jump.keep_until(self.now.plus(keep.duration()))
+        };
         let queue = || self.core.name_of(job.queue.queue);
         delivery.dead_letter =
             reason.map(|reason| Box::new(DeadLetter { at: self.now, reason, queue: queue() }));
@@ -178,7 +181,7 @@ impl Transaction<'_> {
     }
 
     fn retried(&self, job: &Job) -> Job {
-        let (mut next, start_at) = (job.clone(), self.now.plus(self.retry_delay(job)));
+        let (mut next, start_at) = (job.clone(), self.core.jump.end(self.now, self.retry_delay(job)));
         let row = next.edit();
         (row.retrying, row.start_at) = (true, start_at);
         // A retry must not be deleted before a worker can fetch it.
@@ -232,18 +235,23 @@ impl Transaction<'_> {
         let row = next.edit();
         (row.retrying, row.stopping) = (has_failed, false);
         row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
-        next.start_from(job.row.start_at.max(self.now), self.now);
+        self.start(&mut next, job.row.start_at.max(self.now));
         match self.save(Some(job), Some(&next))? {
             Some(refusal) => Err(Halt::Rejected(JobRejection::Conflict(job.row.id, refusal))),
             None => Ok(()),
         }
     }
 
+    /// Returns the time from which a heartbeat that is sent now counts.
+    pub(super) fn beat(&self, job: &Job) -> Timestamp {
+        self.core.jump.start(self.now, job.row.settings.heartbeat.map_or(Duration::ZERO, Span::duration))
+    }
+
     fn touch(&mut self, job: &Job) -> Step<()> {
         let mut next = job.clone();
         (next.edit().heartbeat_at, next.edit().outage_graces) = (Some(self.now), 0);
         next.delivery.hold = Hold::Extended;
-        let renewed = job.row.settings.heartbeat.map(|_| job.lease_end(self.now, job.row.grace));
+        let renewed = job.row.settings.heartbeat.map(|_| job.lease_end(self.beat(job), job.row.grace));
         next.delivery.due_at =
             renewed.into_iter().chain(self.grace_end(job)).fold(job.delivery.due_at, Ord::max);
         self.replace(job, &next)

@@ -123,6 +123,14 @@ pub(super) struct Writes {
     pub(super) next_sequence: Sequence,
 }
 
+impl Writes {
+    /// Returns whether they store a payload or an output.
+    pub(super) fn add_data(&self) -> bool {
+        !self.messages.is_empty()
+            || self.entries.values().any(|value| matches!(value, Some(JobValue::Text(_))))
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Transaction<'a> {
     pub(super) core: &'a Core,

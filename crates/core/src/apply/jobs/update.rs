@@ -73,7 +73,7 @@ impl Transaction<'_> {
         row.settings = update.options.over(&row.settings);
         row.group = update.group.as_ref().unwrap_or(&row.group).clone();
         if update.start.is_some() || update.options.retention.is_some() {
-            next.start_from(update.start.map_or(job.row.start_at, |start| start.resolve(self.now)), self.now);
+            self.start(&mut next, update.start.map_or(job.row.start_at, |start| self.start_time(start)));
         }
         if let Some(data) = &update.data {
             let sequence = self.draw_sequence();

@@ -51,7 +51,8 @@ async fn a_stale_attempt_settles_nothing() {
     let id = jobs.send(json!({})).await;
     let first = jobs.call("fetch", json!({})).await.ok()["jobs"][0].clone();
     let jobs = jobs.restart(2).await;
-    // The grace period after the restart.
+    // The grace period starts when the environment opens.
+    jobs.pass(0).await;
     jobs.pass(10).await;
     let second = jobs.call("fetch", json!({})).await.ok()["jobs"][0].clone();
     for verb in ["complete", "fail", "touch", "cancel", "delete", "release"] {
