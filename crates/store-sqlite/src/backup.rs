@@ -49,6 +49,15 @@ pub(crate) struct NewBackup {
     has_all_keys: bool,
 }
 
+/// The contents of `backup.json`.
+#[derive(Debug)]
+pub(crate) struct Manifest {
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) access_keys: Vec<AccessKey>,
+    /// The data directory that was backed up, if it is known.
+    pub(crate) data_dir: Option<PathBuf>,
+}
+
 /// An environment in a backup.
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
@@ -87,10 +96,12 @@ impl NewBackup {
     fn write_manifest(&self, access_keys: &[AccessKey]) -> std::io::Result<()> {
         let environments: Vec<Value> = self.entries.iter().map(Entry::to_json).collect();
         let made = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let data_dir = fs::canonicalize(self.shared.environments.join("..")).ok();
         let manifest = json!({
             "format": FORMAT,
             "layout": LAYOUT,
             "made_at_ms": u64::try_from(made.as_millis()).unwrap_or(u64::MAX),
+            "data_dir": data_dir.as_deref().and_then(Path::to_str),
             "environments": environments,
             "access_keys": access_keys,
         });
@@ -250,7 +261,7 @@ impl Entry {
 }
 
 /// Reads what a backup says that it holds.
-pub(crate) fn manifest(directory: &Path) -> Result<(Vec<Entry>, Vec<AccessKey>), StoreError> {
+pub(crate) fn manifest(directory: &Path) -> Result<Manifest, StoreError> {
     let path = directory.join(MANIFEST);
     let text = fs::read_to_string(&path).map_err(of_file(format!("reading {}", path.display())))?;
     let corrupt = |why: &str| StoreError::new(StoreErrorKind::Corrupt, format!("{} {why}", path.display()));
@@ -266,5 +277,10 @@ pub(crate) fn manifest(directory: &Path) -> Result<(Vec<Entry>, Vec<AccessKey>),
     let entries = environments.and_then(|all| all.iter().map(Entry::from_json).collect::<Option<Vec<_>>>());
     let entries = entries.ok_or_else(|| corrupt("has no valid list of environments"))?;
     let keys = value.get("access_keys").cloned().map_or(Ok(Vec::new()), serde_json::from_value);
-    Ok((entries, keys.map_err(|_| corrupt("has invalid access keys"))?))
+    let access_keys = keys.map_err(|_| corrupt("has invalid access keys"))?;
+    Ok(Manifest {
+        entries,
+        access_keys,
+        data_dir: value.get("data_dir").and_then(Value::as_str).map(PathBuf::from),
+    })
 }

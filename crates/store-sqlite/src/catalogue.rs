@@ -115,14 +115,7 @@ impl Catalogue {
     }
 
     pub(crate) fn access_keys(&self) -> Result<Vec<AccessKey>, StoreError> {
-        let connection = self.lock();
-        let keys = || {
-            let mut statement = connection.prepare_cached("select value from access_key order by id")?;
-            let keys =
-                statement.query_map([], |row| known(0, AccessKey::from_text(row.get_ref(0)?.as_str()?)))?;
-            keys.collect::<Result<Vec<_>, _>>()
-        };
-        keys().map_err(before_commit("reading access keys"))
+        read_access_keys(&self.lock())
     }
 
     pub(crate) fn put_access_key(&self, key: &AccessKey) -> Result<(), StoreError> {
@@ -169,4 +162,14 @@ impl Catalogue {
     fn lock(&self) -> MutexGuard<'_, Connection> {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+pub(crate) fn read_access_keys(connection: &Connection) -> Result<Vec<AccessKey>, StoreError> {
+    let keys = || {
+        let mut statement = connection.prepare_cached("select value from access_key order by id")?;
+        let keys =
+            statement.query_map([], |row| known(0, AccessKey::from_text(row.get_ref(0)?.as_str()?)))?;
+        keys.collect::<Result<Vec<_>, _>>()
+    };
+    keys().map_err(before_commit("reading access keys"))
 }

@@ -35,6 +35,7 @@ pub mod power_cut;
 mod reader;
 mod record;
 mod restore;
+mod revocations;
 mod row;
 mod scan;
 mod schema;

@@ -6,6 +6,7 @@
 //!
 //! An interrupted restore can leave unreferenced files in `environments`.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
@@ -14,16 +15,17 @@ use millpond_store::{AccessKey, BackedUp, StoreError, StoreErrorKind};
 use rusqlite::{Connection, OpenFlags, params};
 
 use crate::SqliteFactory;
-use crate::backup::{Entry, check, digest, manifest, open_copy};
+use crate::backup::{Entry, Manifest, check, digest, manifest, open_copy};
 use crate::connection::{set, sync_directory};
 use crate::error::{before_commit, of_file};
 
 /// A backup, and what it says that it holds.
 #[derive(Debug)]
 pub struct SqliteBackup {
-    directory: PathBuf,
-    entries: Vec<Entry>,
-    access_keys: Vec<AccessKey>,
+    pub(crate) directory: PathBuf,
+    pub(crate) manifest: Manifest,
+    /// The IDs of the keys whose current state a data directory has shown.
+    pub(crate) checked_keys: HashSet<String>,
     restores_all_keys: bool,
 }
 
@@ -33,8 +35,8 @@ impl SqliteBackup {
     /// # Errors
     /// `Unavailable`: it cannot be read. `Corrupt`: it is no backup, or one of another version.
     pub fn open(directory: &Path) -> Result<Self, StoreError> {
-        let (entries, access_keys) = manifest(directory)?;
-        Ok(Self { directory: directory.to_owned(), entries, access_keys, restores_all_keys: false })
+        let (manifest, checked_keys) = (manifest(directory)?, HashSet::new());
+        Ok(Self { directory: directory.to_owned(), manifest, checked_keys, restores_all_keys: false })
     }
 
     /// Makes a restore add every access key, including those for an org, a project or the whole server.
@@ -44,7 +46,15 @@ impl SqliteBackup {
 
     /// The environments in it.
     pub fn environments(&self) -> impl Iterator<Item = &BackedUp> {
-        self.entries.iter().map(|entry| &entry.of)
+        self.manifest.entries.iter().map(|entry| &entry.of)
+    }
+
+    /// Returns the keys that a restore of these environments adds.
+    pub(crate) fn keys_for(&self, environments: &[String]) -> impl Iterator<Item = &AccessKey> {
+        self.manifest
+            .access_keys
+            .iter()
+            .filter(|key| self.restores_all_keys || environments.contains(&key.parent))
     }
 
     /// Opens the database of an environment, once it is what was backed up.
@@ -55,7 +65,7 @@ impl SqliteBackup {
     }
 
     fn entry(&self, environment: &str) -> Result<&Entry, StoreError> {
-        self.entries.iter().find(|entry| entry.of.environment == environment).ok_or_else(|| {
+        self.manifest.entries.iter().find(|entry| entry.of.environment == environment).ok_or_else(|| {
             let context = format!("{} does not hold {environment}", self.directory.display());
             StoreError::new(StoreErrorKind::Unavailable, context)
         })
@@ -90,10 +100,7 @@ impl SqliteFactory {
         let files = std::mem::take(&mut new.files);
         let named: Vec<(&str, &str)> =
             environments.iter().map(String::as_str).zip(files.iter().map(String::as_str)).collect();
-        let keys = backup
-            .access_keys
-            .iter()
-            .filter(|key| backup.restores_all_keys || environments.contains(&key.parent));
+        let keys = backup.keys_for(environments);
         for file in self.shared().catalogue.replace(&named, &keys.collect::<Vec<_>>())? {
             self.remove_files(&file);
         }

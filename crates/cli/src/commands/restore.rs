@@ -6,7 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use clap::Args;
 use millpond_core::id::Incarnation;
 use millpond_core::time::Timestamp;
-use millpond_store::{BackedUp, RowKind, StoreError, StoreFactory as _};
+use millpond_store::{AccessKey, BackedUp, RowKind, StoreError, StoreFactory as _};
 use serde::Serialize;
 
 use super::offline::{environment_name, of_writer, store_failure};
@@ -39,6 +39,14 @@ pub(crate) struct Restore {
     /// earlier server's clock was ahead of the current time
     #[arg(long, value_name = "TIME", value_parser = moment)]
     after: Option<SystemTime>,
+
+    /// Also keep access keys revoked that are revoked in this data directory or later backup; can be repeated
+    #[arg(long, value_name = "DIR")]
+    revocations_from: Vec<PathBuf>,
+
+    /// Restore access keys as revoked unless a data directory shows that they are still valid
+    #[arg(long)]
+    revoke_unchecked_keys: bool,
 
     #[command(flatten)]
     confirm: Confirm,
@@ -80,7 +88,13 @@ impl Restore {
         if self.environments.is_empty() {
             backup.include_all_keys();
         }
-        let held: Vec<&BackedUp> = backup.environments().collect();
+        backup.find_revocations();
+        for directory in &self.revocations_from {
+            backup.add_revocations_from(directory).map_err(|error| {
+                failed(error).advise("pass a data directory or a backup as --revocations-from")
+            })?;
+        }
+        let held: Vec<BackedUp> = backup.environments().cloned().collect();
         let names: Vec<String> = if self.environments.is_empty() {
             held.iter().map(|of| of.environment.clone()).collect()
         } else {
@@ -102,6 +116,10 @@ impl Restore {
             }
         }
         self.confirm_replacing(&there).await?;
+        let unchecked = backup.unchecked_keys(&names, &directory.access_keys().map_err(failed)?);
+        if self.revoke_unchecked_keys {
+            backup.revoke_keys(&unchecked, timestamp(SystemTime::now()).as_millis());
+        }
         let bar = progress::of_environments(names.len());
         let done = |of: &BackedUp| {
             bar.set_message(of.environment.clone());
@@ -109,8 +127,25 @@ impl Restore {
         };
         directory.restore(&backup, &names, after, done).map_err(failed)?;
         bar.finish_and_clear();
-        let environments = held.into_iter().filter(|of| names.contains(&of.environment));
+        self.report_keys(&unchecked);
+        let environments = held.iter().filter(|of| names.contains(&of.environment));
         self.show(environments.map(|of| told(of, &there)).collect())
+    }
+
+    fn report_keys(&self, unchecked: &[AccessKey]) {
+        if unchecked.is_empty() {
+            return;
+        }
+        let keys = count_of(unchecked.len() as u64, "access key");
+        tell(&if self.revoke_unchecked_keys {
+            format!("revoked {keys}:")
+        } else {
+            format!(
+                "warning: restored {keys} that may have been revoked since the backup; check them, or restore with \
+                 --revocations-from or --revoke-unchecked-keys:"
+            )
+        });
+        unchecked.iter().for_each(|key| tell(&format!("  {} {}", key.id, key.display_name)));
     }
 
     /// Says what is there, and asks.
@@ -149,11 +184,13 @@ fn told(of: &BackedUp, there: &[String]) -> RestoredEnvironment {
     }
 }
 
+fn timestamp(time: SystemTime) -> Timestamp {
+    Timestamp::ZERO.plus(time.duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
 /// The incarnation of that time. The first opening takes one above it.
 fn incarnation(after: SystemTime) -> Outcome<Incarnation> {
-    let millis = after.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-    let incarnation =
-        Incarnation::by_clock(Timestamp::from_millis(i64::try_from(millis).unwrap_or(i64::MAX)));
+    let incarnation = Incarnation::by_clock(timestamp(after));
     if incarnation.0 >= INCARNATIONS_MAX {
         let why = format!("{} is too far in the future", humantime::format_rfc3339_seconds(after));
         return Err(Failure::usage(format!("cannot {WHAT}"), why).advise("set --after to a time before 2054"));

@@ -82,20 +82,37 @@ fn a_network_address_is_refused_without_a_key_even_for_existing_data() {
 #[test]
 fn a_restore_brings_back_keys_but_undoes_no_revocation() {
     let directory = tempfile::tempdir().expect("a directory");
-    let (data, fresh) = (directory.path().join("data"), directory.path().join("fresh"));
-    let server = start(&mut serve(&data));
-    let ([id, revoked], [_, kept]) = (create_key(&server, "events:read"), create_key(&server, "events:read"));
-    let backup = server.json_one("backup", &[])["directory"].as_str().expect("a path").to_owned();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    std::fs::create_dir(path("copies")).expect("a directory");
+    let server = start(serve(path("data").as_ref()).args(["--backup-dir", &path("copies")]));
+    let ([id, revoked], [kept_id, kept]) =
+        (create_key(&server, "events:read"), create_key(&server, "events:read"));
+    let back_up = || server.json_one("backup", &[])["directory"].as_str().expect("a path").to_owned();
+    let backup = back_up();
     server.run(&["key", "revoke", &id]).done();
+    std::fs::rename(back_up(), path("later")).expect("it is moved");
+    // Returns the warnings, and which of the two keys work.
+    let restore = |target: &str, options: &[&str]| {
+        let arguments = ["restore", "--yes", "--from", &backup, "--data-dir", &path(target)];
+        let restored = Ran::of(run(millpond().args(arguments).args(options)));
+        assert_eq!(restored.code, Some(0), "{restored:?}");
+        let server = Server::start(path(target).as_ref());
+        let works = |key: &str| run_with(&server, key, &["queue", "list"]).code == Some(0);
+        assert!(!works(""));
+        (restored.stderr.contains(&kept_id), [works(&kept), works(&revoked)])
+    };
+    assert_eq!(restore("beside", &[]), (false, [true, false]));
     drop(server);
-    for (target, code) in [(data, 1), (fresh, 0)] {
-        let restored =
-            run(millpond().args(["restore", "--yes", "--from", &backup, "--data-dir"]).arg(&target));
-        assert!(restored.status.success(), "{restored:?}");
-        let server = Server::start(&target);
-        let codes = [kept.as_str(), &revoked, ""].map(|key| run_with(&server, key, &["queue", "list"]).code);
-        assert_eq!(codes, [0, code, 1].map(Some), "{target:?}");
-    }
+    assert_eq!(restore("data", &[]), (false, [true, false]));
+
+    std::fs::rename(path("data"), path("rescued")).expect("it is moved");
+    assert_eq!(restore("named", &["--revocations-from", &path("rescued")]), (false, [true, false]));
+    assert_eq!(restore("revoked", &["--revoke-unchecked-keys"]), (true, [false, false]));
+    std::fs::rename(path("later"), path("copies/later")).expect("it is moved");
+    assert_eq!(restore("sibling", &[]), (true, [true, false]));
+    let missing =
+        ["restore", "--from", &backup, "--data-dir", &path("none"), "--revocations-from", &path("lost")];
+    assert!(Ran::of(run(millpond().args(missing))).failed(1).contains("--revocations-from"));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - a change made through this server applies before its response is sent;
+//! - a revocation that this server has seen holds, even if the database goes back to a time before it;
 //! - a cache older than [`CACHE_MAX`] is never used. If the store cannot refresh it, requests fail.
 
 use std::collections::HashMap;
@@ -146,7 +147,8 @@ impl Keyring {
 
     async fn reload(&self) -> Result<(), EngineError> {
         let read_at = Some(self.engine.monotonic());
-        let stored = self.engine.access_keys().await?;
+        let mut stored = self.engine.access_keys().await?;
+        self.repeat_revocations(&mut stored).await;
         let cache = self.cache();
         let entry = |key: AccessKey| {
             let hash = unhex(&key.sha256)?;
@@ -160,6 +162,18 @@ impl Keyring {
         drop(cache);
         *self.cache.write().unwrap_or_else(PoisonError::into_inner) = Cache { keys, read_at };
         Ok(())
+    }
+
+    async fn repeat_revocations(&self, stored: &mut [AccessKey]) {
+        for key in stored.iter_mut().filter(|key| key.revoked_at_ms.is_none()) {
+            key.revoked_at_ms =
+                unhex(&key.sha256).and_then(|hash| self.cache().keys.get(&hash)?.0.revoked_at_ms);
+            if key.revoked_at_ms.is_some() {
+                tracing::warn!(key_id = key.id, "the store has lost a revocation; revoking the key again");
+                // The cache keeps it revoked, so after a failure the next reload tries again.
+                let _ = self.engine.put_access_key(key.clone()).await;
+            }
+        }
     }
 
     fn age(&self) -> Duration {

@@ -258,3 +258,15 @@ async fn a_vercel_client_is_told_not_to_retry_if_the_environment_of_its_key_is_m
     locked.create_other().await;
     assert_eq!(locked.call(&key, "POST /api/v3/topic/t", json!(1)).await.status, 201);
 }
+
+#[tokio::test]
+async fn a_revocation_survives_a_rollback_of_the_store() {
+    let locked = Locked::start().await;
+    let (engine, secret) = (&locked.server.engine, locked.key(json!({ "scopes": ["events:read"] })).await);
+    let before = engine.access_keys().await.expect("keys are read").remove(0);
+    locked.bare(ADMIN, &format!("POST /v1/keys/{}:revoke", before.id)).await.ok();
+    engine.put_access_key(before).await.expect("it is stored");
+    locked.clock.advance(Duration::from_secs(5));
+    assert_eq!(locked.bare(&secret, "GET /v1/queues").await.status, 401);
+    assert!(engine.access_keys().await.expect("keys are read")[0].revoked_at_ms.is_some());
+}
