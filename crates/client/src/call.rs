@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::error::Error;
-use crate::retry::{RETRY_AFTER_MAX, RetryPolicy};
+use crate::retry::{RETRY_AFTER_MAX, Retries, RetryPolicy};
 use crate::transport::{Reply, Transport};
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -156,16 +156,15 @@ impl Call {
     pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         transport: &Transport,
-        retry: &RetryPolicy,
+        retries: Retries,
     ) -> Result<T, Error> {
-        let reply = self.reply(transport, retry).await?;
+        let reply = self.reply(transport, retries).await?;
         serde_json::from_slice(&reply.body).map_err(|error| transport.misunderstood(&error))
     }
 
     /// Makes the call, several times if that may help.
-    pub(crate) async fn reply(&self, transport: &Transport, retry: &RetryPolicy) -> Result<Reply, Error> {
-        let key = self.generated_key(retry);
-        let mut made = 0;
+    pub(crate) async fn reply(&self, transport: &Transport, mut retries: Retries) -> Result<Reply, Error> {
+        let key = self.generated_key(&retries.policy);
         loop {
             let mut request = self.request(transport)?;
             request.headers_mut().extend(key.clone().map(|key| (IDEMPOTENCY_KEY, key)));
@@ -173,8 +172,7 @@ impl Call {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            made += 1;
-            let Some(wait) = retry.wait(made, &error, fastrand::f64()) else { return Err(error) };
+            let Some(wait) = retries.after(&error) else { return Err(error) };
             tokio::time::sleep(wait).await;
         }
     }

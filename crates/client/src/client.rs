@@ -11,7 +11,8 @@ use serde_json::Value;
 use crate::call::{Call, encode};
 use crate::combine::{Acks, Combiner, Events};
 use crate::error::Error;
-use crate::retry::RetryPolicy;
+use crate::jobs::worker::Presences;
+use crate::retry::{Retries, RetryPolicy};
 use crate::security::Security;
 use crate::transport::{Reply, Transport};
 
@@ -23,6 +24,7 @@ use crate::transport::{Reply, Transport};
 #[derive(Clone, Debug)]
 pub struct Client {
     shared: Arc<Shared>,
+    timeout: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -31,6 +33,7 @@ struct Shared {
     retry: RetryPolicy,
     environment: Option<String>,
     combiners: (Combiner<Events>, Combiner<Acks>),
+    presences: Presences,
 }
 
 /// A builder for a [`Client`] with custom settings.
@@ -84,8 +87,9 @@ impl ClientBuilder {
             retry: self.retry,
             environment: self.environment,
             combiners: Default::default(),
+            presences: Presences::default(),
         };
-        Ok(Client { shared: Arc::new(shared) })
+        Ok(Client { shared: Arc::new(shared), timeout: None })
     }
 }
 
@@ -120,6 +124,34 @@ impl Client {
         self.shared.retry
     }
 
+    /// Returns a client whose calls each end within `timeout`. It shares this client's connections and combined
+    /// requests, so it is cheap enough to create for a single call.
+    ///
+    /// The timeout covers the whole call: the wait for a combined request, a long poll, all pages and all
+    /// retries. A call that runs out of time returns [`Error::Unanswered`], or its last error if no retry fits.
+    /// Workers set their own timeouts. Default: only the [`RetryPolicy`] limits a call, and each attempt at an
+    /// ordinary request may take 30 s.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Self {
+        Self { shared: Arc::clone(&self.shared), timeout: Some(timeout) }
+    }
+
+    pub(crate) fn without_timeout(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), timeout: None }
+    }
+
+    /// Applies the client's timeout to `call`. Of nested calls, the outermost has the earliest deadline.
+    pub(crate) async fn bounded<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let Some(timeout) = self.timeout else { return call.await };
+        let result = tokio::time::timeout(timeout, call).await;
+        result.unwrap_or_else(|_| Err(self.shared.transport.timed_out(timeout)))
+    }
+
+    /// Returns the retry schedule of a call that starts now.
+    pub(crate) fn retries(&self) -> Retries {
+        Retries::new(self.shared.retry, self.timeout)
+    }
+
     /// Checks that the server is accepting requests.
     ///
     /// # Errors
@@ -130,6 +162,10 @@ impl Client {
 
     pub(crate) fn combiners(&self) -> &(Combiner<Events>, Combiner<Acks>) {
         &self.shared.combiners
+    }
+
+    pub(crate) fn presences(&self) -> &Presences {
+        &self.shared.presences
     }
 
     pub(crate) fn misunderstood(&self, error: &serde_json::Error) -> Error {
@@ -153,6 +189,16 @@ impl Client {
     /// Path of a job queue.
     pub(crate) fn job_queue_path(&self, queue: &str) -> String {
         self.shared_member_path("jobQueues", "queues", queue)
+    }
+
+    /// Returns the path of the workers in a job queue's environment, and the queue's ID there.
+    pub(crate) fn workers_of<'a>(&self, queue: &'a str) -> (String, &'a str) {
+        match queue.rsplitn(3, '/').collect::<Vec<_>>()[..] {
+            [id, _, environment] if is_member("jobQueues", queue) || is_member("queues", queue) => {
+                (format!("/v1/{}/workers", encode_name(environment)), id)
+            }
+            _ => (self.collection_path("workers"), queue),
+        }
     }
 
     /// Path in `collection` of a resource that can also be given by its full name in `other`.
@@ -192,7 +238,7 @@ impl Client {
 
     /// Makes a call and reads its JSON.
     pub(crate) async fn fetch<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
-        call.send(&self.shared.transport, &self.shared.retry).await
+        self.bounded(call.send(&self.shared.transport, self.retries())).await
     }
 
     /// Returns the items under `field` from every page of a list.
@@ -201,10 +247,19 @@ impl Client {
         path: &str,
         field: &str,
     ) -> Result<Vec<T>, Error> {
+        self.bounded(self.fetch_pages(Call::get(path), field)).await
+    }
+
+    /// Like [`Client::fetch_all`], for a request with a query. The caller applies the timeout.
+    pub(crate) async fn fetch_pages<T: DeserializeOwned>(
+        &self,
+        first: Call,
+        field: &str,
+    ) -> Result<Vec<T>, Error> {
         let (mut items, mut token) = (Vec::new(), None);
         loop {
             let mut page: Value =
-                self.fetch(Call::get(path).query_option("page_token", token.as_deref())).await?;
+                self.fetch(first.clone().query_option("page_token", token.as_deref())).await?;
             let own = Vec::<T>::deserialize(page.get_mut(field).map(Value::take).unwrap_or_default());
             items.extend(own.map_err(|error| self.misunderstood(&error))?);
             token = page["next_page_token"].as_str().filter(|token| !token.is_empty()).map(str::to_owned);
@@ -216,12 +271,12 @@ impl Client {
 
     /// Makes a call and reads its JSON: one try, for callers that try by themselves.
     pub(crate) async fn fetch_once<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
-        call.send(&self.shared.transport, &RetryPolicy::never()).await
+        self.bounded(call.send(&self.shared.transport, Retries::new(RetryPolicy::never(), None))).await
     }
 
     /// Makes a call whose answer is not JSON.
     pub(crate) async fn reply(&self, call: Call) -> Result<Reply, Error> {
-        call.reply(&self.shared.transport, &self.shared.retry).await
+        self.bounded(call.reply(&self.shared.transport, self.retries())).await
     }
 
     /// The time a call waits by itself, and what its answer may take beyond that.
@@ -295,6 +350,7 @@ mod tests {
         for name in ["queues", "jobQueues"].map(|collection| format!("{environment}/{collection}/A.b~")) {
             assert_eq!(client.queue_path(&name), format!("/v1/{environment}/queues/A.b~"));
             assert_eq!(client.job_queue_path(&name), format!("/v1/{environment}/jobQueues/A.b~"));
+            assert_eq!(client.workers_of(&name), (format!("/v1/{environment}/workers"), "A.b~"));
         }
     }
 

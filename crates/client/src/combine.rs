@@ -2,7 +2,8 @@
 //!
 //! A call that finds no other in flight for its queue makes its own request at once. Others join a batch, which leaves
 //! when a request ends or after [`LINGER_MAX`]. If the server rejects a batch, which stores nothing, each call is
-//! repeated alone and gets its own result.
+//! repeated alone and gets its own result. Each call keeps its own timeout: a batch has none, and ends when its last
+//! caller has gone.
 
 mod parts;
 
@@ -74,6 +75,10 @@ struct Entry<P: Part> {
 
 /// Submits `part`, in a shared request if others are in flight.
 pub(crate) async fn submit<P: Part>(client: &Client, key: P::Key, part: P) -> Result<P::Output, Error> {
+    client.bounded(combine(client, key, part)).await
+}
+
+async fn combine<P: Part>(client: &Client, key: P::Key, part: P) -> Result<P::Output, Error> {
     let (items, bytes) = part.size();
     if !(1..=ITEMS_MAX / 2).contains(&items) || bytes > BYTES_MAX / 2 {
         return submit_alone(client, &key, &part).await;
@@ -85,7 +90,7 @@ pub(crate) async fn submit<P: Part>(client: &Client, key: P::Key, part: P) -> Re
             None => (Arc::clone(lanes.entry(key.clone()).or_default()), true),
         }
     };
-    let entry = Entry { client: client.clone(), key, lane: Some(lane) };
+    let entry = Entry { client: client.without_timeout(), key, lane: Some(lane) };
     if is_first {
         let _permit = entry.lane.as_ref().map(|lane| lane.requests.try_acquire());
         return submit_alone(client, &entry.key, &part).await;
@@ -100,6 +105,15 @@ pub(crate) async fn submit<P: Part>(client: &Client, key: P::Key, part: P) -> Re
 async fn submit_alone<P: Part>(client: &Client, key: &P::Key, part: &P) -> Result<P::Output, Error> {
     let mut outputs = P::submit(client, key, slice::from_ref(part)).await?;
     Ok(outputs.pop().expect("there is one output for each part"))
+}
+
+/// Repeats one call of a rejected batch, for as long as its caller waits.
+async fn repeat_alone<P: Part>(client: Client, key: P::Key, part: P, mut reply: Reply<P>) {
+    tokio::select! {
+        biased;
+        () = reply.closed() => {}
+        result = submit_alone(&client, &key, &part) => drop(reply.send(result)),
+    }
 }
 
 impl<P: Part> Entry<P> {
@@ -143,9 +157,8 @@ impl<P: Part> Entry<P> {
                 replies.into_iter().zip(outputs).for_each(|(reply, output)| drop(reply.send(Ok(output))))
             }
             Err(error) if parts.len() > 1 && may_concern_one(&error) => {
-                for (part, reply) in parts.into_iter().zip(replies).filter(|(_, reply)| !reply.is_closed()) {
-                    let (client, key) = (client.clone(), key.clone());
-                    tokio::spawn(async move { drop(reply.send(submit_alone(&client, &key, &part).await)) });
+                for (part, reply) in parts.into_iter().zip(replies) {
+                    tokio::spawn(repeat_alone(client.clone(), key.clone(), part, reply));
                 }
             }
             Err(error) => replies.into_iter().for_each(|reply| drop(reply.send(Err(error.clone())))),
@@ -175,12 +188,11 @@ fn may_concern_one(error: &Error) -> bool {
         Error::Refused(problem) => {
             !error.may_have_happened() && [400, 409, 413, 422].contains(&problem.status)
         }
-        Error::Unexpected { status, .. } => *status == 413,
-        _ => false,
+        _ => error.is_too_large_for_proxy(),
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -40,6 +40,9 @@ pub struct Attempt {
     /// When the attempt ended.
     #[serde(with = "wire::time")]
     pub end_time: SystemTime,
+    /// The name of the worker that held the job, as `host:pid`, if it identified itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker: Option<String>,
     /// The worker's error: a summary on the first line, then any detail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -80,6 +80,20 @@ impl Error {
         }
     }
 
+    /// Returns whether a proxy rejected the request for its size (HTTP 413), so that a smaller one may succeed.
+    pub fn is_too_large_for_proxy(&self) -> bool {
+        matches!(self, Error::Unexpected { status: 413, .. })
+    }
+
+    /// Returns the HTTP status, if there was a response.
+    pub(crate) fn status(&self) -> Option<u16> {
+        match self {
+            Error::Refused(problem) => Some(problem.status),
+            Error::Unexpected { status, .. } => Some(*status),
+            _ => None,
+        }
+    }
+
     /// Returns the retry delay that the server requested, if any.
     pub fn retry_after(&self) -> Option<Duration> {
         match self {

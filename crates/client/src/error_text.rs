@@ -1,5 +1,7 @@
-//! The error that a nack carries. The server rejects a whole request for one invalid error, so the client fits
+//! The text of a handler's error. The server rejects a whole request for one invalid error, so the client fits
 //! each to the limit first.
+
+use tokio::task::JoinError;
 
 /// The maximum length of a nack's error in bytes.
 pub const ERROR_BYTES_MAX: usize = 2_048;
@@ -20,6 +22,21 @@ pub(crate) fn fit(error: &str) -> Option<String> {
     }
     fitted.truncate(fitted.trim_end().len());
     (!fitted.is_empty()).then_some(fitted)
+}
+
+/// Returns the error of a handler that panicked, with the panic's message if it has one.
+pub(crate) fn of_panic(error: JoinError) -> String {
+    let payload = error.try_into_panic().ok();
+    let message = payload.as_deref().and_then(|payload| {
+        payload
+            .downcast_ref::<&str>()
+            .copied()
+            .or_else(|| payload.downcast_ref::<String>().map(String::as_str))
+    });
+    match message {
+        Some(message) => format!("the handler panicked: {message}"),
+        None => "the handler panicked".to_owned(),
+    }
 }
 
 #[cfg(test)]

@@ -26,15 +26,19 @@
 //! | All others | Not retried; [`Error::may_have_happened`] returns `true` |
 //!
 //! A request that is known to have had no effect is retried in every case.
+//!
+//! To process jobs continuously, use a [`JobWorker`].
 
 mod input;
 mod job;
 mod queues;
+mod roster;
 mod schedules;
 mod search;
 mod send;
 mod update;
 mod work;
+pub mod worker;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,11 +48,13 @@ pub use self::job::{Job, JobReference, JobSettings, JobSource, JobState};
 pub use self::queues::{
     DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, NewJobQueue, Policy, Supervise,
 };
+pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
 pub use self::schedules::{Missed, NewSchedule, Schedule};
 pub use self::search::{JobPage, JobQuery, JobRedrive, JobsRedriven, RedriveDestination};
 pub use self::send::{FlowJob, Refusal, RefusalReason, SentJob};
 pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};
-pub use self::work::{FetchOptions, GroupLimit, JobTarget};
+pub use self::work::{FetchOptions, GroupLimit, JobFilters, JobTarget};
+pub use self::worker::{ActiveJob, Cancellation, JobFailure, JobTally, JobWorker, JobWorkerEvent};
 use crate::call::Call;
 use crate::client::Client;
 use crate::error::Error;
@@ -110,23 +116,23 @@ impl Jobs {
     }
 
     async fn attempt<T: DeserializeOwned>(&self, call: Call, after: AfterUnknown) -> Attempted<T> {
-        let (mut attempts, mut unknown) = (0, None);
-        loop {
-            let error = match self.client.fetch_once(call.clone()).await {
-                Ok(response) => return Attempted { result: Ok(response), unknown },
-                Err(error) => error,
-            };
-            attempts += 1;
-            let is_safe = after == AfterUnknown::Retry || !error.may_have_happened();
-            let wait = self.client.retry_policy().wait(attempts, &error, fastrand::f64());
-            let Some(wait) = wait.filter(|_| is_safe) else {
-                return Attempted { result: Err(error), unknown };
-            };
-            if error.may_have_happened() {
-                unknown = Some(error);
+        let (mut retries, mut unknown) = (self.client.retries(), None);
+        let attempts = async {
+            loop {
+                let error = match self.client.fetch_once(call.clone()).await {
+                    Ok(response) => return Ok(response),
+                    Err(error) => error,
+                };
+                let is_safe = after == AfterUnknown::Retry || !error.may_have_happened();
+                let Some(wait) = retries.after(&error).filter(|_| is_safe) else { return Err(error) };
+                if error.may_have_happened() {
+                    unknown = Some(error);
+                }
+                tokio::time::sleep(wait).await;
             }
-            tokio::time::sleep(wait).await;
-        }
+        };
+        let result = self.client.bounded(attempts).await;
+        Attempted { result, unknown }
     }
 
     /// Sends a request that must not take effect twice.

@@ -18,12 +18,14 @@
 //!
 //! Requests that are safe to retry are attempted up to three times by default ([`RetryPolicy`]). A mutating
 //! request carries the same idempotency key on every attempt, so it takes effect once. Trigger and deployment
-//! requests have no key: a retry either produces the same result or is rejected.
+//! requests have no key: a retry either produces the same result or is rejected. [`Client::with_timeout`] sets one
+//! deadline for a call and its retries.
 //!
 //! | Module | Contents |
 //! | --- | --- |
 //! | [`client`], [`publish`], [`subscriptions`], [`triggers`], [`keys`], [`servers`], [`backups`] | API methods |
 //! | [`jobs`] | Job queues, jobs, flows and schedules, with their own retry rules |
+//! | [`jobs::worker`] | A worker that fetches jobs, runs a handler and stores the results |
 //! | [`app`] | The versions, queues and batches of a Workers-style app |
 //! | [`alerts`] | Alerts by email and webhook, and their settings |
 //! | [`diagnosis`], [`failures`], [`overview`] | Attempts, losses, failures by error, and what needs attention |

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::error::Error;
 
 /// The longest `Retry-After` that the client waits for. Above it, the error is returned to the caller.
@@ -52,6 +54,31 @@ impl RetryPolicy {
     pub(crate) fn jitter(&self, made: u32, random: f64) -> Duration {
         let doubled = 1u32.checked_shl(made.saturating_sub(1)).unwrap_or(u32::MAX);
         self.base.saturating_mul(doubled).min(self.cap).mul_f64(random)
+    }
+}
+
+/// The retries of one call.
+pub(crate) struct Retries {
+    pub(crate) policy: RetryPolicy,
+    deadline: Option<Instant>,
+    attempts: u32,
+}
+
+impl Retries {
+    pub(crate) fn new(policy: RetryPolicy, timeout: Option<Duration>) -> Self {
+        Self {
+            policy,
+            deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+            attempts: 0,
+        }
+    }
+
+    /// Counts a failed attempt. Returns the delay before the next, unless the policy or the deadline forbids it.
+    pub(crate) fn after(&mut self, error: &Error) -> Option<Duration> {
+        self.attempts += 1;
+        let left = self.deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let wait = self.policy.wait(self.attempts, error, fastrand::f64());
+        wait.filter(|wait| left.is_none_or(|left| *wait < left))
     }
 }
 

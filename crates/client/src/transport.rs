@@ -108,7 +108,7 @@ impl Transport {
     ) -> Result<Reply, Error> {
         match tokio::time::timeout(most, self.answer(request)).await {
             Ok(result) => result,
-            Err(_) => Err(self.unanswered(format!("timed out after {} s", most.as_secs_f64()))),
+            Err(_) => Err(self.timed_out(most)),
         }
     }
 
@@ -149,6 +149,10 @@ impl Transport {
     pub(crate) fn misunderstood(&self, error: &serde_json::Error) -> Error {
         let reason = error.to_string();
         Error::Unexpected { url: self.base.clone(), status: 200, reason, retry_after: None }
+    }
+
+    pub(crate) fn timed_out(&self, timeout: Duration) -> Error {
+        self.unanswered(format!("timed out after {} s", timeout.as_secs_f64()))
     }
 
     fn unanswered(&self, reason: String) -> Error {

@@ -72,7 +72,7 @@ impl Worker {
     /// Creates a worker that processes one message at a time.
     pub fn new(client: Client, source: impl Into<Source>) -> Self {
         Self {
-            client,
+            client: client.without_timeout(),
             source: source.into(),
             concurrency: 1,
             visibility_timeout: None,

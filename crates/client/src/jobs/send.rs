@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AfterUnknown, Jobs, NewJob};
 use crate::call::Call;
-use crate::error::{Error, ErrorCode};
+use crate::error::{Effect, Error, ErrorCode};
 use crate::words::words;
 
 words! {
@@ -109,11 +109,62 @@ impl Jobs {
     /// after a lost response finds a job's ID taken, the job counts as created. To repeat a send that returned
     /// an error, set each [`NewJob::id`] beforehand.
     ///
+    /// If a proxy rejects the request as too large, the jobs are sent in smaller requests, in order. When one of
+    /// those fails after another has succeeded, [`Error::may_have_happened`] returns `true`.
+    ///
     /// # Errors
-    /// `invalid_field`, `message_limit`, `byte_limit`; none of the jobs is stored.
+    /// `invalid_field`, `message_limit`, `byte_limit`; none of the request's jobs is stored.
     pub async fn send(&self, queue: &str, jobs: &[NewJob]) -> Result<Vec<SentJob>, Error> {
+        let mut results = Vec::new();
+        match self.send_into(queue, jobs, &mut results).await {
+            Ok(()) => Ok(results),
+            Err(error) if results.is_empty() => Err(error),
+            Err(error) => Err(self.partly_sent(error, results.len())),
+        }
+    }
+
+    /// Like [`Jobs::send`], but appends to `results` after each request, so that the caller has those of the
+    /// first jobs even if a later request fails. An error concerns only the jobs without a result.
+    pub async fn send_into(
+        &self,
+        queue: &str,
+        jobs: &[NewJob],
+        results: &mut Vec<SentJob>,
+    ) -> Result<(), Error> {
         let jobs: Vec<NewJob> = jobs.iter().map(NewJob::identified).collect();
-        self.create(self.verb(queue, "send", &Batch { jobs: &jobs })).await
+        let requests = async {
+            let mut parts = vec![jobs.as_slice()];
+            while let Some(part) = parts.pop() {
+                match self.create(self.verb(queue, "send", &Batch { jobs: part })).await {
+                    Err(error) if error.is_too_large_for_proxy() && part.len() > 1 => {
+                        let (first, second) = part.split_at(part.len() / 2);
+                        parts.extend([second, first]);
+                    }
+                    sent => results.extend(sent?),
+                }
+            }
+            Ok(())
+        };
+        self.client.bounded(requests).await
+    }
+
+    /// Returns the error of a send whose first `count` jobs were sent, which must not claim to have had no effect.
+    fn partly_sent(&self, error: Error, count: usize) -> Error {
+        let note = format!("the send was split for a proxy, and the jobs before index {count} were sent");
+        match error {
+            Error::Refused(mut problem) => {
+                problem.effect = Effect::Unknown;
+                problem.detail = format!("{note}; in the next request, {}", problem.detail);
+                Error::Refused(problem)
+            }
+            Error::Unexpected { url, status, reason, retry_after } => {
+                Error::Unexpected { url, status, reason: format!("{note}; then {reason}"), retry_after }
+            }
+            other => Error::Unanswered {
+                url: self.client.url().to_owned(),
+                reason: format!("{note}; then {other}"),
+            },
+        }
     }
 
     /// Sends a job to every queue that is subscribed to `event`, in one commit. The copies share one ID.
@@ -139,6 +190,10 @@ impl Jobs {
     /// # Errors
     /// `job_conflict`, which names the existing job, if any job is refused; none is stored.
     pub async fn flow(&self, jobs: &[FlowJob]) -> Result<BTreeMap<String, String>, Error> {
+        self.client.bounded(self.create_flow(jobs)).await
+    }
+
+    async fn create_flow(&self, jobs: &[FlowJob]) -> Result<BTreeMap<String, String>, Error> {
         let mut sent = jobs.to_vec();
         let mut ids = BTreeMap::new();
         for own in &mut sent {

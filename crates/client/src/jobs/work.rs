@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::worker::Identity;
 use super::{AfterUnknown, Job, Jobs};
 use crate::client::Client;
 use crate::error::Error;
@@ -58,6 +59,32 @@ pub struct FetchOptions {
     pub settled_by_sql: bool,
 }
 
+/// The jobs that a [`JobWorker`](super::JobWorker) takes. The default is every job that is ready.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct JobFilters {
+    /// Whether to take deferred jobs too.
+    pub ignore_start_at: bool,
+    /// The lowest priority to take.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub min_priority: Option<i32>,
+    /// The highest priority to take.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_priority: Option<i32>,
+    /// Skips the jobs of groups that have reached this limit. Default: no limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_limit: Option<GroupLimit>,
+    /// Skips the jobs of these groups.
+    pub ignore_groups: Vec<String>,
+}
+
+impl From<JobFilters> for FetchOptions {
+    fn from(filters: JobFilters) -> Self {
+        let JobFilters { ignore_start_at, min_priority, max_priority, group_limit, ignore_groups } = filters;
+        Self { ignore_start_at, min_priority, max_priority, group_limit, ignore_groups, ..Self::default() }
+    }
+}
+
 /// A job whose state is to change. [`Job::target`] returns one that is fenced to a fetched attempt.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
@@ -67,7 +94,8 @@ pub struct JobTarget {
     /// Skips the job unless it is active under this lease.
     #[serde(with = "wire::optional_number", skip_serializing_if = "Option::is_none")]
     pub lease_generation: Option<u64>,
-    /// Skips the job unless it is active with this retry count.
+    /// Skips the job unless it is active with this retry count. This is no fence: after a release, a rerun of
+    /// a lost job or a restore, another attempt has the same count. Workers use `lease_generation`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_count: Option<u32>,
     /// The result or error to store: any JSON of up to 1 MiB. Only for completing and failing.
@@ -87,6 +115,15 @@ struct Fetch<'a> {
     include_metadata: bool,
     #[serde(flatten)]
     options: &'a FetchOptions,
+    #[serde(flatten)]
+    numbered: Option<Numbered<'a>>,
+}
+
+/// The fields by which a worker can abandon a fetch.
+#[derive(Serialize)]
+pub(super) struct Numbered<'a> {
+    pub(super) worker: &'a Identity,
+    pub(super) fetch_number: u64,
 }
 
 #[derive(Deserialize)]
@@ -101,6 +138,12 @@ struct Change<'a> {
     flags: BTreeMap<&'a str, bool>,
 }
 
+impl<'a> Change<'a> {
+    fn new(jobs: &'a [JobTarget], flag: Option<&'a str>) -> Self {
+        Self { jobs, flags: flag.map(|name| (name, true)).into_iter().collect() }
+    }
+}
+
 #[derive(Deserialize)]
 struct Affected {
     ids: Vec<String>,
@@ -112,9 +155,33 @@ struct Affected {
 impl Jobs {
     /// Leases jobs by descending priority, then in creation order.
     pub async fn fetch(&self, queue: &str, options: &FetchOptions) -> Result<Vec<Job>, Error> {
-        let call = self.verb(queue, "fetch", &Fetch { include_metadata: true, options });
+        let call = self.verb(queue, "fetch", &Fetch { include_metadata: true, options, numbered: None });
         let wait = options.wait.unwrap_or_default().min(crate::call::BULK_ANSWER_MAX);
         Ok(self.at_most_once::<Fetched>(call.within(Client::patience(wait))).await?.jobs)
+    }
+
+    /// Sends one fetch request, without retries.
+    pub(super) async fn fetch_once(
+        &self,
+        queue: &str,
+        options: &FetchOptions,
+        numbered: Option<Numbered<'_>>,
+        timeout: Duration,
+    ) -> Result<Vec<Job>, Error> {
+        let call = self.verb(queue, "fetch", &Fetch { include_metadata: true, options, numbered });
+        Ok(self.client.fetch_once::<Fetched>(call.within(timeout)).await?.jobs)
+    }
+
+    /// Sends one request that changes a job, without retries. Returns whether the job changed.
+    pub(super) async fn change_once(
+        &self,
+        queue: &str,
+        (verb, flag): (&str, Option<&str>),
+        job: &JobTarget,
+        timeout: Duration,
+    ) -> Result<bool, Error> {
+        let call = self.verb(queue, verb, &Change::new(std::slice::from_ref(job), flag));
+        Ok(!self.client.fetch_once::<Affected>(call.within(timeout)).await?.ids.is_empty())
     }
 
     /// Completes active jobs.
@@ -183,7 +250,7 @@ impl Jobs {
         // A retry count is not enough: a released job is fetched again with the same one.
         let is_fenced = jobs.iter().all(|job| job.lease_generation.is_some());
         let after = if is_fenced { AfterUnknown::Retry } else { AfterUnknown::Stop };
-        let body = Change { jobs, flags: flag.map(|name| (name, true)).into_iter().collect() };
+        let body = Change::new(jobs, flag);
         Ok(self.attempt::<Affected>(self.verb(queue, verb, &body), after).await.finish()?.ids)
     }
 }

@@ -17,6 +17,7 @@ use super::standing::Standing;
 use super::{Delivery, Nack, Tally, WAIT, Worker, WorkerEvent};
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
+use crate::error_text;
 use crate::message::{Lease, LeasedMessage};
 use crate::request::LeaseOptions;
 use crate::source::Source;
@@ -279,7 +280,7 @@ impl Run<'_> {
     fn finished(&mut self, finished: Result<(Id, Result<(), Nack>), JoinError>) {
         let (id, result) = match finished {
             Ok(finished) => finished,
-            Err(error) => (error.id(), Err(panicked(error))),
+            Err(error) => (error.id(), Err(Nack::new(error_text::of_panic(error)))),
         };
         // A function whose lease is known to be lost has been told of already.
         if let Some(lease) = self.leases.remove(&id)
@@ -440,21 +441,6 @@ async fn take_once(
     }
     let Standing { unfinished_count, paused, .. } = Standing::of(client, source).await?;
     Ok(Took::Nothing { empty: unfinished_count == 0, paused })
-}
-
-/// Returns the failure of a handler that panicked, with the panic's message if it has one.
-fn panicked(error: JoinError) -> Nack {
-    let payload = error.try_into_panic().ok();
-    let message = payload.as_deref().and_then(|payload| {
-        payload
-            .downcast_ref::<&str>()
-            .copied()
-            .or_else(|| payload.downcast_ref::<String>().map(String::as_str))
-    });
-    match message {
-        Some(message) => Nack::new(format!("the handler panicked: {message}")),
-        None => Nack::new("the handler panicked"),
-    }
 }
 
 /// The call, if one is under way.

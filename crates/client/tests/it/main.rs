@@ -3,8 +3,12 @@
 mod calls;
 mod combining;
 mod evidence;
+mod job_workers;
+mod job_workers_in_trouble;
 mod jobs;
+mod limits;
 mod lists;
+mod proxy;
 mod retries;
 mod server;
 mod topics;

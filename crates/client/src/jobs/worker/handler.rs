@@ -1,0 +1,100 @@
+//! The argument of a job's handler, and the failure that it can return.
+
+use std::sync::{Arc, OnceLock};
+
+use serde_json::{Map, Value};
+use tokio_util::sync::CancellationToken;
+
+use super::verdict::Action;
+use crate::jobs::Job;
+
+/// The reason why a handler should return early.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cancellation {
+    /// The lease expired, or another client cancelled or settled the job. The handler's result is discarded.
+    LeaseLost,
+    /// The worker was interrupted, or its stop timed out. The job is released unless the handler returns `Ok`.
+    Stopped,
+    /// The job's `expire_in` or the worker's timeout has passed. The job fails unless the handler returns `Ok`.
+    TimedOut,
+}
+
+/// The worker's means of cancelling one handler.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Signal {
+    cause: Arc<OnceLock<Cancellation>>,
+    token: CancellationToken,
+}
+
+impl Signal {
+    pub(super) fn cancel(&self, cause: Cancellation) {
+        self.cause.get_or_init(|| cause);
+        self.token.cancel();
+    }
+}
+
+/// The argument of a handler.
+#[derive(Clone, Debug)]
+pub struct ActiveJob {
+    /// The job to process.
+    pub job: Job,
+    pub(super) signal: Signal,
+}
+
+impl ActiveJob {
+    /// Waits until the handler is cancelled. It then has the
+    /// [cleanup timeout](super::JobWorker::cleanup_timeout) to return.
+    pub async fn cancelled(&self) -> Cancellation {
+        self.signal.token.cancelled().await;
+        self.cancellation().expect("the cause is set before the token is cancelled")
+    }
+
+    /// Returns whether the handler has been cancelled, and why. Blocking code can poll this.
+    pub fn cancellation(&self) -> Option<Cancellation> {
+        self.signal.cause.get().copied()
+    }
+}
+
+/// A handler failure. The `?` operator converts any error into one.
+///
+/// It is stored as the job's output: an object with `message` and the added fields. If that is too large, long
+/// strings are truncated and other large fields are left out, so the message is always kept.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobFailure {
+    pub(super) action: Action,
+    pub(super) message: String,
+    pub(super) fields: Map<String, Value>,
+}
+
+impl JobFailure {
+    /// Creates a failure after which the job is retried, if it has retries left. Failures are grouped by the first
+    /// line of `message`.
+    pub fn new(message: impl Into<String>) -> Self {
+        Self { action: Action::Fail, message: message.into(), fields: Map::new() }
+    }
+
+    /// Creates a failure that skips the job's remaining retries.
+    pub fn terminal(message: impl Into<String>) -> Self {
+        Self { action: Action::FailTerminally, ..Self::new(message) }
+    }
+
+    /// Returns the job to its queue without using an attempt. It can be fetched again at once, so this suits a
+    /// worker that is about to stop. `reason` is passed to the observer, and nothing is stored.
+    pub fn release(reason: impl Into<String>) -> Self {
+        Self { action: Action::Release, ..Self::new(reason) }
+    }
+
+    /// Adds a field to the stored error. The job's attempts record `name` and `stack` with the message.
+    #[must_use]
+    pub fn with(mut self, field: impl Into<String>, value: impl Into<Value>) -> Self {
+        self.fields.insert(field.into(), value.into());
+        self
+    }
+}
+
+impl<E: std::error::Error> From<E> for JobFailure {
+    fn from(error: E) -> Self {
+        Self::new(error.to_string())
+    }
+}
