@@ -38,6 +38,7 @@ use crate::commands::topic::TopicCommand;
 use crate::commands::trigger::TriggerCommand;
 use crate::commands::why::Why;
 use crate::commands::work::Work;
+use crate::commands::workers::Workers;
 use crate::demo::Demo;
 use crate::serve::Serve;
 
@@ -152,4 +153,6 @@ pub(crate) enum Command {
     Why(Why),
     /// Run a shell command for each message
     Work(Work),
+    /// List the workers of job queues and the jobs that they hold
+    Workers(Workers),
 }

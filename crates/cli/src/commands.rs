@@ -43,6 +43,7 @@ pub(crate) mod topic;
 pub(crate) mod trigger;
 pub(crate) mod why;
 pub(crate) mod work;
+pub(crate) mod workers;
 
 use clap::Args;
 use millpond_client::{Client, Error, ErrorCode};

@@ -145,6 +145,7 @@ millpond why mail msg_…
 millpond why --topic orders --group billing
 millpond work mail --exec ./send-mail --concurrency 8
 millpond work --topic orders --group billing --exec ./invoice --drain
+millpond workers reports
 "#;
 
 /// Adds examples to the help of the root command and every subcommand.

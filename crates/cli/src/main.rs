@@ -89,6 +89,7 @@ fn main() -> ExitCode {
         Command::Trigger(command) => run(command.run()),
         Command::Why(command) => run(command.run()),
         Command::Work(command) => run_to_end(command.run()),
+        Command::Workers(command) => run(command.run()),
     };
     outcome.unwrap_or_else(|failure| failure.report()).into()
 }

@@ -8,8 +8,12 @@ use crate::output::{safe, when};
 pub(super) fn append(mut text: String, attempts: &[Attempt]) -> String {
     for attempt in attempts {
         let Attempt { number, queue, .. } = attempt;
-        let heading =
-            format!("attempt {number} in {queue}: {} at {}", outcome(attempt), when(attempt.end_time));
+        let worker = attempt.worker.as_ref().map(|name| format!(" on worker {name}")).unwrap_or_default();
+        let heading = format!(
+            "attempt {number} in {queue}: {} at {}{worker}",
+            outcome(attempt),
+            when(attempt.end_time)
+        );
         text += &format!("\n{}", safe(&heading));
         if let Some(error) = &attempt.error {
             text += &format!("\n{}", indented(error));

@@ -6,7 +6,7 @@ use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use crate::jobs::{QUEUE, send, server, show};
-use crate::process::{Ran, Server};
+use crate::process::{Ran, Server, millpond};
 use crate::schema;
 
 fn start(server: &Server, options: &[&str], script: &str) -> Child {
@@ -101,4 +101,68 @@ fn a_signal_lets_the_running_command_finish() {
     let id = send(&server, &[]);
     assert_eq!(results(start(&server, &[], "kill -TERM $PPID; echo done"), 0).len(), 1);
     assert_eq!(show(&server, &id)["output"], "done");
+}
+
+#[test]
+fn a_second_signal_terminates_the_command_and_its_job_uses_no_attempt() {
+    let (_directory, server) = server(&["--set", "retry_limit=0"]);
+    let id = send(&server, &[]);
+    let results = results(start(&server, &[], "kill -INT $PPID; kill -TERM $PPID; exec sleep 600"), 130);
+    let reason = "the command was terminated because the worker was stopped";
+    assert_eq!(
+        results,
+        [json!({ "job_id": id, "outcome": "released", "exit_code": null, "reason": reason })]
+    );
+    assert_eq!(show(&server, &id)["state"], "created");
+}
+
+#[test]
+fn a_command_that_ends_while_the_server_is_down_completes_its_job_after_the_restart() {
+    let (directory, server) = server(&["--set", "retry_limit=0"]);
+    let (id, path) = (send(&server, &[]), directory.path());
+    let script = format!(
+        "cd '{}'; touch started; until [ -e down ]; do sleep 0.02; done; touch ended",
+        path.display()
+    );
+    let worker = start(&server, &["--drain"], &script);
+    eventually("the command starts", || path.join("started").exists());
+    let address = server.address.clone();
+    drop(server);
+    std::fs::write(path.join("down"), "").expect("written");
+    eventually("the command ends", || path.join("ended").exists());
+    let server = Server::start_by(
+        millpond().args(["serve", "--listen", &address, "--data-dir"]).arg(path.join("data")),
+    );
+    assert_eq!(results(worker, 0), [json!({ "job_id": id, "outcome": "completed", "exit_code": 0 })]);
+    assert_eq!(show(&server, &id)["state"], "completed");
+}
+
+#[test]
+fn a_busy_worker_is_listed_with_its_job_and_named_in_the_attempt() {
+    let (directory, server) = server(&["--set", "retry_limit=0"]);
+    assert!(server.run(&["workers", QUEUE]).stderr.contains("no worker is connected"));
+    let (id, _waiting, done) = (send(&server, &[]), send(&server, &[]), directory.path().join("done"));
+    let worker = start(
+        &server,
+        &["--drain"],
+        &format!("until [ -e '{}' ]; do sleep 0.02; done; exit 1", done.display()),
+    );
+    let listed = eventually("the worker holds the job", || {
+        server.json("workers", &[QUEUE]).pop().filter(|listed| listed["queues"][0]["jobs"][0]["id"] == id)
+    });
+    assert_eq!((&listed["process_id"], &listed["queues"][0]["slots"]), (&json!(worker.id()), &json!(1)));
+    let (name, table) = (listed["name"].as_str().expect("a name"), server.run(&["workers"]).done());
+    for word in ["connected", &id] {
+        assert!(table.lines().any(|line| line.starts_with(name) && line.contains(word)), "{table}");
+    }
+    let why = eventually("the worker is busy", || {
+        Some(server.json_one("why", &[QUEUE])).filter(|why| why["reason"] == "workers_busy")
+    });
+    assert!(why["advice"].to_string().contains("millpond workers"), "{why}");
+
+    std::fs::write(done, "").expect("written");
+    assert_eq!(results(worker, 4).len(), 2);
+    assert_eq!(show(&server, &id)["attempts"][0]["worker"], name);
+    assert!(server.run(&["job", "show", QUEUE, &id]).done().contains(&format!(" on worker {name}\n")));
+    eventually("the worker has left", || server.json("workers", &[]).is_empty());
 }

@@ -1,10 +1,12 @@
 //! Sending files: lines, batches, and taking up again what was not finished.
 
-use std::io::{BufRead as _, BufReader, Write as _};
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 
 use serde_json::{Value, json};
 
+use crate::jobs;
 use crate::process::{Ran, Server, run};
 
 fn server() -> (tempfile::TempDir, Server) {
@@ -231,4 +233,60 @@ fn a_file_is_sent_as_it_is_and_comes_back_the_same() {
     let refused = server.run(&["send", "mail", "--file", path]);
     assert!(refused.stderr.contains("use --data-file to send binary data"), "{}", refused.stderr);
     assert_eq!(ready_count(&server), "0");
+}
+
+/// Starts a proxy that returns 413 for a request of more than 2,000 bytes, and returns its URL.
+fn small_proxy(server: &Server) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("it listens");
+    let (address, upstream) =
+        (listener.local_addr().expect("an address").to_string(), server.address.clone());
+    let url = format!("http://{address}");
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut reader = BufReader::new(&stream);
+            let lines = reader.by_ref().lines().map_while(Result::ok);
+            let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            let mut body = String::new();
+            reader.take(length.unwrap_or(0)).read_to_string(&mut body).expect("a body");
+            let mut response = "HTTP/1.1 413 x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n".to_owned();
+            if body.len() <= 2_000 {
+                let mut server = TcpStream::connect(&upstream).expect("it connects");
+                let head = head.join("\r\n").replace(&address, &upstream);
+                write!(server, "{head}\r\nconnection: close\r\n\r\n{body}").expect("written");
+                response.clear();
+                server.read_to_string(&mut response).expect("a response");
+            }
+            stream.write_all(response.as_bytes()).expect("written");
+        }
+    });
+    url
+}
+
+#[test]
+fn a_batch_that_a_proxy_rejects_is_split_and_can_be_resumed_without_the_proxy() {
+    let (_directory, server) = server();
+    let line = |number| {
+        format!("{{\"n\": {number}, \"pad\": \"{}\"}}\n", "x".repeat(if number == 30 { 3_000 } else { 50 }))
+    };
+    let (lines, proxy): (String, _) = ((0..40).map(line).collect(), small_proxy(&server));
+    let arguments = ["send", "mail", "-", "--idempotency-key", "k"];
+    let error = server.feed(&[&arguments[..], &["--server", &proxy]].concat(), &lines).failed(3);
+    assert!(error.contains("lines 31 to 40") && error.contains("30 messages sent so far"), "{error}");
+    assert_eq!(server.feed(&arguments, &lines).done(), "sent 40 messages to mail\n");
+    assert!(
+        drain(&server).iter().map(|message| message["event"]["data"]["n"].as_u64()).eq((0..40).map(Some))
+    );
+}
+
+#[test]
+fn jobs_are_split_for_a_proxy_and_those_before_one_that_is_too_large_are_printed() {
+    let (_directory, server) = jobs::server(&[]);
+    let lines = format!("\"{}\"\n", "x".repeat(200)).repeat(30) + &format!("\"{}\"\n", "x".repeat(3_000));
+    let ran =
+        server.feed(&["job", "send", jobs::QUEUE, "--file", "-", "--server", &small_proxy(&server)], &lines);
+    assert!(ran.stderr.contains("the first 30 jobs") && ran.stderr.contains("proxy's limit"), "{ran:?}");
+    let stored = server.json("job-list", &[jobs::QUEUE]);
+    assert_eq!((ran.code, stored.len()), (Some(3), 30));
+    assert!(ran.stdout.lines().eq(stored.iter().map(|job| job["id"].as_str().expect("an ID"))));
 }

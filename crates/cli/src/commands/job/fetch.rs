@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use millpond_client::jobs::{FetchOptions, GroupLimit};
+use millpond_client::jobs::{FetchOptions, GroupLimit, JobFilters};
 
 use super::{failed, show};
 use crate::commands::Common;
@@ -39,8 +39,8 @@ fn tier_limit(text: &str) -> Result<(String, u32), String> {
 }
 
 impl Filters {
-    pub(super) fn options(&self) -> FetchOptions {
-        let mut options = FetchOptions::default();
+    pub(super) fn options(&self) -> JobFilters {
+        let mut options = JobFilters::default();
         (options.min_priority, options.max_priority) = (self.min_priority, self.max_priority);
         options.ignore_groups.clone_from(&self.ignore_group);
         options.group_limit = self.group_limit.map(GroupLimit::new);
@@ -77,7 +77,7 @@ pub(crate) struct Fetch {
 
 impl Fetch {
     pub(super) async fn run(&self) -> Outcome {
-        let mut options = self.filters.options();
+        let mut options = FetchOptions::from(self.filters.options());
         (options.max_jobs, options.wait, options.ignore_start_at) =
             (Some(self.max), self.wait, self.ignore_start_at);
         let jobs = self.common.client()?.jobs().fetch(&self.queue, &options).await;

@@ -60,13 +60,14 @@ impl Send {
             let (batch, later) = rest.split_at(batch_size(rest));
             let mut batch: Vec<NewJob> = batch.iter().map(|data| self.template.job(data.clone())).collect();
             batch[0].id.clone_from(&self.id);
-            let sent = jobs.send(&self.queue, &batch).await.map_err(|error| {
+            let done = results.len();
+            let sent = jobs.send_into(&self.queue, &batch, &mut results).await;
+            show(self.common.format, &results[done..], |job| job.id.clone())?;
+            sent.map_err(|error| {
                 let progress =
                     format!("the first {} of the input were sent", count_of(results.len() as u64, "job"));
                 failed(&what, &error).detail((!results.is_empty()).then_some(progress))
             })?;
-            show(self.common.format, &sent, |job| job.id.clone())?;
-            results.extend(sent);
             rest = later;
         }
         if let (Some(path), Layout::Json, [Some(only)]) = (&self.file, layout, payloads.as_slice())

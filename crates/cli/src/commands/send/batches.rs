@@ -2,10 +2,12 @@
 //!
 //! A file send is resumable. Event IDs and batch idempotency keys derive from one key and the record's position,
 //! so running it again with the same file and key sends no duplicates while the server retains the keys.
+//! A batch that a proxy rejects as too large is halved. Its first half keeps its key, so a run that splits
+//! differently gets a conflict instead of a duplicate.
 
 use std::time::Duration;
 
-use millpond_client::{Client, Event};
+use millpond_client::{Client, ErrorCode, Event};
 
 use super::input::Input;
 use super::{EVENT_BYTES, Send, send_batch, unreadable};
@@ -75,8 +77,8 @@ struct Sender<'a> {
 struct Batch {
     events: Vec<Event>,
     bytes: usize,
-    first: Position,
-    last: Position,
+    /// Each event's position in the input.
+    positions: Vec<Position>,
 }
 
 impl Sender<'_> {
@@ -97,10 +99,7 @@ impl Sender<'_> {
             if full || size > EVENT_BYTES {
                 self.flush(input).await?;
             }
-            if self.batch.events.is_empty() {
-                self.batch.first = position;
-            }
-            self.batch.last = position;
+            self.batch.positions.push(position);
             // One more byte for the comma.
             self.batch.bytes += size + 1;
             self.batch.events.push(event);
@@ -126,24 +125,44 @@ impl Sender<'_> {
     }
 
     async fn flush(&mut self, input: &Input) -> Outcome<()> {
-        let Batch { events, first, last, .. } = std::mem::take(&mut self.batch);
-        if events.is_empty() {
-            return Ok(());
-        }
-        let options = self.send.options(format!("{}-{}", self.key, first.id()));
-        let ids = send_batch(&self.client, &self.send.to(), &events, &options).await.map_err(|error| {
+        let Batch { events, positions, .. } = std::mem::take(&mut self.batch);
+        let Some(&last) = positions.last() else { return Ok(()) };
+        let mut parts = vec![(0, events.len())];
+        while let Some((start, end)) = parts.pop() {
+            let first = positions[start];
+            let options = self.send.options(format!("{}-{}", self.key, first.id()));
+            let error = match send_batch(&self.client, &self.send.to(), &events[start..end], &options).await {
+                Ok(ids) => {
+                    self.record(input, &ids)?;
+                    continue;
+                }
+                Err(error) => error,
+            };
+            // After a conflict, an earlier run may have sent a half under this key.
+            let is_conflict = error.code() == Some(&ErrorCode::IdempotencyKeyReused);
+            if end - start > 1 && (error.is_too_large_for_proxy() || is_conflict) {
+                let middle = start.midpoint(end);
+                parts.extend([(middle, end), (start, middle)]);
+                continue;
+            }
             let range = match first.element.or(last.element) {
                 None => format!("lines {} to {}", first.line, last.line),
                 Some(_) => format!("{first} to {last}"),
             };
-            Failure::call(&format!("send {range} of {} to {}", input.name, self.send.called()), &error)
-        })?;
+            let what = format!("send {range} of {} to {}", input.name, self.send.called());
+            return Err(Failure::call(&what, &error));
+        }
+        Ok(())
+    }
+
+    /// Counts and prints the messages of one request.
+    fn record(&mut self, input: &Input, ids: &[String]) -> Outcome<()> {
         self.sent += ids.len() as u64;
         input.progress.set_message(format!("{} sent", self.sent));
         if !self.send.common.format.json || !self.is_read {
             return Ok(());
         }
-        match self.send.tell(&ids) {
+        match self.send.tell(ids) {
             Err(failure) if failure.is_unread() => self.is_read = false,
             told => told?,
         }

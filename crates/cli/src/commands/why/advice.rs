@@ -122,6 +122,12 @@ pub(super) fn advice_on_job_queue(queue: &str, reason: &str) -> String {
         "waiting_for_parents" => format!(
             "find the parents with `millpond job show {queue} JOB`, then start their workers, or retry or resume them"
         ),
+        "worker_missing" => format!(
+            "find it with `millpond workers {queue}`, check whether its process is blocked or has exited, and restart it or start another"
+        ),
+        "workers_busy" => format!(
+            "raise the workers' concurrency or add workers; `millpond workers {queue}` shows what they are running"
+        ),
         other => advice_on_queue(queue, other),
     }
 }
@@ -254,7 +260,15 @@ mod tests {
 
     #[test]
     fn advice_on_a_job_queue_names_no_command_that_refuses_it() {
-        let of_jobs = ["filtered_out", "group_saturated", "key_blocked", "keys_busy", "waiting_for_parents"];
+        let of_jobs = [
+            "filtered_out",
+            "group_saturated",
+            "key_blocked",
+            "keys_busy",
+            "waiting_for_parents",
+            "worker_missing",
+            "workers_busy",
+        ];
         for reason in
             reasons(include_str!("../../../../../docs/reference/queues.md")).into_iter().chain(of_jobs)
         {

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use millpond_client::jobs::JobFailure;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::process::{Child, Command};
@@ -60,20 +61,19 @@ impl Captured {
         let text = text.trim_end_matches(['\r', '\n']);
         let output = (!text.is_empty()).then(|| json_or_text(text))?;
         let fits = self.stdout.len().max(output.get().len()) <= OUTPUT_BYTES_MAX;
-        Some(if fits { output } else { not_stored("it is larger than 1 MiB") })
+        Some(if fits { output } else { too_large() })
     }
 
-    /// Returns the output of a failed job. The server records its `message` as the attempt's error.
-    pub(super) fn error(&self, ended: &Ended) -> Option<Box<RawValue>> {
-        let message = ended.error(&self.stderr)?;
-        let error = json!({ "message": message, "exit_code": ended.code, "stderr": self.stderr.text() });
-        Some(to_raw_value(&error).expect("a value is valid JSON"))
+    /// Returns the failure to store for a command that did not succeed.
+    pub(super) fn failure(&self, ended: &Ended) -> JobFailure {
+        let message = ended.error(&self.stderr).unwrap_or_default();
+        JobFailure::new(message).with("exit_code", ended.code).with("stderr", self.stderr.text())
     }
 }
 
-/// Returns the output that replaces one that cannot be stored.
-pub(super) fn not_stored(reason: &str) -> Box<RawValue> {
-    let note = json!({ "message": format!("the command's output was not stored: {reason}") });
+/// Returns the output that replaces one of which only the start was captured.
+fn too_large() -> Box<RawValue> {
+    let note = json!({ "message": "the command's output was not stored: it is larger than 1 MiB" });
     to_raw_value(&note).expect("a value is valid JSON")
 }
 
