@@ -13,7 +13,7 @@ use crate::id::{MessageId, QueueNumber, Sequence};
 use crate::time::Timestamp;
 
 pub use command::{
-    Attention, EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewKind, OverviewQuery,
+    Attention, Blocker, EvidenceCommand, EvidenceOutcome, Health, Overview, OverviewKind, OverviewQuery,
     OverviewTotals, Resolution, Trail, Whereabouts,
 };
 

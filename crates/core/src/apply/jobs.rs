@@ -9,6 +9,7 @@
 mod cancel_all;
 mod check;
 mod commit;
+mod dead_letters;
 mod due;
 mod evidence;
 mod fetch;
@@ -20,6 +21,7 @@ mod history;
 mod index;
 mod intake;
 mod notify;
+mod occurrences;
 mod queues;
 mod redrive;
 mod sample;
@@ -173,7 +175,7 @@ impl Core {
             JobCommand::CreateQueue(name, policy, change) => {
                 self.create_job_queue(name, *policy, change, stamp)
             }
-            JobCommand::DeleteSchedule(queue, key) => self.delete_schedule(queue, key),
+            JobCommand::DeleteSchedule(queue, key) => self.delete_schedule(queue, key, stamp),
             JobCommand::Evidence(command) => self.dispatch_evidence(command, stamp).map(JobOutcome::Evidence),
             JobCommand::Fetch(queue, fetch) => {
                 return self.begin_fetch(id, queue, fetch, stamp).map(|()| None);

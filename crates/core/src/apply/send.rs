@@ -77,7 +77,8 @@ impl Core {
     }
 
     /// Whether the environment may hold so much more than what it holds.
-    pub(super) fn check_room(&self, held: Totals, more: Totals) -> Result<(), Rejection> {
+    pub(super) fn check_room(&self, mut held: Totals, more: Totals) -> Result<(), Rejection> {
+        held.bytes += self.jobs.schedule_bytes;
         let exceeds = |held: u64, more: u64, limit: u64| more > 0 && held.saturating_add(more) > limit;
         let CoreSettings { messages, bytes, .. } = self.settings;
         if exceeds(held.messages, more.messages, messages) {

@@ -2,7 +2,7 @@
 
 use super::{Attempt, LastFailure, Loss, LostMessage};
 use crate::command::MessageRef;
-use crate::job::{JobId, JobQueueView};
+use crate::job::{JobId, JobQueueView, JobState, Successor};
 use crate::outcome::QueueView;
 use crate::row::DeliveryRow;
 use crate::time::Timestamp;
@@ -57,8 +57,25 @@ pub struct Trail {
     pub attempts: Vec<Attempt>,
     /// Its ID, if it is a job.
     pub job: Option<JobId>,
-    /// When it failed, if it is a dead letter or a failed job. One that was moved counts only while it waits.
+    /// When it failed, if it is a dead letter or a failed job that can be retried. One that was moved or copied counts
+    /// only while it waits.
     pub failed_at: Option<Timestamp>,
+    /// Whether it is the waiting dead letter of a job that is still stored as failed.
+    pub is_copy: bool,
+    /// The job that replaces it, if it is a failed job whose dead letter was redriven.
+    pub redriven_as: Option<Box<Successor>>,
+    /// What it waits for, if it is a blocked job. Only [`EvidenceCommand::Locate`] sets it.
+    pub blocker: Option<Box<Blocker>>,
+}
+
+/// The parent that keeps a job blocked.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Blocker {
+    /// A parent was deleted before it completed.
+    Gone,
+    /// The queue, ID and state of a parent that has not completed.
+    Parent(Box<str>, JobId, JobState),
 }
 
 /// What became of a message.

@@ -16,6 +16,7 @@
 //! | `output`, `source` | order | text | jobs with an output, and dead letters |
 //! | `parent`, `child` | ID, other queue, other ID | edge | each side of a dependency |
 //! | `active`, `blocked` | group; none | count | a group's active jobs; the queue's blocked jobs |
+//! | `unscheduled` | minute, key | count | a deleted schedule's last occurrence in milliseconds, if that was recent |
 //! | `sample` | time, newest first | sample | statistics |
 //! | `bundle`, `vars` | version | text | the app's versions, under [`QueueNumber::NONE`] |
 //! | `history` | delivery | attempts | any delivery with a failed attempt, under [`QueueNumber::NONE`] |
@@ -107,6 +108,15 @@ impl JobKey {
         Self(format!("{}{:08x}/{}", Self::edges(own.0, own.1, relation).0, other.0.0, other.1).into())
     }
 
+    /// Returns the bound before the deleted schedules whose last occurrence was in the minute of `at`. It is never a key.
+    pub(crate) fn unscheduled_from(queue: QueueNumber, at: Timestamp) -> Self {
+        Self::new(queue, "unscheduled", format_args!("{:012x}", at.as_millis().max(0) / 60_000))
+    }
+
+    pub(crate) fn unscheduled(queue: QueueNumber, at: Timestamp, key: &str) -> Self {
+        Self::of(format_args!("{}/{key}", Self::unscheduled_from(queue, at).0))
+    }
+
     pub(crate) fn history(delivery: Sequence) -> Self {
         Self::ordered(QueueNumber::NONE, "history", delivery)
     }
@@ -132,7 +142,7 @@ impl JobKey {
 pub struct JobRange {
     /// The inclusive start.
     pub from: JobKey,
-    /// The exclusive end.
+    /// The exclusive end. It must never be a key, because the cache records it as absent.
     pub until: JobKey,
     /// The most entries to return.
     pub limit: usize,

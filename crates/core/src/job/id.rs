@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::id::Sequence;
 use crate::stamp::{Stamp, mix};
+use crate::time::Timestamp;
 
 /// A job's UUID, unique in its queue.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -14,10 +15,24 @@ pub struct JobId(pub u128);
 impl JobId {
     /// Returns a UUIDv7. `salt` distinguishes the IDs of one batch.
     pub(crate) fn generate(stamp: &Stamp, salt: Sequence) -> Self {
-        let time = u128::from(stamp.now.as_millis().unsigned_abs()) & ((1 << 48) - 1);
         let high = mix(stamp.entropy ^ mix(salt.0));
         let random = u128::from(high & 0xfff) << 64 | u128::from(mix(high) >> 2);
-        Self(time << 80 | 0x7 << 76 | 0b10 << 62 | random)
+        Self(Self::first_at(stamp.now).0 | 0x7 << 76 | 0b10 << 62 | random)
+    }
+
+    /// Returns the lower bound of the IDs that are generated at a time.
+    pub(crate) fn first_at(at: Timestamp) -> Self {
+        Self((u128::from(at.as_millis().unsigned_abs()) & ((1 << 48) - 1)) << 80)
+    }
+
+    /// Returns the text with which the IDs that are generated at a time begin.
+    pub(crate) fn prefix_at(at: Timestamp) -> String {
+        Self::first_at(at).to_string().chars().take("00000000-0000-".len()).collect()
+    }
+
+    /// Returns when a generated ID was generated.
+    pub(crate) fn generated_at(self) -> Timestamp {
+        Timestamp::from_millis((self.0 >> 80) as i64)
     }
 }
 

@@ -44,6 +44,8 @@ pub const SCHEDULES_MAX: usize = 10_000;
 pub const SCHEDULE_DATA_BYTES_MAX: usize = 256 << 10;
 /// How late an occurrence of a schedule can be sent before it counts as missed.
 pub const SCHEDULE_LATE_MAX: Span = Span::seconds(60);
+/// The most missed occurrences of a schedule that are counted for one outage.
+pub const MISSED_COUNTED_MAX: usize = 1_000;
 /// The backlog above which a queue warns, unless it has its own threshold.
 pub const WARNING_SIZE_DEFAULT: u64 = 10_000;
 /// The interval at which queues that changed are sampled.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::change::RowKey;
 use crate::command::{LeaseRef, WaiterId};
 use crate::id::{QueueNumber, Sequence};
-use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobWhy, ScheduleRow};
+use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobWhy, ScheduleRow, Skipped};
 use crate::record::RecordKey;
 use crate::row::{DeliveryRow, DeliveryState};
 use crate::state::holders::Holders;
@@ -52,6 +52,10 @@ pub(crate) struct Jobs {
     pub(crate) swept_at: Timestamp,
     pub(crate) schedules: BTreeMap<Box<str>, Arc<ScheduleRow>>,
     pub(crate) schedules_due: BTreeSet<(Timestamp, Box<str>)>,
+    /// The size of all schedules, which counts towards the byte quota.
+    pub(crate) schedule_bytes: u64,
+    /// The result of [`Core::take_skipped_occurrences`].
+    pub(crate) skips: Vec<(Box<str>, Box<str>, Skipped)>,
     pub(crate) statistics: Statistics,
 }
 
@@ -133,10 +137,14 @@ impl Jobs {
 
     /// Replaces or removes a schedule in memory.
     pub(crate) fn set_schedule(&mut self, id: Box<str>, row: Option<Arc<ScheduleRow>>) {
-        if let Some(next) = self.schedules.remove(&id).and_then(|old| old.next_at) {
-            self.schedules_due.remove(&(next, id.clone()));
+        if let Some(old) = self.schedules.remove(&id) {
+            self.schedule_bytes -= old.size_bytes();
+            if let Some(next) = old.next_at {
+                self.schedules_due.remove(&(next, id.clone()));
+            }
         }
         let Some(row) = row else { return };
+        self.schedule_bytes += row.size_bytes();
         self.schedules_due.extend(row.next_at.map(|next| (next, id.clone())));
         self.schedules.insert(id, row);
     }

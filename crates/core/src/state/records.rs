@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::change::ChangeSet;
+use crate::job::ScheduleRow;
 use crate::planted;
 use crate::record::{Record, RecordKey};
 use crate::state::{Core, Task};
@@ -35,7 +36,7 @@ impl Core {
                     self.jobs.queues.insert(row.queue, row);
                 }
                 Record::SampleRetention(span) => self.jobs.statistics.retention = Some(span),
-                Record::Schedule(row) => self.jobs.set_schedule(row.id(), Some(row)),
+                Record::Schedule(row) => self.jobs.set_schedule(row.id(), Some(ScheduleRow::upgraded(row))),
                 Record::Subscription(row) => self.subscriptions.put(row),
                 Record::Version(row) => _ = self.app.versions.insert(row.number, row),
             }

@@ -199,6 +199,7 @@ impl Slot {
             let entropy = entropy(reading.monotonic, now);
             open.environment.expect_jump(open.clock.pending_jump(reading));
             open.environment.step(&Stamp { now, entropy }, actions);
+            open.environment.log_skipped_occurrences(&self.name);
             self.carry_out(shared, state, actions);
         }
     }

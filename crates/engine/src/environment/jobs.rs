@@ -26,6 +26,14 @@ impl Environment {
         self.core.keep_statistics();
     }
 
+    /// Logs the occurrences that schedules have skipped since the last call.
+    pub(crate) fn log_skipped_occurrences(&mut self, environment: &str) {
+        for (queue, key, skipped) in self.core.take_skipped_occurrences() {
+            let (count, reason) = (skipped.count, skipped.reason.map(|reason| reason.word()));
+            tracing::warn!(%environment, %queue, %key, count, reason, "a schedule skipped occurrences");
+        }
+    }
+
     /// Iterates over the fetches and watches that have not been answered.
     pub fn fetching(&self) -> impl Iterator<Item = Ticket> + '_ {
         self.job_calls.iter().filter(|(ticket, mail)| mail.is_abandoned(**ticket)).map(|(ticket, _)| *ticket)

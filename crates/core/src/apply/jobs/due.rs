@@ -92,7 +92,7 @@ impl Transaction<'_> {
         if job.state() == JobState::Active {
             return self.end_expired_lease(&job);
         }
-        if self.has_expired(&job) {
+        if job.delivery.expires_at <= self.now {
             return self.expire(sequence);
         }
         let mut due = job.clone();
@@ -153,6 +153,9 @@ impl Transaction<'_> {
         // A plain message is adopted first, and expires as a job.
         let Some(delivery) = self.delivery(sequence)?.filter(has_expired) else { return Ok(()) };
         let Some(job) = self.job_of(delivery)? else { return Ok(()) };
+        if job.is_blocked() && self.keep_for_parents(&job)? {
+            return Ok(());
+        }
         if job.state().is_queued() {
             self.tally(job.queue.queue, Tally::Expired(job.delivery.message_id()));
         }

@@ -1,6 +1,7 @@
 //! Locates messages, reads their trails, and retries or deletes dead letters of any kind of queue.
 
 use super::check::check_count;
+use super::dead_letters::Origin;
 use super::transaction::{Halt, Job, Step, Transaction};
 use crate::apply::move_messages::is_dead_letter;
 use crate::change::RowKey;
@@ -47,7 +48,7 @@ impl Core {
         let role = self.queues.get(&reader).map(|queue| queue.row.role).unwrap_or_default();
         let holder = home.filter(|home| home.row.role == Role::Queue).map_or(reader, |home| home.number());
         if let Some(row) = self.shown_to(holder, message, stamp.now).cloned() {
-            let trail = self.transact(stamp, |own| own.trail(&row))?;
+            let trail = self.transact(stamp, |own| own.trail_with_blocker(&row))?;
             return Ok((holder, Whereabouts::Stored(row, trail)));
         }
         let mut lost = self.evidence.get(&reader).into_iter().flat_map(|row| row.lost.iter().rev());
@@ -89,23 +90,27 @@ impl Core {
     }
 }
 
-impl Job {
-    /// Returns whether it waits in a dead-letter queue as the copy of a failed job.
-    fn is_waiting_dead_letter(&self) -> bool {
-        self.state().is_queued() && self.row.source.as_ref().is_some_and(|source| source.state.is_none())
-    }
-}
-
 impl Transaction<'_> {
     fn trail(&mut self, row: &DeliveryRow) -> Step<Trail> {
         let (attempts, job) = (self.history(row), self.job_of(row.clone()));
         let (attempts, job) = (attempts?, job?);
-        let failed_at = match &job {
-            Some(job) if job.is_waiting_dead_letter() => Some(row.sent_at),
-            Some(job) if job.state() != JobState::Failed => None,
+        let copy = job.as_ref().filter(|job| job.is_waiting_dead_letter());
+        let origin = copy.map(|copy| self.origin(copy)).transpose()?;
+        let redriven_as = job.as_ref().and_then(|job| job.row.redriven_as()).cloned().map(Box::new);
+        let failed_at = match (&job, &origin) {
+            (_, Some(Origin::Retried)) => None,
+            (_, Some(_)) => Some(row.sent_at),
+            (Some(job), None) if job.state() != JobState::Failed || redriven_as.is_some() => None,
             _ => row.dead_letter.as_ref().filter(|_| is_dead_letter(row)).map(|dead| dead.at),
         };
-        Ok(Trail { attempts, job: job.map(|job| job.row.id), failed_at })
+        let is_copy = matches!(origin, Some(Origin::Failed(failed)) if !self.has_expired(&failed));
+        Ok(Trail { attempts, job: job.map(|job| job.row.id), failed_at, is_copy, redriven_as, blocker: None })
+    }
+
+    fn trail_with_blocker(&mut self, row: &DeliveryRow) -> Step<Trail> {
+        let trail = self.trail(row)?;
+        let blocked = self.job_of(row.clone())?.filter(Job::is_blocked);
+        Ok(Trail { blocker: blocked.map(|job| self.blocker(&job).map(Box::new)).transpose()?, ..trail })
     }
 
     fn resolve(&mut self, row: &DeliveryRow, resolution: Resolution) -> Step<bool> {

@@ -54,7 +54,9 @@ impl Transaction<'_> {
     fn page(&mut self, name: &str, find: &Find, most_bytes: u64) -> Step<(Vec<Job>, Option<Sequence>)> {
         let queue = self.core.job_queue(name)?;
         check_count("page_size", find.limit)?;
-        let is_filtered = JobState::ALL.iter().any(|state| !find.states.contains(state));
+        // Orders come from an index of the wanted states, so few of those jobs are filtered out.
+        let is_filtered = JobState::ALL.iter().any(|state| !find.states.contains(state))
+            && !matches!(find.selection, Selection::Orders(_));
         let examined = if is_filtered { JOBS_MAX } else { find.limit };
         let mut orders = self.select(queue, find, examined + 1)?;
         let mut next = orders.get(examined - 1).copied().filter(|_| orders.len() > examined);

@@ -27,7 +27,7 @@ impl Job {
         JobKey::unique(self.queue.queue, class, self.key())
     }
 
-    fn is_blocked(&self) -> bool {
+    pub(super) fn is_blocked(&self) -> bool {
         self.state().is_queued() && self.row.pending_parents > 0
     }
 

@@ -1,7 +1,7 @@
 //! Copies a job that has ended to its dead-letter and `on_complete` queues, in the commit that ends it.
 
 use super::transaction::{Job, Step, Tally, Transaction};
-use crate::job::{JobState, JobValue, Source};
+use crate::job::{JobState, JobValue, Source, Successor};
 use crate::planted;
 
 impl Transaction<'_> {
@@ -37,6 +37,7 @@ impl Transaction<'_> {
             state,
             retry_count: job.retry_count(),
             output_bytes: output.map_or(0, str::len) as u64,
+            retried: false,
         }));
         if let Some(output) = output {
             self.put(copy.entry("source"), Some(JobValue::Text(output.into())));
@@ -44,6 +45,10 @@ impl Transaction<'_> {
         if state.is_none() {
             self.copy_history(job, &mut copy)?;
             self.tally(queue.queue, Tally::DeadLetter);
+            let mut failed = job.clone();
+            let successor = Successor { queue: name.into(), id: copy.row.id, redriven: false };
+            failed.edit().successor = Some(Box::new(successor));
+            self.replace(job, &failed)?;
         }
         if let Some(refusal) = self.admit(&copy, &payload)? {
             self.mark_refused(&mut copy, refusal);

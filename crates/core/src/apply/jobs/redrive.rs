@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use super::check::check_count;
+use super::dead_letters::Origin;
 use super::transaction::{Job, Step, Transaction, Writes};
-use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven};
+use crate::job::{JobKey, JobOutcome, JobQueueRow, Redrive, Redriven, Successor};
 use crate::outcome::Rejection;
 
 impl Transaction<'_> {
@@ -29,7 +30,8 @@ impl Transaction<'_> {
         Ok(JobOutcome::Redriven(results.into_iter().flatten().collect()))
     }
 
-    /// Redrives a job, by default to its source. Returns `None` if it is not waiting, or must keep its place.
+    /// Redrives a job, by default to its source. Returns `None` if it is not waiting, must keep its place, or is the
+    /// dead letter of a job that has been retried.
     pub(super) fn redrive_job(&mut self, job: &Job, destination: Option<&str>) -> Step<Option<Redriven>> {
         // Taking a job from behind a held FIFO key would let it overtake the holder.
         if !job.state().is_queued()
@@ -38,18 +40,40 @@ impl Transaction<'_> {
         {
             return Ok(None);
         }
+        let failed = match self.origin(job)? {
+            Origin::Absent => None,
+            Origin::Failed(failed) => Some(failed),
+            Origin::Retried => return Ok(None),
+        };
         let destination = destination.or(job.row.source.as_ref().map(|source| &*source.queue));
         match destination.and_then(|name| self.core.job_queue(name).ok()) {
-            Some(destination) => self.redrive_one(job, destination).map(Some),
+            Some(destination) => self.redrive_one(job, failed.as_deref(), destination).map(Some),
             None => Ok(Some(Redriven::Unroutable)),
         }
     }
 
-    fn redrive_one(&mut self, job: &Job, destination: &Arc<JobQueueRow>) -> Step<Redriven> {
+    /// `failed` is the job of which `job` is the dead letter, if that still exists.
+    fn redrive_one(
+        &mut self,
+        job: &Job,
+        failed: Option<&Job>,
+        destination: &Arc<JobQueueRow>,
+    ) -> Step<Redriven> {
         let (mut copy, payload) = self.draft_copy(destination, job);
         self.copy_history(job, &mut copy)?;
+        let predecessor = failed.unwrap_or(job);
+        self.inherit_flow(predecessor, &mut copy)?;
         let name = self.core.name_of(destination.queue);
         let Some(refusal) = self.admit(&copy, &payload)? else {
+            self.move_dependencies(predecessor, &copy)?;
+            if let Some(failed) = failed {
+                let mut redriven = failed.clone();
+                let row = redriven.edit();
+                (row.in_flow, row.blocking, row.pending_parents) = (false, false, 0);
+                row.successor =
+                    Some(Box::new(Successor { queue: name.clone(), id: copy.row.id, redriven: true }));
+                self.replace(failed, &redriven)?;
+            }
             return self.delete(job).map(|()| Redriven::Moved(name));
         };
         self.put(JobKey::history(copy.delivery.sequence), None);

@@ -1,29 +1,33 @@
-//! Schedules. Sending a job and advancing its schedule are one commit, so each occurrence sends at most one job.
+//! Sets, deletes and lists schedules.
+//!
+//! Invariant: replacing a schedule, or deleting it and setting it again, does not repeat an occurrence.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use millpond_recurrence::Recurrence;
 
-use super::Unfinished;
 use super::check::{check_annotations, check_bytes, check_span, check_text};
 use super::transaction::{Step, Transaction};
 use crate::apply::create_queue::check_range;
+use crate::id::QueueNumber;
 use crate::job::limits::{
     NAME_BYTES_MAX, SCHEDULE_DATA_BYTES_MAX, SCHEDULE_LATE_MAX, SCHEDULES_MAX, SPAN_MAX,
 };
-use crate::job::{JobOutcome, NewSchedule, ScheduleRow, Span};
+use crate::job::{JobKey, JobOutcome, JobValue, NewSchedule, ScheduleRow, Span};
 use crate::outcome::Rejection;
-use crate::planted;
 use crate::stamp::Stamp;
-use crate::state::Core;
+use crate::state::{Core, Totals};
 use crate::time::Timestamp;
 
-/// The most schedules fired in one batch. Evaluating one can take a few milliseconds.
-const FIRED_PER_BATCH: usize = 16;
+/// The most outdated `unscheduled` entries that are deleted along with writing one.
+const PRUNED_MAX: usize = 16;
+
+// The entries of two minutes cover the longest look-back.
+const _: () = assert!(SCHEDULE_LATE_MAX.0 <= 60_000);
 
 impl NewSchedule {
-    fn recurrence(&self) -> Result<Recurrence, Rejection> {
+    pub(super) fn recurrence(&self) -> Result<Recurrence, Rejection> {
         Recurrence::parse(&self.expression, &self.time_zone).map_err(|invalid| {
             let value = if invalid.field == "time_zone" { &self.time_zone } else { &self.expression };
             Rejection::out_of_range(invalid.field, value, invalid.expected)
@@ -31,23 +35,12 @@ impl NewSchedule {
     }
 }
 
-impl ScheduleRow {
-    /// Sets the next occurrence: after `after`, and outside the window of the last one.
-    fn advance(&mut self, recurrence: &Recurrence, after: i64) {
-        let window = self.spec.min_interval.duration();
-        let window_end =
-            |last: Timestamp| last.as_millis().max(last.floor(window).plus(window).as_millis() - 1);
-        self.next_at = recurrence
-            .next_after(self.last_at.map_or(after, window_end).max(after))
-            .map(Timestamp::from_millis);
-    }
-}
-
 impl Core {
     pub(super) fn put_schedule(&mut self, name: &str, spec: &NewSchedule, stamp: &Stamp) -> Step<JobOutcome> {
         self.check_schedule(name, spec)?;
         let (recurrence, id, now) = (spec.recurrence()?, ScheduleRow::id_of(name, &spec.key), stamp.now);
-        let old = self.jobs.schedules.get(&id);
+        let (queue, old) = (self.job_queue(name)?.queue, self.jobs.schedules.get(&id).cloned());
+        let old = old.as_deref();
         check_range("schedules", self.jobs.schedules.len() + usize::from(old.is_none()), 0, SCHEDULES_MAX)?;
         let mut row = ScheduleRow {
             queue: name.into(),
@@ -57,12 +50,20 @@ impl Core {
             last_at: old.and_then(|old| old.last_at),
             next_at: None,
             last_job: old.and_then(|old| old.last_job),
+            skipped: old.and_then(|old| old.skipped),
+        };
+        let bytes = row.size_bytes().saturating_sub(old.map_or(0, ScheduleRow::size_bytes));
+        self.check_room(self.totals, Totals { messages: 0, bytes })?;
+        let handled = match row.handled_at() {
+            None => self.transact(stamp, |own| own.recall_occurrence(queue, &spec.key))?,
+            handled => handled,
         };
         // An application that sets its schedules at startup must not lose an occurrence that is due.
         let same = old
             .filter(|old| (&old.spec.expression, &old.spec.time_zone) == (&spec.expression, &spec.time_zone));
         let pending = same.and_then(|old| old.next_at).map_or(i64::MAX, |next| next.as_millis() - 1);
-        row.advance(&recurrence, pending.min(now.as_millis() - spec.look_back.0.cast_signed()));
+        let after = pending.min(now.as_millis() - spec.look_back.0.cast_signed());
+        row.next_at = row.next_after(&recurrence, handled, after);
         if row.next_at.is_none() && same.is_none() {
             return Err(Rejection::out_of_range(
                 "expression",
@@ -83,7 +84,10 @@ impl Core {
             let Ok(recurrence) = old.spec.recurrence() else { continue };
             let mut row =
                 ScheduleRow { last_at: old.last_at.filter(|last| *last <= now), ..ScheduleRow::clone(old) };
-            row.advance(&recurrence, now.as_millis());
+            row.next_at = row.next_after(&recurrence, row.last_at, now.as_millis());
+            if let Some(skipped) = &mut row.skipped {
+                skipped.last_at = skipped.last_at.min(now);
+            }
             self.write_schedule(row.id(), Some(Arc::new(row)));
         }
     }
@@ -100,12 +104,13 @@ impl Core {
         check_annotations(&spec.annotations)
     }
 
-    pub(super) fn delete_schedule(&mut self, name: &str, key: &str) -> Step<JobOutcome> {
-        self.job_queue(name)?;
-        let id = ScheduleRow::id_of(name, key);
-        if self.jobs.schedules.contains_key(&id) {
-            self.write_schedule(id, None);
+    pub(super) fn delete_schedule(&mut self, name: &str, key: &str, stamp: &Stamp) -> Step<JobOutcome> {
+        let (queue, id) = (self.job_queue(name)?.queue, ScheduleRow::id_of(name, key));
+        let Some(row) = self.jobs.schedules.get(&id) else { return Ok(JobOutcome::Done) };
+        if let Some(at) = row.handled_at().filter(|at| *at >= look_back_limit(stamp.now)) {
+            self.transact(stamp, |own| own.remember_occurrence(queue, key, at))?;
         }
+        self.write_schedule(id, None);
         Ok(JobOutcome::Done)
     }
 
@@ -121,42 +126,31 @@ impl Core {
         let rows = rows.take_while(|row| queue.is_none_or(|queue| *row.queue == *queue));
         JobOutcome::Schedules(rows.take(limit).cloned().collect())
     }
+}
 
-    pub(super) fn fire_schedules(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
-        let due = self.jobs.schedules_due.iter().take_while(|(at, _)| *at <= stamp.now).take(FIRED_PER_BATCH);
-        let due: Vec<_> = due.filter_map(|(_, id)| self.jobs.schedules.get(id).cloned()).collect();
-        for row in self.maintain(stamp, |own| own.each(due, |own, row| own.fire(&row)))? {
-            if planted!(ScheduleProgressLost) {
-                self.jobs.set_schedule(row.id(), Some(Arc::new(row)));
-            } else {
-                self.write_schedule(row.id(), Some(Arc::new(row)));
-            }
-        }
-        Ok(())
-    }
+/// Returns the earliest occurrence that a new schedule can send.
+fn look_back_limit(now: Timestamp) -> Timestamp {
+    Timestamp::from_millis(now.as_millis() - SCHEDULE_LATE_MAX.0.cast_signed())
 }
 
 impl Transaction<'_> {
-    /// Sends one job for the latest due occurrence, and returns the advanced schedule. An occurrence whose job the
-    /// queue's policy refuses is skipped.
-    fn fire(&mut self, due: &ScheduleRow) -> Step<ScheduleRow> {
-        let mut row = ScheduleRow { next_at: None, ..due.clone() };
-        let (Some(first), Ok(recurrence), Ok(queue)) =
-            (due.next_at, due.spec.recurrence(), self.core.job_queue(&due.queue))
-        else {
-            return Ok(row);
-        };
-        let latest = recurrence
-            .latest_in(first.as_millis(), self.now.as_millis())
-            .map_or(first, Timestamp::from_millis);
-        if due.spec.catch_up || self.now.since(latest) <= SCHEDULE_LATE_MAX.duration() {
-            let (job, payload) = self.draft(queue, &due.spec.job);
-            if self.admit_or_debounce(&job, &payload, &due.spec.job)?.is_none() {
-                row.last_job = Some(job.row.id);
-            }
+    /// Stores the last occurrence of a schedule that is being deleted.
+    fn remember_occurrence(&mut self, queue: QueueNumber, key: &str, at: Timestamp) -> Step<()> {
+        let first = JobKey::new(queue, "unscheduled", "");
+        let recent = JobKey::unscheduled_from(queue, look_back_limit(self.now));
+        for (outdated, _) in self.scan(Included(&first), &recent, PRUNED_MAX)? {
+            self.put(outdated, None);
         }
-        row.last_at = Some(latest);
-        row.advance(&recurrence, self.now.as_millis());
-        Ok(row)
+        self.put(JobKey::unscheduled(queue, at, key), Some(JobValue::Count(at.as_millis().unsigned_abs())));
+        Ok(())
+    }
+
+    /// Returns the last occurrence of a deleted schedule, if a look-back can reach it.
+    fn recall_occurrence(&mut self, queue: QueueNumber, key: &str) -> Step<Option<Timestamp>> {
+        let limit = look_back_limit(self.now);
+        let found =
+            self.each([limit, self.now], |own, at| own.count(&JobKey::unscheduled(queue, at, key)))?;
+        let stored = found.into_iter().filter(|millis| *millis > 0);
+        Ok(stored.map(|millis| Timestamp::from_millis(millis.cast_signed())).filter(|at| *at >= limit).max())
     }
 }

@@ -24,6 +24,13 @@ impl Job {
         let expiry = self.delivery.leased_at.plus(settings.expire_in.duration() + grace.duration());
         settings.heartbeat.map_or(expiry, |interval| expiry.min(beat.plus(interval.duration())))
     }
+
+    /// Keeps a job that is queued again from being deleted before a worker can fetch it.
+    fn keep_for_fetch(&mut self, due_at: Timestamp) {
+        let row = self.edit();
+        row.keep_until =
+            row.keep_until.max(due_at.plus(RETENTION_MIN.min(row.settings.retention.duration())));
+    }
 }
 
 impl Transaction<'_> {
@@ -71,7 +78,7 @@ impl Transaction<'_> {
             JobAction::Delete => true,
             JobAction::Stop => state <= JobState::Active && !job.row.stopping,
             JobAction::Resume => state == JobState::Cancelled,
-            JobAction::Retry => state == JobState::Failed,
+            JobAction::Retry => state == JobState::Failed && job.row.redriven_as().is_none(),
         };
         // These cannot lead to another delivery of a job that a SQL transaction is completing.
         let is_harmless = matches!(
@@ -150,7 +157,7 @@ impl Transaction<'_> {
         if job.row.source.as_ref().is_some_and(|source| source.output_bytes > 0) {
             self.put(job.entry("source"), None);
         }
-        let unlinked = if job.row.in_flow { self.unlink(job) } else { Ok(()) };
+        let unlinked = if job.row.in_flow { self.leave_flow(job) } else { Ok(()) };
         self.save(Some(job), None).and(unlinked)
     }
 
@@ -184,9 +191,7 @@ impl Transaction<'_> {
         let (mut next, start_at) = (job.clone(), self.core.jump.end(self.now, self.retry_delay(job)));
         let row = next.edit();
         (row.retrying, row.start_at) = (true, start_at);
-        // A retry must not be deleted before a worker can fetch it.
-        row.keep_until =
-            row.keep_until.max(start_at.plus(RETENTION_MIN.min(row.settings.retention.duration())));
+        next.keep_for_fetch(start_at);
         next.enqueue(self.now);
         next
     }
@@ -218,6 +223,12 @@ impl Transaction<'_> {
         }
         let mut next = job.clone();
         next.delivery.delivery_count = job.retry_count();
+        // The attempt does not count, so neither does the time that it took.
+        next.edit().keep_until = job.row.keep_until.plus(self.now.since(job.delivery.leased_at));
+        next.keep_for_fetch(self.now);
+        if job.row.keep_until <= self.now {
+            next.edit().keep_until = self.core.jump.keep_until(next.row.keep_until);
+        }
         next.enqueue(self.now);
         for retrying in [job.row.retrying, true] {
             next.edit().retrying = retrying;
@@ -233,12 +244,12 @@ impl Transaction<'_> {
     fn requeue(&mut self, job: &Job) -> Step<()> {
         let (mut next, has_failed) = (job.clone(), job.state() == JobState::Failed);
         let row = next.edit();
-        (row.retrying, row.stopping) = (has_failed, false);
+        (row.retrying, row.stopping, row.successor) = (has_failed, false, None);
         row.settings.retry_limit = (row.settings.retry_limit + u32::from(has_failed)).min(RETRY_LIMIT_MAX);
         self.start(&mut next, job.row.start_at.max(self.now));
         match self.save(Some(job), Some(&next))? {
             Some(refusal) => Err(Halt::Rejected(JobRejection::Conflict(job.row.id, refusal))),
-            None => Ok(()),
+            None => self.withdraw_dead_letter(job),
         }
     }
 

@@ -5,6 +5,7 @@ use std::ops::Bound::{self, Excluded, Included};
 use std::sync::Arc;
 
 use super::Unfinished;
+use super::dead_letters::Arrivals;
 use crate::apply::Stop;
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
@@ -139,6 +140,8 @@ pub(super) struct Transaction<'a> {
     pub(super) writes: Writes,
     /// The lease that the command being applied has claimed from SQL.
     pub(super) claimed: Option<LeaseKey>,
+    /// The searches for dead letters so far, by queue and time. `None` if rows were missing.
+    pub(super) arrivals: BTreeMap<(QueueNumber, Timestamp), Option<Arrivals>>,
     needs: Vec<RowKey>,
     claims: Vec<RowKey>,
 }
@@ -146,7 +149,8 @@ pub(super) struct Transaction<'a> {
 impl<'a> Transaction<'a> {
     pub(super) fn new(core: &'a Core, stamp: &'a Stamp) -> Self {
         let writes = Writes { next_sequence: core.environment.next_sequence, ..Writes::default() };
-        Self { core, stamp, now: stamp.now, writes, claimed: None, needs: Vec::new(), claims: Vec::new() }
+        let (arrivals, needs, claims) = Default::default();
+        Self { core, stamp, now: stamp.now, writes, claimed: None, arrivals, needs, claims }
     }
 
     /// Returns the writes, or the rows to read first. Claims are final, so they are requested last.
@@ -302,10 +306,14 @@ impl<'a> Transaction<'a> {
         Ok(self.delivery(row.delivery)?.map(|delivery| Job { queue: Arc::clone(queue), row, delivery }))
     }
 
+    /// Returns the job with an ID, even if it only waits to be deleted.
+    pub(super) fn load_stored(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
+        self.find_id(queue.queue, id)?.map_or(Ok(None), |found| self.load(queue, found))
+    }
+
     /// Returns the job with an ID, unless its retention has ended.
     pub(super) fn load_id(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
-        let Some(found) = self.find_id(queue.queue, id)? else { return Ok(None) };
-        Ok(self.load(queue, found)?.filter(|job| !self.has_expired(job)))
+        Ok(self.load_stored(queue, id)?.filter(|job| !self.has_expired(job)))
     }
 
     /// Returns the job of a delivery, or `None` if it is a plain message or its queue is deleted.
@@ -318,8 +326,9 @@ impl<'a> Transaction<'a> {
         }))
     }
 
+    /// Returns whether a job only waits to be deleted. Whether a blocked one is deleted depends on its parents.
     pub(super) fn has_expired(&self, job: &Job) -> bool {
-        job.state() != JobState::Active && job.delivery.expires_at <= self.now
+        job.state() != JobState::Active && !job.is_blocked() && job.delivery.expires_at <= self.now
     }
 
     /// Returns whether the owner may end a job's lease, which it may not while a SQL transaction is settling it.

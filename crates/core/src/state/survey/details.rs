@@ -62,10 +62,12 @@ pub struct ScheduleReading {
     pub queue: Box<str>,
     /// Its key, which can be empty.
     pub key: Box<str>,
-    /// The last occurrence that was handled.
+    /// The last occurrence that sent a job.
     pub last_at: Option<Timestamp>,
     /// The next occurrence.
     pub next_at: Option<Timestamp>,
+    /// The number of occurrences that sent no job.
+    pub skipped: u64,
 }
 
 impl Details {
@@ -137,6 +139,7 @@ impl Core {
                 key: row.spec.key.clone(),
                 last_at: row.last_at,
                 next_at: row.next_at,
+                skipped: row.skipped.map_or(0, |skipped| skipped.count),
             });
         }
         Some(())
