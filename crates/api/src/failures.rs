@@ -1,6 +1,6 @@
 //! The request bodies and limits of the operations on failures.
 
-use crate::shape::Shape::{self, Object, Text, Time};
+use crate::shape::Shape::{self, Boolean, Object, Text, Time};
 use crate::shape::optional;
 
 /// The number of failures that a listing examines by default.
@@ -10,6 +10,10 @@ pub const EXAMINED_MAX: u32 = 10_000;
 /// The length of an error's ID.
 pub const ERROR_ID_BYTES: usize = 16;
 
+/// The description of `exclude_copies`.
+pub const EXCLUDE_COPIES: &str =
+    "Leaves out the dead letters of jobs that their own queue still lists as failures. Default: false.";
+
 /// Selects the failures to retry or delete.
 pub const SELECTION: Shape = Object(&[&[
     optional(
@@ -18,6 +22,7 @@ pub const SELECTION: Shape = Object(&[&[
         "Only the failures of this group. Default: all.",
     ),
     optional("end_time", Time, "Only those that failed at or before this time. Default: now."),
+    optional("exclude_copies", Boolean, EXCLUDE_COPIES),
 ]]);
 
 /// Every body, by the name of its OpenAPI component.

@@ -23,6 +23,7 @@ use crate::error::ApiError;
 use crate::extract::Environment;
 use crate::front::Front;
 use crate::guard::AllowedHosts;
+use crate::handlers::jobs::search::listings::Listings;
 use crate::making::Reporting;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
@@ -44,6 +45,7 @@ pub struct App {
     pub(crate) engine: Engine,
     pub(crate) hosts: AllowedHosts,
     pub(crate) default_environment: Arc<Environment>,
+    pub(crate) listings: Listings,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Arc<Observer>,
     /// Who pushes; `None`: nobody does.
@@ -80,6 +82,7 @@ impl App {
             engine,
             hosts,
             default_environment: Arc::new(Environment::new(default_environment)),
+            listings: Listings::default(),
             metrics,
             observer,
             pushes: None,

@@ -119,6 +119,13 @@ fn job() -> Value {
         ),
         ("attempts", super::evidence::attempts()),
         ("root_id", about(uuid(), "The first job in its chain of dead letters and redrives.")),
+        (
+            "redriven_as",
+            about(
+                answer(vec![("queue", string()), ("id", uuid())]),
+                "The job that a redrive of its dead letter created. It then cannot be retried.",
+            ),
+        ),
     ];
     let times = [
         "create_time",
@@ -184,9 +191,15 @@ fn schedule() -> Value {
         ("missed", words(["skip", "once"])),
         ("job", json!({ "type": "object" })),
         ("annotations", map(string())),
+        ("skipped_count", about(number(), "The occurrences that sent no job.")),
     ];
     let texts = each(&["queue", "key", "expression", "time_zone", "min_interval"], string);
-    let sometimes = [each(&["next_time", "last_time"], time), vec![("last_job_id", uuid())]];
+    let last = vec![
+        ("last_time", about(time(), "The last occurrence that sent a job.")),
+        ("last_job_id", uuid()),
+        ("last_skip_reason", words(["missed", "policy", "throttled"])),
+    ];
+    let sometimes = [each(&["next_time", "last_skip_time"], time), last];
     answer_with([texts, others, each(&["create_time", "update_time"], time)].concat(), sometimes.concat())
 }
 

@@ -67,7 +67,7 @@ fn notes(health: &Health) -> Vec<String> {
         .and_then(|jobs| jobs.row.settings.dead_letter.as_ref())
         .filter(|_| counts.dead > 0);
     let copies = copies.map(|queue| {
-        format!("Failed jobs are also copied to queue {queue}; retrying both runs a job twice.")
+        format!("Failed jobs are also copied to queue {queue}; either can be retried, but not both.")
     });
     let losses = health.losses.iter().rev().map(|loss| loss_note(loss, noun));
     role.into_iter().chain(copies).chain(losses).chain(health.last_failure.iter().map(failure_note)).collect()

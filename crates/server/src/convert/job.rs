@@ -7,7 +7,7 @@ use millpond_api::{duration, time};
 use millpond_core::job::statistics::Sample;
 use millpond_core::job::{
     JobOptions, JobQueueView, JobSettings, JobState, JobView, NewJob, Refusal, ScheduleKind, ScheduleRow,
-    SentJob, Span, StartTime,
+    SentJob, SkipReason, Span, StartTime,
 };
 use millpond_core::row::{Data, DataKind};
 use millpond_core::time::Timestamp;
@@ -162,6 +162,7 @@ pub(crate) fn job_object(queue: &str, job: &JobView, metadata: bool) -> Object {
         .some_raw("output", job.output.as_deref())
         .some_raw("source", source.as_deref())
         .some("root_id", row.root.map(|id| id.to_string()))
+        .some("redriven_as", row.redriven_as().map(|own| json!({ "queue": own.queue, "id": own.id })))
 }
 
 pub(crate) fn sent(job: &SentJob) -> String {
@@ -251,6 +252,9 @@ pub(crate) fn schedule(row: &ScheduleRow) -> String {
         .some("next_time", row.next_at.map(at))
         .some("last_time", row.last_at.map(at))
         .some("last_job_id", row.last_job.map(|id| id.to_string()))
+        .put("skipped_count", row.skipped.map_or(0, |skipped| skipped.count))
+        .some("last_skip_time", row.skipped.map(|skipped| at(skipped.last_at)))
+        .some("last_skip_reason", row.skipped.and_then(|skipped| skipped.reason).map(SkipReason::word))
         .end()
 }
 

@@ -1,17 +1,14 @@
 //! Explains what has become of one message or job.
 
-use millpond_core::evidence::{Attempt, Health, LossKind, Trail, Whereabouts};
+use millpond_core::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
 use millpond_core::id::MessageId;
-use millpond_core::job::{JobId, JobState};
+use millpond_core::job::JobId;
 use millpond_core::row::{DeadReason, DeliveryRow, DeliveryState};
 
 use super::evidence::{attempt, describe_loss, why};
 use super::job::{Object, at};
 use super::message::reason_of;
 use super::name::called;
-
-/// A parent of a job that has not completed: its queue, its ID and its state if it still exists.
-pub(crate) type OpenParent = (Box<str>, JobId, Option<JobState>);
 
 /// A located message.
 pub(crate) struct Located {
@@ -21,7 +18,6 @@ pub(crate) struct Located {
     pub(crate) whereabouts: Whereabouts,
     /// The health of the queue that holds it, or else of the one that was asked.
     pub(crate) health: Health,
-    pub(crate) parent: Option<OpenParent>,
 }
 
 impl Located {
@@ -62,7 +58,7 @@ impl Located {
             }
             DeliveryState::Completed => ("completed", format!("completed at {due}")),
             DeliveryState::Dead => dead(row, trail),
-            DeliveryState::Delayed | DeliveryState::Ready => self.waiting(row),
+            DeliveryState::Delayed | DeliveryState::Ready => self.waiting(row, trail),
             DeliveryState::Leased => {
                 let (attempt, since) = (row.delivery_count, at(row.leased_at));
                 (
@@ -78,12 +74,18 @@ impl Located {
         (reason, format!("the {noun} {state}{}", last_error(error)))
     }
 
-    fn waiting(&self, row: &DeliveryRow) -> (&'static str, String) {
+    fn waiting(&self, row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
         let due = at(row.due_at);
-        if let Some((queue, id, state)) = &self.parent {
-            let state = state
-                .map_or_else(|| "no longer exists".to_owned(), |own| format!("is in state {}", own.word()));
-            return ("blocked", format!("waits for its parent {id} in queue {queue}, which {state}"));
+        if let Some(blocker) = trail.blocker.as_deref() {
+            let Blocker::Parent(queue, id, state) = blocker else {
+                let cause = "cannot run because a parent was deleted before it completed";
+                return ("blocked", format!("{cause}; its retention ends at {due}"));
+            };
+            let state = state.word();
+            return (
+                "blocked",
+                format!("waits for its parent {id} in queue {queue}, which is in state {state}"),
+            );
         }
         match (row.state, row.delivery_count) {
             (DeliveryState::Delayed, 0) => ("delayed", format!("is delayed until {due}")),
@@ -136,7 +138,12 @@ fn dead(row: &DeliveryRow, trail: &Trail) -> (&'static str, String) {
         Some(DeadReason::LeasesLost) => {
             ("dead", format!("was dead-lettered at {since} because its lease expired too often in a row"))
         }
-        _ if trail.job.is_some() => ("dead", format!("failed at {since} after {attempts}")),
+        _ if trail.job.is_some() => {
+            let redriven = trail.redriven_as.as_ref();
+            let redriven =
+                redriven.map(|own| format!(" and was redriven as job {} in queue {}", own.id, own.queue));
+            ("dead", format!("failed at {since} after {attempts}{}", redriven.unwrap_or_default()))
+        }
         _ => ("dead", format!("was dead-lettered at {since} after {attempts}")),
     }
 }

@@ -37,15 +37,25 @@ struct Walk<'a> {
     after: Option<Cursor>,
     /// The latest time of failure that it covers.
     end: Timestamp,
+    /// Whether it passes over dead letters whose failed job is listed in its own queue.
+    excludes_copies: bool,
     examined: usize,
+    /// The examined jobs whose failure another job stands for.
+    passed: usize,
 }
 
 impl<'a> Walk<'a> {
-    fn new(app: &'a App, path: &'a ResourcePath<'a>, health: &Health, end: Timestamp) -> Self {
+    fn new(
+        app: &'a App,
+        path: &'a ResourcePath<'a>,
+        health: &Health,
+        end: Timestamp,
+        excludes_copies: bool,
+    ) -> Self {
         use DeliveryState::{Dead, Delayed, Ready};
         // Delayed before ready, so that a message that becomes ready meanwhile is not missed.
         let states = if health.receives_dead_letters { vec![Ready, Delayed, Dead] } else { vec![Dead] };
-        Self { app, path, states, after: None, end, examined: 0 }
+        Self { app, path, states, after: None, end, excludes_copies, examined: 0, passed: 0 }
     }
 
     /// Examines up to `limit` more deliveries and returns the dead letters among them, or `None` at the end.
@@ -62,8 +72,22 @@ impl<'a> Walk<'a> {
         }
         self.examined += page.deliveries.len();
         let trails = trails_of(self.app, &self.path.environment, page.deliveries.clone()).await?;
-        let all = page.deliveries.into_iter().zip(trails);
-        Ok(Some(all.filter(|(_, trail)| trail.failed_at.is_some_and(|at| at <= self.end)).collect()))
+        let is_passed = |trail: &Trail| trail.redriven_as.is_some() || self.excludes_copies && trail.is_copy;
+        let is_covered =
+            |trail: &Trail| !is_passed(trail) && trail.failed_at.is_some_and(|at| at <= self.end);
+        let passed = trails.iter().filter(|trail| is_passed(trail)).count();
+        let failures =
+            page.deliveries.into_iter().zip(trails).filter(|(_, trail)| is_covered(trail)).collect();
+        self.passed += passed;
+        Ok(Some(failures))
+    }
+
+    /// Returns the size of a listing's next step, or `None` at its limit. Jobs that were passed over do not count
+    /// towards that, because they would hide later failures.
+    fn step_within(&self, limit: usize) -> Option<usize> {
+        let left = limit.checked_sub(self.examined - self.passed).filter(|left| *left > 0)?;
+        let most = (EXAMINED_MAX as usize).saturating_sub(self.examined).min(STEP_MESSAGES);
+        Some(left.max(self.passed).min(most)).filter(|step| *step > 0)
     }
 }
 
@@ -79,7 +103,7 @@ pub(crate) async fn list(
     parts: &Parts,
     _: Body,
 ) -> Result<Response, ApiError> {
-    let query = Query::of(&parts.uri, &["error_id", "limit"])?;
+    let query = Query::of(&parts.uri, &["error_id", "exclude_copies", "limit"])?;
     let count = |text: &str| {
         let count = text.parse().ok().filter(|count| (1..=EXAMINED_MAX).contains(count));
         count.ok_or_else(|| Fault::beyond(EXAMINED_MAX, format!("an integer from 1 to {EXAMINED_MAX}")))
@@ -87,9 +111,9 @@ pub(crate) async fn list(
     let limit = parameter(&query, "limit", count)?.unwrap_or(EXAMINED_DEFAULT) as usize;
     let mut groups = Groups::new(parameter(&query, "error_id", check_error_id)?);
     let health = health(app, path).await?;
-    let mut walk = Walk::new(app, path, &health, app.engine.now());
-    while walk.examined < limit
-        && let Some(rows) = walk.next(STEP_MESSAGES.min(limit - walk.examined)).await?
+    let mut walk = Walk::new(app, path, &health, app.engine.now(), query.flag("exclude_copies")?);
+    while let Some(step) = walk.step_within(limit)
+        && let Some(rows) = walk.next(step).await?
     {
         rows.iter().for_each(|(row, trail)| groups.add(row, trail));
     }
@@ -113,7 +137,8 @@ pub(crate) async fn resolve<const DELETE: bool>(
         body.get("error_id").text().map(|id| check_error_id(id).map_err(|fault| fault.at("error_id", id)));
     let (wanted, health) = (wanted.transpose()?, health(app, path).await?);
     let end = body.get("end_time").number().map_or(Timestamp::NEVER, Timestamp::from_millis);
-    let mut walk = Walk::new(app, path, &health, end.min(app.engine.now()));
+    let mut walk =
+        Walk::new(app, path, &health, end.min(app.engine.now()), body.get("exclude_copies").flag());
     let resolution = if DELETE { Resolution::Delete } else { Resolution::Retry };
     let (mut selected, mut affected) = (0, 0);
     while let Some(failures) = walk.next(STEP_MESSAGES).await? {

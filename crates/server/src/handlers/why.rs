@@ -4,9 +4,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_core::command::MessageRef;
-use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Health, Whereabouts};
-use millpond_core::job::{JobId, JobState, Relation};
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Health};
 
 use super::jobs::queue_of;
 use super::jobs::search::{id_of, lookup};
@@ -14,12 +12,9 @@ use super::messages::named;
 use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::evidence::explanation;
-use crate::convert::message_why::{Located, OpenParent, job_gone};
+use crate::convert::message_why::{Located, job_gone};
 use crate::error::ApiError;
 use crate::extract::{Environment, Query, ResourcePath, Target};
-
-/// The most parents of a job that are searched for one that holds it back.
-const PARENTS_MAX: usize = 100;
 
 pub(super) async fn health(app: &App, path: &ResourcePath<'_>) -> Result<Health, ApiError> {
     match app.submit_evidence(&path.environment, EvidenceCommand::Health(path.queue()?)).await? {
@@ -67,32 +62,6 @@ pub(crate) async fn of_job(
 async fn explain(app: &App, environment: &Environment, wanted: MessageRef) -> Result<Response, ApiError> {
     let outcome = app.submit_evidence(environment, EvidenceCommand::Locate(wanted.clone())).await?;
     let EvidenceOutcome::Located(whereabouts, health) = outcome else { return Err(unexpected(&outcome)) };
-    let job = if let Whereabouts::Stored(_, trail) = &*whereabouts { trail.job } else { None };
-    let parent = match job {
-        Some(job) => open_parent(app, environment, &health.view.queue.name, job).await?,
-        None => None,
-    };
     let MessageRef { queue: asked, message } = wanted;
-    Ok(json(Located { asked, message, whereabouts: *whereabouts, health: *health, parent }.render()))
-}
-
-/// Returns a parent for which a job waits, preferably one that will not complete by itself.
-async fn open_parent(
-    app: &App,
-    environment: &Environment,
-    queue: &str,
-    id: JobId,
-) -> Result<Option<OpenParent>, ApiError> {
-    if lookup(app, environment, queue, id).await?.is_none_or(|job| job.row.pending_parents == 0) {
-        return Ok(None);
-    }
-    let outcome =
-        app.submit_job(environment, JobCommand::Related(queue.into(), id, Relation::Parents)).await?.outcome;
-    let JobOutcome::Related(parents) = outcome else { return Err(unexpected(&outcome)) };
-    let mut open = Vec::new();
-    for (queue, id) in parents.into_iter().take(PARENTS_MAX) {
-        let state = lookup(app, environment, &queue, id).await?.map(|parent| parent.state());
-        open.extend((state != Some(JobState::Completed)).then_some((queue, id, state)));
-    }
-    Ok(open.into_iter().max_by_key(|(.., state)| *state))
+    Ok(json(Located { asked, message, whereabouts: *whereabouts, health: *health }.render()))
 }

@@ -43,8 +43,9 @@ impl Details {
     pub(super) fn write(&self, text: &mut Text) {
         self.write_groups(text);
         self.write_jobs(text);
-        self.write_schedules(text, &names::SCHEDULE_NEXT, |schedule| schedule.next_at);
-        self.write_schedules(text, &names::SCHEDULE_LAST, |schedule| schedule.last_at);
+        self.write_schedules(text, &names::SCHEDULE_NEXT, |schedule| schedule.next_at.map(seconds));
+        self.write_schedules(text, &names::SCHEDULE_LAST, |schedule| schedule.last_at.map(seconds));
+        self.write_schedules(text, &names::SCHEDULE_SKIPPED, |schedule| Some(schedule.skipped as f64));
         text.begin(&names::DAMAGED);
         for (environment, own) in &self.environments {
             text.sample(&names::DAMAGED, &[("environment", environment)], own.damaged);
@@ -101,23 +102,22 @@ impl Details {
         queues.for_each(|(labels, queue)| text.sample(&names::JOB_WARNING_SIZE, &labels, queue.warning_size));
     }
 
-    fn write_schedules(
-        &self,
-        text: &mut Text,
-        family: &Family,
-        time: fn(&ScheduleReading) -> Option<Timestamp>,
-    ) {
+    fn write_schedules(&self, text: &mut Text, family: &Family, value: fn(&ScheduleReading) -> Option<f64>) {
         text.begin(family);
         for (environment, own) in &self.environments {
             for schedule in &own.schedules {
                 let labels =
                     [("environment", &**environment), ("queue", &schedule.queue), ("key", &schedule.key)];
-                if let Some(time) = time(schedule) {
-                    text.sample(family, &labels, time.as_millis() as f64 / 1_000.0);
+                if let Some(value) = value(schedule) {
+                    text.sample(family, &labels, value);
                 }
             }
         }
     }
+}
+
+fn seconds(time: Timestamp) -> f64 {
+    time.as_millis() as f64 / 1_000.0
 }
 
 /// Omits `blocked` and `deferred` while only their sum is known.

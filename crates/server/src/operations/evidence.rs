@@ -55,6 +55,7 @@ fn list(path: &'static str, label: &'static str, handler: Handler) -> Operation 
             json!({ "type": "string" }),
             "Returns only this group, with up to 100 of its messages.",
         )
+        .query("exclude_copies", boolean(), millpond_api::failures::EXCLUDE_COPIES)
         .returns("FailureList")
 }
 

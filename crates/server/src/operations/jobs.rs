@@ -228,7 +228,8 @@ fn scheduling() -> Vec<Operation> {
         on_queue("jobQueues/{job_queue}:schedule", "schedule_jobs", Deploys, handler!(schedules::put))
             .named(QUEUES, "jobQueues.schedule", "Create or replace a schedule")
             .body("JobScheduleInput")
-            .returns("JobSchedule"),
+            .returns("JobSchedule")
+            .codes(&[ByteLimit]),
         on_queue("jobQueues/{job_queue}:unschedule", "unschedule_jobs", Manages, handler!(schedules::delete))
             .named(QUEUES, "jobQueues.unschedule", "Delete a schedule")
             .optional_body("JobUnscheduleInput")

@@ -76,7 +76,7 @@ pub(super) fn assert_continue(server: &Server, opening: Opening) {
         active_jobs_run_again(server);
     }
     parents_release_their_children(server);
-    failures_and_publishes_are_routed(server);
+    failures_and_publishes_are_routed(server, opening);
     a_task_notifies_its_pool(server);
 }
 
@@ -168,9 +168,13 @@ fn parents_release_their_children(server: &Server) {
     joins.assert_fetches(&["grandchild"]);
 }
 
-fn failures_and_publishes_are_routed(server: &Server) {
+fn failures_and_publishes_are_routed(server: &Server, opening: Opening) {
     let [fragile, graveyard, notices] = ["fragile", "graveyard", "notices"].map(|name| Queue(server, name));
-    graveyard.post("redrive", &json!({}));
+    // The release did not link a failed job to its dead letter. In either order, only the first of these has an effect.
+    let failed = json!({"jobs": [{"id": fragile.job("broken")["id"]}]});
+    let retries = || fragile.post("retry", &failed)["ids"] != json!([]);
+    let redrives = || graveyard.post("redrive", &json!({}))["redriven_count"] == 1;
+    assert!(if opening.keeps_leases() { redrives() && !retries() } else { retries() && !redrives() });
     fragile.assert_fetches(&["broken", "doomed"]);
     fragile.act("fail", "doomed");
     graveyard.assert_fetches(&["doomed"]);

@@ -16,6 +16,9 @@ use crate::error::ApiError;
 use crate::extract::{Query, Target};
 use crate::handlers::{json, unexpected};
 
+/// The size at which a page of schedules ends.
+const PAGE_BYTES: usize = 4 << 20;
+
 pub(crate) async fn put(
     app: &App,
     target: &Target<'_>,
@@ -58,7 +61,14 @@ pub(crate) async fn list(
             JobOutcome::Schedules(rows) => rows,
             other => return Err(unexpected(&other)),
         };
-    let token = cut_page(&mut rows, size, |row| row.id());
-    let schedules = rows.iter().map(|row| job::schedule(row));
+    let (mut schedules, mut bytes) = (Vec::new(), 0);
+    for row in rows.iter().take(size) {
+        schedules.push(job::schedule(row));
+        bytes += schedules.last().map_or(0, String::len);
+        if bytes >= PAGE_BYTES {
+            break;
+        }
+    }
+    let token = cut_page(&mut rows, schedules.len(), |row| row.id());
     Ok(json(Object::default().list("schedules", schedules).put("next_page_token", token).end()))
 }

@@ -1,6 +1,7 @@
 //! Reads jobs, and purges or redrives those that match a filter.
 
 mod containment;
+pub(crate) mod listings;
 mod pages;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,6 @@ use axum::response::Response;
 use millpond_api::limits::PAGE_SIZE_DEFAULT;
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, job as request, page};
-use millpond_core::id::Sequence;
 use millpond_core::job::limits::{JOBS_MAX, PAGE_BYTES};
 use millpond_core::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Relation, Selection};
 use millpond_core::time::Timestamp;
@@ -26,7 +26,8 @@ use crate::error::ApiError;
 use crate::extract::{Environment, Query, Target};
 use crate::handlers::messages::trails_of;
 use crate::handlers::{json, unexpected};
-use pages::{Filter, Pages};
+use listings::Subject;
+use pages::{Cursor, Filter, Pages, Start};
 
 /// The most pages that one search examines before it returns what it has.
 const SEARCHED_PAGES_MAX: usize = 20;
@@ -103,18 +104,18 @@ pub(crate) async fn find(
     filter.key = body.get("singleton_key").boxed();
     let size = body.get("page_size").number().unwrap_or(PAGE_SIZE_DEFAULT as usize);
     let scope = ["jobs", &*queue];
-    let after = match (
+    let start = match (
         body.get("page_token").text().filter(|token| !token.is_empty()),
         job_input::job_id(body.get("after")),
     ) {
         (Some(token), _) => {
-            Some(Sequence(page::read_token(&scope, token)?.parse().map_err(|_| page::refuse(token))?))
+            Start::Token(Cursor::parse(&page::read_token(&scope, token)?).ok_or_else(|| page::refuse(token))?)
         }
-        (None, Some(id)) => Some(one(app, target, &queue, id).await?.delivery.entered),
-        (None, None) => None,
+        (None, Some(id)) => Start::After(one(app, target, &queue, id).await?.delivery.entered, size),
+        (None, None) => Start::First,
     };
-    let mut pages =
-        Pages::open(app, target, &queue, filter, job_input::states(body.get("states")), after).await?;
+    let subject = Subject { app, target, queue: &queue, states: job_input::states(body.get("states")) };
+    let mut pages = Pages::open(subject, filter, start).await?;
     let (mut jobs, mut bytes) = (Vec::new(), 0);
     for _ in 0..SEARCHED_PAGES_MAX {
         if jobs.len() == size || bytes >= PAGE_BYTES {
@@ -125,7 +126,7 @@ pub(crate) async fn find(
             found.iter().map(|own| job::job(&queue, own, true)).inspect(|text| bytes += text.len() as u64),
         );
     }
-    let token = pages.cursor().map(|cursor| page::token(&scope, &cursor.to_string()));
+    let token = pages.into_cursor().map(|cursor| page::token(&scope, &cursor.to_string()));
     Ok(json(Object::default().list("jobs", jobs).put("next_page_token", token.unwrap_or_default()).end()))
 }
 
@@ -137,7 +138,8 @@ pub(crate) async fn purge(
 ) -> Result<Response, ApiError> {
     let (queue, body) = (queue_of(target)?, read(app, parts, body).await?);
     let states = job_input::states(request::PURGE.parse(&body)?.get("states"));
-    let mut pages = Pages::open(app, target, &queue, Filter::default(), states, None).await?;
+    let subject = Subject { app, target, queue: &queue, states };
+    let mut pages = Pages::open(subject, Filter::default(), Start::First).await?;
     let mut deleted = 0;
     while let Some(count) = pages.purge().await? {
         deleted += count;
@@ -162,8 +164,8 @@ pub(crate) async fn redrive(
         (body.get("destination").boxed(), body.get("validate_only").flag());
     // A redriven job that fails again comes back at the end of this queue, and must not be redriven twice.
     let began = app.engine.now();
-    let mut pages =
-        Pages::open(app, target, &queue, filter, vec![JobState::Created, JobState::Retry], None).await?;
+    let subject = Subject { app, target, queue: &queue, states: vec![JobState::Created, JobState::Retry] };
+    let mut pages = Pages::open(subject, filter, Start::First).await?;
     let (mut destinations, mut moved, mut conflicts, mut unroutable) =
         (BTreeMap::<_, (usize, usize)>::new(), 0, 0, 0);
     while moved + conflicts < limit

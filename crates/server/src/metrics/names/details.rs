@@ -37,8 +37,10 @@ pub(crate) const SCHEDULE_NEXT: Family = family(
 pub(crate) const SCHEDULE_LAST: Family = family(
     "millpond_schedule_last_time_seconds",
     Gauge,
-    "The schedule's last occurrence in seconds since the Unix epoch.",
+    "The schedule's last occurrence that sent a job, in seconds since the Unix epoch.",
 );
+pub(crate) const SCHEDULE_SKIPPED: Family =
+    family("millpond_schedule_skipped_total", Counter, "Occurrences of the schedule that sent no job.");
 
 // Environments.
 pub(crate) const DAMAGED: Family = family(

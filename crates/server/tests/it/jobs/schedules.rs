@@ -1,8 +1,11 @@
 //! Schedules. The clock starts at 2023-11-14T22:13:20Z.
 
-use serde_json::json;
+use millpond_engine::EngineSettings;
+use millpond_test_stores::new_store;
+use serde_json::{Value, json};
 
 use super::{DAY, Jobs, field, millis};
+use crate::harness::Server;
 
 #[tokio::test]
 async fn a_daily_schedule_fires_once_on_days_that_change_the_clocks() {
@@ -50,6 +53,10 @@ async fn missed_occurrences_are_skipped_or_send_one_job() {
     assert_eq!(jobs.fetch().await, json!(["once"]));
     let listed = jobs.server.get("/v1/jobSchedules?queue=q").await.ok()["schedules"].clone();
     assert_eq!(field(&listed, "last_job_id"), json!([jobs.all("q").await[0]["id"], null]));
+    assert_eq!(field(&listed, "last_time"), json!(["2023-11-17T22:00:00Z", null]));
+    assert_eq!(field(&listed, "skipped_count"), json!([0, 72]));
+    assert_eq!(field(&listed, "last_skip_time"), json!([null, "2023-11-17T22:00:00Z"]));
+    assert_eq!(field(&listed, "last_skip_reason"), json!([null, "missed"]));
 }
 
 #[tokio::test]
@@ -64,4 +71,63 @@ async fn setting_a_schedule_again_does_not_repeat_an_occurrence() {
     }
     jobs.server.delete("/v1/jobQueues/q").await.ok();
     assert_eq!(jobs.server.get("/v1/jobSchedules").await.ok()["schedules"], json!([]));
+}
+
+#[tokio::test]
+async fn deleting_a_schedule_and_setting_it_again_does_not_repeat_an_occurrence() {
+    let mut jobs = Jobs::with(json!({})).await;
+    let schedule = json!({ "expression": "10 * * * * *", "look_back": "60s" });
+    for (seconds, total) in [(0, 1), (0, 1), (45, 1), (5, 2), (59, 2), (121, 3)] {
+        jobs = jobs.restart(seconds).await;
+        for _ in 0..2 {
+            jobs.call("schedule", schedule.clone()).await.ok();
+            jobs.pass(0).await;
+        }
+        assert_eq!(jobs.status().await["total_count"], total, "after {seconds} s");
+        jobs.call("unschedule", json!({})).await.ok();
+    }
+}
+
+#[tokio::test]
+async fn an_occurrence_whose_job_is_refused_is_skipped() {
+    for (policy, job, reason) in
+        [("exclusive", json!({}), "policy"), ("standard", json!({ "throttle": "1h" }), "throttled")]
+    {
+        let jobs = Jobs::with(json!({ "policy": policy })).await;
+        let schedule = json!({ "expression": "* * * * *", "job": job });
+        jobs.call("schedule", schedule.clone()).await.ok();
+        for _ in 0..3 {
+            jobs.pass(60).await;
+        }
+        let shown = jobs.restart(0).await.call("schedule", schedule).await.ok();
+        let shown =
+            ["last_time", "skipped_count", "last_skip_time", "last_skip_reason"].map(|name| &shown[name]);
+        assert_eq!(json!(shown), json!(["2023-11-14T22:14:00Z", 2, "2023-11-14T22:16:00Z", reason]));
+    }
+}
+
+#[tokio::test]
+async fn schedules_count_towards_the_quota_and_their_pages_are_bounded() {
+    let mut settings = EngineSettings::default();
+    settings.environment.core.bytes = 5_100_000;
+    let server = Server::on(settings, new_store()).await;
+    server.post("/v1/jobQueues?queue_id=q", json!({})).await.ok();
+    let job = json!({ "data": "x".repeat(250_000) });
+    let call = async |verb: &str, body: Value| server.post(&format!("/v1/jobQueues/q:{verb}"), body).await;
+    let set = async |key: u32| {
+        call("schedule", json!({ "key": key.to_string(), "expression": "0 0 29 2 *", "job": job })).await
+    };
+    for key in (0..20).chain([0]) {
+        set(key).await.ok();
+    }
+    let refusal = call("send", json!({ "jobs": [job] })).await.refusal();
+    assert_eq!(set(20).await.refusal(), refusal);
+
+    let first = server.get("/v1/jobSchedules").await.ok();
+    let token = first["next_page_token"].as_str().expect("a token").replace(' ', "%20");
+    let second = server.get(&format!("/v1/jobSchedules?page_token={token}")).await.ok();
+    assert_eq!([&first, &second].map(|page| page["schedules"].as_array().map(Vec::len)), [Some(17), Some(3)]);
+
+    call("unschedule", json!({ "key": "0" })).await.ok();
+    set(20).await.ok();
 }

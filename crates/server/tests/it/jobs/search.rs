@@ -52,3 +52,29 @@ async fn an_update_keeps_a_job_in_its_place() {
         json!([])
     );
 }
+
+#[tokio::test]
+async fn later_pages_of_a_search_by_state_take_one_command_each() {
+    let mut jobs = Jobs::with(json!({})).await;
+    let job = |n: u32| json!({ "data": n, "priority": if n < 12 { n + 1 } else { 0 } });
+    for range in [0..600, 600..1_200] {
+        jobs.call("send", json!({ "jobs": range.map(job).collect::<Vec<_>>() })).await.ok();
+    }
+    // They start in the reverse of their creation order.
+    for priority in [9, 5, 1] {
+        jobs.fetch_with(json!({ "min_priority": priority })).await;
+        jobs.pass(1).await;
+    }
+    let (mut filter, mut costs) = (json!({ "states": ["active"], "page_size": 2 }), Vec::new());
+    for page in 0..6 {
+        if page == 3 {
+            jobs = jobs.restart(0).await;
+        }
+        let before = jobs.server.engine.stats().commands;
+        let found = jobs.call("find", filter.clone()).await.ok();
+        costs.push(jobs.server.engine.stats().commands - before);
+        assert_eq!(field(&found["jobs"], "data"), json!([2 * page, 2 * page + 1]));
+        filter["page_token"] = found["next_page_token"].clone();
+    }
+    assert_eq!((&costs[1..3], &costs[4..], &filter["page_token"]), (&[1, 1][..], &[1, 1][..], &json!("")));
+}

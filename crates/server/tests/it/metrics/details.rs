@@ -73,6 +73,12 @@ async fn a_schedule_shows_its_next_and_last_occurrence() {
     server.post("/v1/jobs:supervise", json!({})).await.ok();
     let page = Page::of(&server).await;
     assert_eq!([page.value(&key("last")), page.value(&key("next"))], [first, first + 60.0]);
+
+    let skipped = format!("millpond_schedule_skipped_total environment={HOME} key=k queue=j");
+    assert_eq!(page.value(&skipped), 0.0);
+    clock.advance(Duration::from_secs(180));
+    server.post("/v1/jobs:supervise", json!({})).await.ok();
+    assert_eq!(Page::of(&server).await.value(&skipped), 2.0);
 }
 
 /// More groups than one step reads, so that the survey has to resume within a topic.

@@ -1,31 +1,32 @@
 //! Pages through a queue's jobs in creation order, applying the filters that the core does not know.
 
+use std::fmt;
+use std::sync::Arc;
+
 use millpond_api::shape::Parsed;
-use millpond_core::command::{Browse, WaiterId};
 use millpond_core::id::Sequence;
 use millpond_core::job::limits::JOBS_MAX;
 use millpond_core::job::{Find, JobId, JobState, JobView, Selection};
-use millpond_core::row::DeliveryState;
 use millpond_core::time::Timestamp;
-use millpond_core::{Command, JobCommand, JobOutcome, Outcome};
+use millpond_core::{JobCommand, JobOutcome};
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
-use super::containment::Containment;
-use crate::app::App;
+use super::containment::{self, Containment};
+use super::listings::{Listing, Subject};
 use crate::convert::job::data_of;
 use crate::convert::job_input::job_id;
 use crate::error::ApiError;
-use crate::extract::Target;
 use crate::handlers::jobs::submit;
 use crate::handlers::unexpected;
 
-/// The most jobs that are collected from the indexes by state, instead of by examining every job.
-const SPARSE_MAX: u64 = 10_000;
+/// Limits the pages whose payloads are being read and compared. Each takes a thread and up to 20 MiB.
+static COMPARING: Semaphore = Semaphore::const_new(4);
 
 #[derive(Default)]
 pub(super) struct Filter {
     ids: Vec<JobId>,
-    data: Option<Value>,
+    data: Option<Arc<Value>>,
     pub(super) key: Option<Box<str>>,
     pub(super) source_queue: Option<Box<str>>,
     pub(super) created_before: Option<Timestamp>,
@@ -34,143 +35,144 @@ pub(super) struct Filter {
 impl Filter {
     /// Reads the fields `ids` and `data`.
     pub(super) fn new(body: &Parsed<'_>) -> Result<Self, ApiError> {
-        let data = body.get("data").text().map(serde_json::from_str).transpose();
-        let data = data.map_err(|error| {
-            ApiError::field("data", "…", format!("data cannot be used as a filter: {error}"))
-        })?;
+        let data = body.get("data").text().map(containment::parse).transpose()?.map(Arc::new);
         Ok(Self { ids: body.get("ids").items().iter().filter_map(job_id).collect(), data, ..Self::default() })
     }
 
-    /// Removes the jobs that do not match.
-    fn apply(&self, jobs: &mut Vec<JobView>) -> Result<(), ApiError> {
-        let mut matcher = Containment::default();
-        jobs.retain(|job| {
-            let source = job.row.source.as_ref().map(|source| &source.queue);
-            let has_data =
-                |wanted| serde_json::from_str(&data_of(job)).is_ok_and(|data| matcher.test(&data, wanted));
-            self.key.as_ref().is_none_or(|key| job.row.key.as_ref() == Some(key))
-                && self.source_queue.as_ref().is_none_or(|queue| source == Some(queue))
-                && self.created_before.is_none_or(|before| job.delivery.sent_at < before)
-                && self.data.as_ref().is_none_or(has_data)
-        });
-        matcher.finish()
+    /// Returns whether a job matches in everything but its payload.
+    fn admits(&self, job: &JobView) -> bool {
+        let source = job.row.source.as_ref().map(|source| &source.queue);
+        self.key.as_ref().is_none_or(|key| job.row.key.as_ref() == Some(key))
+            && self.source_queue.as_ref().is_none_or(|queue| source == Some(queue))
+            && self.created_before.is_none_or(|before| job.delivery.sent_at < before)
     }
+}
+
+/// The position in a page token.
+#[derive(Clone, Copy)]
+pub(super) struct Cursor {
+    after: Sequence,
+    /// The ID of the search's listing.
+    listing: Option<u64>,
+}
+
+impl Cursor {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (after, listing) = text.split_once(' ').map_or((text, None), |(after, id)| (after, Some(id)));
+        Some(Self {
+            after: Sequence(after.parse().ok()?),
+            listing: listing.map(str::parse).transpose().ok()?,
+        })
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}", self.after)?;
+        self.listing.map_or(Ok(()), |id| write!(formatter, " {id}"))
+    }
+}
+
+/// Where a search begins.
+#[derive(Clone, Copy)]
+pub(super) enum Start {
+    /// After the job with this order, for a page of this size. A client that pages this way shares no listing.
+    After(Sequence, usize),
+    First,
+    Token(Cursor),
 }
 
 pub(super) struct Pages<'a> {
-    app: &'a App,
-    target: &'a Target<'a>,
-    queue: &'a str,
+    subject: Subject<'a>,
     filter: Filter,
-    /// The next command, or `None` at the end.
-    find: Option<Find>,
+    /// The jobs to examine, if the filter names none and they are few.
+    listing: Option<Listing>,
+    /// The ID under which `listing` is kept.
+    listing_id: Option<u64>,
+    after: Option<Sequence>,
+    has_ended: bool,
 }
 
 impl<'a> Pages<'a> {
-    pub(super) async fn open(
-        app: &'a App,
-        target: &'a Target<'a>,
-        queue: &'a str,
-        filter: Filter,
-        states: Vec<JobState>,
-        after: Option<Sequence>,
-    ) -> Result<Self, ApiError> {
-        let mut pages = Self { app, target, queue, filter, find: None };
-        let mut find = Find::default();
-        find.selection = match &pages.filter {
-            Filter { ids, .. } if !ids.is_empty() => Selection::Ids(ids.clone()),
-            Filter { key: Some(key), .. } => Selection::Key(key.clone()),
-            _ if states.len() == JobState::ALL.len() => Selection::All,
-            _ => pages.sparse(&states).await?.map_or(Selection::All, Selection::Orders),
+    pub(super) async fn open(subject: Subject<'a>, filter: Filter, start: Start) -> Result<Self, ApiError> {
+        let (after, listing_id, serves) = match start {
+            Start::After(after, size) => (Some(after), None, size),
+            Start::First => (None, None, usize::MAX),
+            Start::Token(cursor) => (Some(cursor.after), cursor.listing, usize::MAX),
         };
-        (find.states, find.after) = (states, after);
-        pages.find = Some(find);
-        Ok(pages)
+        let is_by_state =
+            filter.ids.is_empty() && filter.key.is_none() && subject.states.len() < JobState::ALL.len();
+        let (listing, listing_id) = match listing_id.and_then(|id| subject.kept(id)) {
+            _ if !is_by_state => (None, None),
+            Some(kept) => (Some(kept), listing_id),
+            None => (subject.list(serves).await?, None),
+        };
+        Ok(Self { subject, filter, listing, listing_id, after, has_ended: false })
     }
 
-    /// Lists the jobs in some states if they are few among many, such as the failures in a week of completed jobs.
-    async fn sparse(&self, states: &[JobState]) -> Result<Option<Vec<Sequence>>, ApiError> {
-        let outcome = submit(self.app, self.target, JobCommand::GetQueue(self.queue.into())).await?;
-        let JobOutcome::Queue(view) = &outcome else { return Err(unexpected(&outcome)) };
-        let (counters, queued) = (view.queue.counters, states.iter().any(|state| state.is_queued()));
-        let parts = [
-            (queued, DeliveryState::Delayed, counters.delayed),
-            (queued, DeliveryState::Ready, counters.ready),
-            (states.contains(&JobState::Active), DeliveryState::Leased, counters.leased),
-            (states.contains(&JobState::Completed), DeliveryState::Completed, counters.completed),
-            (states.contains(&JobState::Cancelled), DeliveryState::Cancelled, counters.cancelled),
-            (states.contains(&JobState::Failed), DeliveryState::Dead, counters.dead),
-        ];
-        let parts: Vec<_> = parts.into_iter().filter(|(wanted, ..)| *wanted).collect();
-        let count: u64 = parts.iter().map(|(.., count)| count).sum();
-        if count > SPARSE_MAX || counters.messages() < 4 * count + JOBS_MAX as u64 {
-            return Ok(None);
-        }
-        let mut orders = Vec::new();
-        for (_, state, _) in parts {
-            let queue = self.queue.into();
-            let mut browse = Browse {
-                queue,
-                state,
-                after: None,
-                from: None,
-                until: None,
-                limit: JOBS_MAX,
-                contents: false,
-                waiter: WaiterId(0),
-            };
-            loop {
-                let outcome =
-                    self.app.submit(&self.target.environment, Command::Browse(browse.clone())).await?.outcome;
-                let Outcome::Browsed(page) = outcome else { return Err(unexpected(&outcome)) };
-                orders.extend(page.deliveries.iter().map(|row| row.entered));
-                browse.after = page.next;
-                if browse.after.is_none() {
-                    break;
-                }
+    /// Returns the position at which a later request can continue, or `None` at the end.
+    pub(super) fn into_cursor(self) -> Option<Cursor> {
+        let after = self.after.filter(|_| !self.has_ended)?;
+        let listing = self.listing_id.or_else(|| self.subject.keep(self.listing.as_ref()?));
+        Some(Cursor { after, listing })
+    }
+
+    /// Returns the arguments for the next page, or `None` at the end.
+    fn find(&self, limit: usize) -> Option<Find> {
+        let mut find = Find::default();
+        find.selection = match (&self.filter, &self.listing) {
+            (_, Some(listing)) => {
+                let rest = &listing[listing.partition_point(|order| Some(*order) <= self.after)..];
+                // One more shows that the page is not the last.
+                Selection::Orders(rest.iter().copied().take(limit + 1).collect())
             }
-        }
-        Ok(Some(orders))
+            (Filter { ids, .. }, _) if !ids.is_empty() => Selection::Ids(ids.clone()),
+            (Filter { key: Some(key), .. }, _) => Selection::Key(key.clone()),
+            _ => Selection::All,
+        };
+        (find.states, find.after, find.limit) = (self.subject.states.clone(), self.after, limit);
+        (!self.has_ended).then_some(find)
     }
 
-    /// Returns the position after which the next page begins, or `None` at the end.
-    pub(super) fn cursor(&self) -> Option<Sequence> {
-        self.find.as_ref()?.after
-    }
-
-    fn advance(&mut self, mut find: Find, next: Option<Sequence>) {
-        find.after = next;
-        self.find = next.map(|_| find);
+    fn advance(&mut self, next: Option<Sequence>) {
+        (self.after, self.has_ended) = (next, next.is_none());
     }
 
     /// Returns up to `limit` matching jobs, possibly none, or `None` at the end.
     pub(super) async fn next(&mut self, limit: usize) -> Result<Option<Vec<JobView>>, ApiError> {
-        let Some(mut find) = self.find.take() else { return Ok(None) };
         let Filter { data, source_queue, created_before, .. } = &self.filter;
-        find.limit = if data.is_some() || source_queue.is_some() || created_before.is_some() {
-            JOBS_MAX
-        } else {
-            limit
-        };
-        let outcome =
-            submit(self.app, self.target, JobCommand::Find(self.queue.into(), find.clone())).await?;
+        let is_filtered = data.is_some() || source_queue.is_some() || created_before.is_some();
+        let Some(find) = self.find(if is_filtered { JOBS_MAX } else { limit }) else { return Ok(None) };
+        let permit = if data.is_some() { COMPARING.acquire().await.ok() } else { None };
+        let Subject { app, target, queue, .. } = self.subject;
+        let outcome = submit(app, target, JobCommand::Find(queue.into(), find)).await?;
         let JobOutcome::Found(mut jobs, mut next) = outcome else { return Err(unexpected(&outcome)) };
-        self.filter.apply(&mut jobs)?;
+        jobs.retain(|job| self.filter.admits(job));
+        if let Some(wanted) = data.clone() {
+            let comparing = tokio::task::spawn_blocking(move || {
+                let (_permit, mut containment) = (permit, Containment::default());
+                // One more shows that the page is not the last.
+                let matching = jobs.into_iter().filter(|job| containment.test(&data_of(job), &wanted));
+                let jobs = matching.take(limit + 1).collect();
+                containment.finish().map(|()| jobs)
+            });
+            jobs = comparing.await.map_err(|error| unexpected(&error))??;
+        }
         if jobs.len() > limit {
             jobs.truncate(limit);
             next = jobs.last().map(|last| last.delivery.entered);
         }
-        self.advance(find, next);
+        self.advance(next);
         Ok(Some(jobs))
     }
 
     /// Deletes the next page. Returns the number of jobs deleted, or `None` at the end.
     pub(super) async fn purge(&mut self) -> Result<Option<usize>, ApiError> {
-        let Some(find) = self.find.take() else { return Ok(None) };
-        let outcome =
-            submit(self.app, self.target, JobCommand::Purge(self.queue.into(), find.clone())).await?;
+        let Some(find) = self.find(JOBS_MAX) else { return Ok(None) };
+        let Subject { app, target, queue, .. } = self.subject;
+        let outcome = submit(app, target, JobCommand::Purge(queue.into(), find)).await?;
         let JobOutcome::Affected(ids, next) = outcome else { return Err(unexpected(&outcome)) };
-        self.advance(find, next);
+        self.advance(next);
         Ok(Some(ids.len()))
     }
 }

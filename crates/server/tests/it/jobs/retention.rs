@@ -1,0 +1,100 @@
+//! Retention never deletes a job that has had no chance to run.
+
+use serde_json::{Value, json};
+
+use super::Jobs;
+
+impl Jobs {
+    /// Sends a chain to `q` in which each job waits for the one before, and returns the IDs.
+    pub(super) async fn chain<const N: usize>(&self, first: Value) -> [Value; N] {
+        let job = |n: usize| {
+            let mut job = if n == 0 { first.clone() } else { json!({ "depends_on": [(n - 1).to_string()] }) };
+            (job["ref"], job["queue"], job["data"]) = (json!(n.to_string()), json!("q"), json!(n));
+            job
+        };
+        let flow = json!({ "jobs": (0..N).map(job).collect::<Vec<_>>() });
+        let ids = self.server.post("/v1/jobs:flow", flow).await.ok()["ids"].take();
+        std::array::from_fn(|n| ids[n.to_string()].clone())
+    }
+
+    pub(super) async fn explain(&self, id: &Value) -> String {
+        let why =
+            self.server.get(&format!("/v1/jobQueues/q/jobs/{}:why", id.as_str().expect("an ID"))).await.ok();
+        format!("{}: {}", why["reason"].as_str().expect("a word"), why["sentence"].as_str().expect("a text"))
+    }
+
+    /// Moves the clock and returns the number of jobs in `q`.
+    async fn count_after(&self, seconds: u64) -> Value {
+        self.pass(seconds).await;
+        self.status().await["total_count"].take()
+    }
+}
+
+#[tokio::test]
+async fn a_released_job_keeps_the_retention_that_it_had_left() {
+    let jobs = Jobs::with(json!({ "retention": "200s" })).await;
+    // The second has a second left when it is fetched, and gets a minute.
+    for (waited, left) in [(20, 180), (199, 60)] {
+        let id = jobs.send(json!({})).await;
+        jobs.pass(waited).await;
+        jobs.fetch().await;
+        jobs.pass(500).await;
+        assert!(jobs.settle("release", &id).await);
+        assert_eq!([jobs.count_after(left - 1).await, jobs.count_after(1).await], [1, 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_lost_job_runs_again_after_its_retention() {
+    let jobs = Jobs::with(json!({ "retention": "5s", "heartbeat": "30s", "rerun_lost": true })).await;
+    jobs.send(json!({ "data": 1 })).await;
+    jobs.fetch().await;
+    jobs.pass(30).await;
+    // A lease can get one more interval after the server has stalled.
+    if jobs.status().await["active_count"] == 1 {
+        jobs.pass(30).await;
+    }
+    assert_eq!(jobs.fetch().await, json!([1]));
+}
+
+#[tokio::test]
+async fn a_child_is_kept_while_its_parent_can_complete() {
+    let jobs = Jobs::with(json!({ "retention": "100s" })).await;
+    let ids: [_; 3] = jobs.chain(json!({ "delay": "1000s" })).await;
+    assert_eq!(jobs.count_after(150).await, 3);
+    let jobs = jobs.restart(850).await;
+    for (n, id) in ids.iter().enumerate() {
+        assert_eq!(jobs.fetch().await, json!([n]));
+        jobs.pass(300).await;
+        assert!(jobs.settle("complete", id).await);
+    }
+}
+
+#[tokio::test]
+async fn orphans_expire_one_retention_after_their_parent_ended() {
+    for (verb, kept) in [("cancel", 1), ("delete", 0), ("fail", 1)] {
+        let jobs = Jobs::with(json!({ "retention": "100s", "retry_limit": 0 })).await;
+        let [parent, ..]: [_; 5] = jobs.chain(json!({ "delay": "1000s" })).await;
+        jobs.pass(100).await;
+        jobs.pass(90).await;
+        assert!(jobs.settle(verb, &parent).await);
+        assert_eq!([jobs.count_after(99).await, jobs.count_after(1).await], [kept + 4, kept], "{verb}");
+    }
+}
+
+#[tokio::test]
+async fn a_child_whose_parent_is_gone_says_so() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.create("other", json!({})).await;
+    let is_orphan =
+        async |id| jobs.explain(id).await.starts_with("blocked: the job cannot run because a parent");
+    let [parent, child] = jobs.chain(json!({})).await;
+    assert!(!is_orphan(&child).await && jobs.settle("delete", &parent).await && is_orphan(&child).await);
+
+    // The parent that remains can complete, but that is not enough.
+    let child = json!({ "ref": "c", "queue": "q", "depends_on": ["a", "b"] });
+    let flow = json!({ "jobs": [{ "ref": "a", "queue": "q" }, { "ref": "b", "queue": "other" }, child] });
+    let ids = jobs.server.post("/v1/jobs:flow", flow).await.ok()["ids"].take();
+    jobs.server.delete("/v1/jobQueues/other").await.ok();
+    assert!(is_orphan(&ids["c"]).await);
+}
