@@ -1,8 +1,9 @@
 //! A simulation of jobs: random commands of every kind, from clients and from SQL, under every fault.
 //!
 //! After each commit, the stored rows must be consistent (`entries.rs`), and every change must have a cause among the
-//! unanswered requests (`history.rs`). Responses must agree with what was stored (`ledger.rs`). From time to time the
-//! clock stops and the server must finish all work that is due (`liveness.rs`).
+//! unanswered requests (`history.rs`) or in a related job (`succession.rs`). Responses must agree with what was stored
+//! (`ledger.rs`). From time to time the clock stops and the server must finish all work that is due
+//! (`liveness.rs`).
 //!
 //! It runs on the memory store, or without SQL commands on SQLite with power cuts.
 
@@ -17,6 +18,7 @@ mod requests;
 mod sql;
 mod statistics;
 mod stored;
+mod succession;
 pub(crate) mod workers;
 mod workload;
 

@@ -127,6 +127,9 @@ impl Workload {
             (flow.queue, flow.job) = (queue.clone(), self.job(now));
             flow.job.id = Some(if reuses_ids { self.reused_id() } else { self.fresh_id() });
             flow.job.key = Some(self.key());
+            if let Some(other) = self.maybe(700, Self::queue).filter(|other| *other != queue) {
+                flow.job.options.dead_letter = Some(Some(other));
+            }
             flow.parents = (0..position).filter(|_| self.random.chance(600)).collect();
             flow
         };

@@ -131,7 +131,7 @@ pub(super) fn check(stored: &Stored) -> Verdict {
             demand!(is_owed, "{key:?} belongs to a deleted queue and will never be removed");
         } else if let JobValue::Edge(other, id) = value {
             check_edge(stored, key, queue, (*other, *id))?;
-        } else if !matches!(value, JobValue::Sample(_)) {
+        } else if !matches!(value, JobValue::Sample(_)) && !key[8..].starts_with("/unscheduled/") {
             let wanted = expected.0.remove(&**key);
             demand!(wanted.as_ref() == Some(value), "{key:?} is {value:?}, but should be {wanted:?}");
         }

@@ -3,7 +3,7 @@
 
 use millpond_core::JobCommand;
 use millpond_core::external::ExternalCommand;
-use millpond_core::job::limits::SCHEDULE_LATE_MAX;
+use millpond_core::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX};
 use millpond_core::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
 use millpond_core::row::DeliveryState;
 
@@ -27,8 +27,11 @@ impl Commit<'_> {
         for old in self.before.jobs.values() {
             let new = self.after.jobs.get(&old.order());
             if new.is_none() && self.after.name_of(old.delivery.queue).is_some() {
-                let has_expired = old.delivery.expires_at <= self.after.now();
-                demand!(has_expired || self.causes.deletes(old), "a job was lost: {old:?}");
+                let has_expired = self.expires(old);
+                demand!(
+                    has_expired || self.causes.deletes(old) || self.withdraws(old),
+                    "a job was lost: {old:?}"
+                );
                 note("expired jobs", has_expired);
                 note("redriven jobs", self.causes.redrives(old));
             }
@@ -54,6 +57,7 @@ impl Commit<'_> {
         for schedule in self.after.schedules.values() {
             note("schedule occurrences", self.check_schedule(schedule)?);
         }
+        self.check_succession(coverage)?;
         self.check_sql_completions()?;
         self.check_totals()
     }
@@ -130,15 +134,15 @@ impl Commit<'_> {
         else {
             return Ok(false);
         };
-        if old.last_at == new.last_at {
+        if old.handled_at() == new.handled_at() {
             demand!(sent == 0, "a schedule sent a job without advancing: {new:?}");
             demand!(new.next_at <= old.next_at, "{old:?} skipped an occurrence: {new:?}");
             return Ok(false);
         }
         let (now, period) = (self.after.now(), period_of(&new.spec.key));
         let latest = now.floor(period);
-        let is_next = old.last_at < new.last_at
-            && (new.last_at, new.next_at) == (Some(latest), Some(latest.plus(period)));
+        let is_next = old.handled_at() < new.handled_at()
+            && (new.handled_at(), new.next_at) == (Some(latest), Some(latest.plus(period)));
         demand!(is_next && sent <= 1, "{old:?} became {new:?} at {now:?}, and sent {sent} jobs");
         let is_late = now.since(latest) > SCHEDULE_LATE_MAX.duration() && !new.spec.catch_up;
         let policy = self.after.queues.get(&*new.queue).map(|queue| queue.policy);
@@ -146,7 +150,27 @@ impl Commit<'_> {
         let is_updated = self.causes.has_update();
         let is_exact = !may_refuse && !is_updated;
         demand!(!is_exact || sent == usize::from(!is_late), "{new:?} sent {sent} jobs at {now:?}");
+        let has_run = new.last_at == Some(latest);
+        demand!(is_updated || has_run == (sent == 1), "{new:?} misreports its last run, of {sent} jobs");
+        self.check_skips(old, new)?;
         Ok(sent > 0)
+    }
+
+    /// Checks that a schedule that advanced counted each occurrence that sent no job.
+    fn check_skips(&self, old: &ScheduleRow, new: &ScheduleRow) -> Verdict {
+        let is_replaced = self.causes.commands().any(|own| matches!(own, JobCommand::PutSchedule(..)));
+        let (Some(first), Some(latest), false) = (old.next_at, new.handled_at(), is_replaced) else {
+            return Ok(());
+        };
+        let period = period_of(&new.spec.key);
+        let earlier =
+            std::iter::successors(Some(first), |at| Some(at.plus(period))).take_while(|at| *at < latest);
+        let missed =
+            earlier.filter(|at| !new.spec.catch_up && *at >= new.created_at).take(MISSED_COUNTED_MAX);
+        let skipped = missed.count() as u64 + u64::from(new.last_at != Some(latest));
+        let count = |row: &ScheduleRow| row.skipped.map_or(0, |skipped| skipped.count);
+        demand!(count(new) == count(old) + skipped, "{old:?} skipped {skipped} occurrences, but is {new:?}");
+        Ok(())
     }
 
     /// Checks that a completion that an application committed under its claim took effect.
@@ -169,7 +193,7 @@ impl Commit<'_> {
     /// Checks the totals that samples are computed from, in commits that cannot have deleted a job they counted.
     fn check_totals(&self) -> Verdict {
         let may_delete = |command: &JobCommand| match command {
-            JobCommand::Settle(_, settle) => settle.action == JobAction::Delete,
+            JobCommand::Settle(_, settle) => matches!(settle.action, JobAction::Delete | JobAction::Retry),
             command => matches!(command, JobCommand::Redrive(..)),
         };
         if self.causes.wipes() || self.causes.commands().any(may_delete) || !self.causes.taken.is_empty() {

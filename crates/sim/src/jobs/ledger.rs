@@ -8,12 +8,13 @@ use millpond_core::external::ExternalCommand;
 use millpond_core::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
 use millpond_core::job::{ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, SentJob};
 use millpond_core::row::MessageContent;
+use millpond_core::time::Timestamp;
 use millpond_core::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
 
 use super::commands::{SENT, is_reused};
 use super::history::{COMPLETIONS, Commit};
 use super::requests::Call;
-use super::stored::Job;
+use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};
 use crate::driver::{EventCounts, Request};
 
@@ -28,6 +29,8 @@ pub(super) struct Ledger {
     /// The last commit that may have deleted a job that it also created.
     wiped_in: CommitSequence,
     parents: BTreeMap<JobId, Vec<JobId>>,
+    /// The last occurrence that each schedule of a queue sent, and its job. It outlasts the schedule.
+    occurrences: BTreeMap<(QueueNumber, Box<str>), (Timestamp, JobId)>,
     /// The jobs that completed, or were deleted by a commit that may have completed them first.
     completed: BTreeSet<JobId>,
     /// The leases that were returned by a fetch.
@@ -73,7 +76,34 @@ impl Ledger {
         let changed = || after.jobs.values().filter(|job| before.jobs.get(&job.order()) != Some(job));
         let is_sent = |job: &Job| !before.jobs.contains_key(&job.order()) && !causes.has_redrive();
         changed().try_for_each(|job| self.note_job(job, is_sent(job)))?;
+        self.check_occurrences(after)?;
+        after.jobs.values().for_each(|job| self.note_heirs(job, after));
         after.jobs.values().try_for_each(|job| self.check_parents(job, commit))
+    }
+
+    /// Checks that no occurrence is sent again, even by a schedule that was deleted and set again.
+    fn check_occurrences(&mut self, stored: &Stored) -> Verdict {
+        for row in stored.schedules.values() {
+            let Some((queue, sent)) = stored.queues.get(&*row.queue).zip(row.last_at.zip(row.last_job))
+            else {
+                continue;
+            };
+            let before = self.occurrences.insert((queue.queue, row.spec.key.clone()), sent);
+            demand!(before.is_none_or(|own| own == sent || own.0 < sent.0), "{row:?} repeats {before:?}");
+        }
+        Ok(())
+    }
+
+    /// Replaces the parents of a job that have left their place to a dead letter or to a redriven job.
+    fn note_heirs(&mut self, job: &Job, stored: &Stored) {
+        let Some(parents) = self.parents.get_mut(&job.row.id) else { return };
+        let linked: Vec<JobId> = stored.related(job, "parent").map(|parent| parent.row.id).collect();
+        for heir in &linked {
+            let has_left = |id: &JobId| !linked.contains(id) && !self.completed.contains(id);
+            if let Some(position) = parents.iter().position(has_left).filter(|_| !parents.contains(heir)) {
+                parents[position] = *heir;
+            }
+        }
     }
 
     fn note_flow(&mut self, jobs: &[FlowJob]) {
@@ -81,7 +111,7 @@ impl Ledger {
             jobs.iter().map(|flow| flow.job.id.filter(|id| !is_reused(*id))).collect();
         for (flow, id) in jobs.iter().zip(ids.iter().flatten()) {
             let parents = flow.parents.iter().filter_map(|position| ids.as_ref()?.get(*position).copied());
-            self.parents.insert(*id, parents.collect());
+            self.parents.entry(*id).or_insert_with(|| parents.collect());
         }
     }
 
@@ -110,7 +140,9 @@ impl Ledger {
             demand!(!waits, "a job can start before its parents {parents:?}: {job:?}");
         } else if job.row.pending_parents > 0 && job.delivery.expires_at > commit.after.now() {
             let is_completed = |id: &JobId| {
-                commit.after.jobs.values().any(|own| own.row.id == *id && own.state() == JobState::Completed)
+                // A dead letter only holds the children of its source.
+                let mut parents = commit.after.jobs.values().filter(|own| own.row.source.is_none());
+                parents.any(|own| own.row.id == *id && own.state() == JobState::Completed)
             };
             demand!(
                 !parents.iter().all(is_completed),

@@ -132,6 +132,24 @@ impl Stored {
         self.jobs.values().find(|job| job.row.id == id && *job.queue == *queue)
     }
 
+    /// Returns the job of which `copy` is the dead letter.
+    pub(super) fn source_of(&self, copy: &Job) -> Option<&Job> {
+        let source = copy.row.source.as_ref().filter(|source| source.state.is_none())?;
+        let is_it = |job: &&Job| job.delivery.sent_at == source.created_at && job.order() < copy.order();
+        self.find(&source.queue, source.id).filter(is_it)
+    }
+
+    /// Iterates over the jobs at the other end of a job's edges of one kind, `parent` or `child`.
+    pub(super) fn related(&self, job: &Job, kind: &str) -> impl Iterator<Item = &Job> + use<'_> {
+        let prefix: Arc<str> = format!("{:08x}/{kind}/{}/", job.delivery.queue.0, job.row.id).into();
+        let edges =
+            self.entries.range(Arc::clone(&prefix)..).take_while(move |(key, _)| key.starts_with(&*prefix));
+        edges.filter_map(|(_, value)| match value {
+            JobValue::Edge(queue, id) => self.find(self.name_of(*queue)?, *id),
+            _ => None,
+        })
+    }
+
     /// Iterates over the other jobs that have a job's queue and key.
     pub(super) fn sharing_key<'a>(&'a self, job: &'a Job) -> impl Iterator<Item = &'a Job> {
         self.jobs.values().filter(|other| {

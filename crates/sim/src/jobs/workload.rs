@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use millpond_core::command::{CreateQueue, DeleteQueue, Lease, LeaseRef, Reading, Send, WaiterId};
 use millpond_core::job::{
-    JobAction, JobId, JobQueueChange, JobTarget, JobValue, JobView, Policy, Redrive, Relation, SettleJobs,
-    Supervise,
+    JobAction, JobId, JobQueueChange, JobState, JobTarget, JobValue, JobView, Policy, Redrive, Relation,
+    SettleJobs, Supervise,
 };
 use millpond_core::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
 use millpond_core::time::Timestamp;
@@ -112,6 +112,14 @@ impl Workload {
         if !stored.queues.contains_key(&*queue) && self.random.chance(500) {
             return Request::Job(self.create(&queue));
         }
+        // The dead letter of a parent rarely waits for long.
+        let is_of_parent = |copy: &Job| stored.source_of(copy).is_some_and(|source| source.row.blocking);
+        if stored.jobs.values().any(|copy| copy.state().is_queued() && is_of_parent(copy))
+            && self.random.chance(300)
+            && let Some(command) = self.pursue_failure(stored)
+        {
+            return Request::Job(command);
+        }
         Request::Job(match self.random.below(100) {
             0..17 => JobCommand::Send(queue, self.jobs(now)),
             17..21 => JobCommand::Flow(self.flow(now)),
@@ -123,7 +131,8 @@ impl Workload {
                 JobCommand::Update(queue, Box::new(self.update(id, now)))
             }
             80..82 => self.redrive(stored, queue),
-            82..88 => self.read(stored, queue, now),
+            82..84 => self.pursue_failure(stored).unwrap_or_else(|| self.read(stored, queue, now)),
+            84..88 => self.read(stored, queue, now),
             88..94 => self.administer(stored, queue, now),
             _ => return self.plain(stored, queue),
         })
@@ -152,7 +161,7 @@ impl Workload {
 
     fn settle_by_id(&mut self, stored: &Stored, queue: Box<str>) -> JobCommand {
         use JobAction::{Cancel, CompleteQueued, Delete, Fail, FailTerminal, Resume, Retry};
-        use millpond_core::job::JobState::{Cancelled, Failed};
+        use JobState::{Cancelled, Failed};
         let action =
             self.one_of(&[Cancel, CompleteQueued, Delete, Delete, Fail, FailTerminal, Resume, Retry]);
         let is_reused = self.random.chance(400);
@@ -175,6 +184,29 @@ impl Workload {
         redrive.ids = self.pick_ids(stored, &queue, |job| is_any || job.row.source.is_some());
         redrive.validate_only = self.random.chance(150);
         JobCommand::Redrive(queue, redrive)
+    }
+
+    /// Redrives a dead letter or retries its source, preferably a parent's, or else fails a parent.
+    fn pursue_failure(&mut self, stored: &Stored) -> Option<JobCommand> {
+        let settle = |action, job: &Job| {
+            JobCommand::Settle((*job.queue).into(), settlement(action, vec![target(job.row.id)]))
+        };
+        let copies = stored.jobs.values().filter_map(|copy| Some((copy, stored.source_of(copy)?)));
+        let best = copies.max_by_key(|(copy, source)| (copy.state().is_queued(), source.row.blocking));
+        let Some((copy, source)) = best.filter(|(_, source)| source.row.blocking || self.random.chance(500))
+        else {
+            let is_parent = |job: &&Job| {
+                job.row.blocking && job.state() <= JobState::Active && job.row.settings.dead_letter.is_some()
+            };
+            return Some(settle(JobAction::FailTerminal, stored.jobs.values().rfind(is_parent)?));
+        };
+        let mut redrive = Redrive::default();
+        redrive.ids = vec![copy.row.id];
+        Some(match self.random.below(if source.row.blocking { 6 } else { 3 }) {
+            0 => settle(JobAction::Delete, source),
+            1 | 2 => settle(JobAction::Retry, source),
+            _ => JobCommand::Redrive((*copy.queue).into(), redrive),
+        })
     }
 
     fn read(&mut self, stored: &Stored, queue: Box<str>, now: Timestamp) -> JobCommand {

@@ -6,7 +6,7 @@ use crate::driven::{assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
-pub(crate) const EVENTS: [&str; 23] = [
+pub(crate) const EVENTS: [&str; 25] = [
     "SQL settlements",
     "abandoned fetches",
     "clock faults",
@@ -17,6 +17,7 @@ pub(crate) const EVENTS: [&str; 23] = [
     "expired leases",
     "failed commits",
     "idle checks",
+    "kept children",
     "key_strict_fifo",
     "redriven jobs",
     "refused jobs",
@@ -30,6 +31,7 @@ pub(crate) const EVENTS: [&str; 23] = [
     "standard",
     "stately",
     "undone leases",
+    "withdrawn dead letters",
 ];
 
 #[test]
