@@ -49,7 +49,7 @@ pub use self::queues::{
     DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, NewJobQueue, Policy, Supervise,
 };
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
-pub use self::schedules::{Missed, NewSchedule, Schedule};
+pub use self::schedules::{Missed, NewSchedule, Schedule, SkipReason};
 pub use self::search::{JobPage, JobQuery, JobRedrive, JobsRedriven, RedriveDestination};
 pub use self::send::{FlowJob, Refusal, RefusalReason, SentJob};
 pub use self::update::{JobChanges, JobUpdate, JobsUpdated, Matching};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use millpond_client::jobs::{Missed, NewSchedule};
+use millpond_client::jobs::{Missed, NewSchedule, Schedule};
 use serde_json::json;
 
 use super::Common;
@@ -112,7 +112,7 @@ impl List {
     async fn run(&self) -> Outcome {
         let schedules = self.common.client()?.jobs().list_schedules(self.queue.as_deref()).await;
         let schedules = schedules.map_err(|error| failed("list schedules", &error))?;
-        let mut table = Table::new(&["QUEUE", "KEY", "EXPRESSION", "ZONE", "NEXT", "LAST"]);
+        let mut table = Table::new(&["QUEUE", "KEY", "EXPRESSION", "ZONE", "NEXT", "LAST", "SKIPPED"]);
         for schedule in &schedules {
             table.row([
                 schedule.queue.clone(),
@@ -121,11 +121,18 @@ impl List {
                 schedule.time_zone.clone(),
                 schedule.next_time.map(when).unwrap_or_default(),
                 schedule.last_time.map(when).unwrap_or_default(),
+                skips(schedule).unwrap_or_default(),
             ]);
         }
         let empty = "no schedules; create one with `millpond schedule set QUEUE EXPRESSION`";
         self.common.format.list(&schedules, &table, empty)
     }
+}
+
+/// Describes the occurrences that sent no job, if there are any.
+fn skips(schedule: &Schedule) -> Option<String> {
+    let reason = schedule.last_skip_reason.as_ref().map(|reason| format!(" ({reason})")).unwrap_or_default();
+    Some(format!("{}{reason}, last {}", schedule.skipped_count, when(schedule.last_skip_time?)))
 }
 
 #[derive(Debug, Args)]

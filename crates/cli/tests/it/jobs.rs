@@ -1,5 +1,6 @@
 //! `job-queue`, `job`, `schedule` and `stats`, and the other commands on a job queue.
 
+use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 use crate::process::Server;
@@ -233,6 +234,18 @@ fn a_schedule_is_replaced_by_key_and_removed() {
     assert!(server.run(&["schedule", "remove", QUEUE, "--yes"]).failed(1).contains("does not exist"));
     server.json_one("schedule-remove", &[QUEUE, "--key", "a", "--yes"]);
     server.json_one("schedule-remove", &[QUEUE, "--key", "a", "--allow-missing"]);
+}
+
+#[test]
+fn a_skipped_occurrence_is_listed_and_logged() {
+    let (_directory, server) = server(&[]);
+    server.run(&["schedule", "set", QUEUE, "* * * * * *", "--throttle", "3650d"]).done();
+    eventually("an occurrence is skipped", || {
+        server.run(&["schedule", "list"]).done().contains("(throttled), last")
+    });
+    assert_eq!(server.json("schedule-list", &[QUEUE])[0]["last_skip_reason"], "throttled");
+    server.signal(libc::SIGTERM);
+    assert!(server.ended().1.contains("a schedule skipped occurrences"));
 }
 
 #[test]

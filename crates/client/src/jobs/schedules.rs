@@ -23,6 +23,18 @@ words! {
     }
 }
 
+words! {
+    /// The reason an occurrence sent no job.
+    SkipReason {
+        /// No server handled it in time.
+        Missed "missed",
+        /// The queue's policy refused its job.
+        Policy "policy",
+        /// The throttle window of its job was taken.
+        Throttled "throttled",
+    }
+}
+
 /// A schedule to create or replace.
 #[derive(Clone, Debug, Serialize)]
 #[non_exhaustive]
@@ -96,12 +108,21 @@ pub struct Schedule {
     /// The next occurrence, unless the rule has ended.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub next_time: Option<SystemTime>,
-    /// The latest occurrence.
+    /// The latest occurrence that sent a job.
     #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
     pub last_time: Option<SystemTime>,
     /// The ID of the latest job that it sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_job_id: Option<String>,
+    /// The number of occurrences that sent no job.
+    #[serde(default)]
+    pub skipped_count: u64,
+    /// The latest of those occurrences.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub last_skip_time: Option<SystemTime>,
+    /// Why that occurrence was skipped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_skip_reason: Option<SkipReason>,
 }
 
 #[derive(Deserialize)]
