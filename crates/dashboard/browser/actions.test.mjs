@@ -258,15 +258,35 @@ test('a redrive needs a destination except in a dead-letter queue', async () => 
   assert.match(await act('POST', 'redrive', { resource: 'queues/moved' }), /Redrove 1 message\./)
 })
 
-test('the copy of a failed job is retried by a redrive', async () => {
+test('the copy of a failed job is listed once and retried by a redrive', async () => {
   await api('jobQueues?queue_id=copies', {})
   await api('jobQueues?queue_id=copied', { retry_limit: 0, dead_letter: 'copies' })
   await api('jobQueues/copied:send', { jobs: [{ data: {} }] })
   const [{ id }] = (await api('jobQueues/copied:fetch', { wait: '20s' })).jobs
   await api('jobQueues/copied:fail', { jobs: [{ id }] })
-  assert.match(await act('GET', 'retry-failures', { resource: 'queues/copied' }), /does not remove its copy/)
+  assert.match(await act('GET', 'retry-failures', { resource: 'queues/copied' }), /removes its copy/)
+  const sections = async () => (await (await fetch(`${server.url}/ui/failures`)).text()).match(/data-key="queues\W.*?copie\w"/g)
+  assert.match((await sections()).join(), /^[^,]*copied"$/)
   const [{ error_id, messages }] = (await api('queues/copies/failures')).groups
   const page = await (await fetch(`${server.url}/ui/queues/copies/failures?error_id=${error_id}`)).text()
   assert.deepEqual(page.match(/data-key="re\w+-job"/g), ['data-key="return-job"'])
   assert.match(await act('POST', 'return-job', { queue: 'copies', id: messages[0].job_id }), /Returned 1 job\./)
+  assert.equal(await sections(), null)
+  assert.match(await act('POST', 'retry-job', { queue: 'copied', id }), /Retried 0 jobs\./)
+  assert.match(await (await fetch(`${server.url}/ui/queues/copied/jobs/${id}`)).text(), /Open the redriven job/)
+})
+
+test('"Run now" sends the job of its own schedule, and skipped occurrences are shown', async t => {
+  await api('jobQueues?queue_id=keyed', {})
+  for (const key of ['', 'a b']) await api('jobQueues/keyed:schedule', { key, expression: '0 0 29 2 *', job: { data: key } })
+  await api('jobQueues?queue_id=taken', { policy: 'exclusive' })
+  await api('jobQueues/taken:send', { jobs: [{}] })
+  await api('jobQueues/taken:schedule', { expression: '* * * * *', look_back: '60s' })
+  await api('jobs:supervise', {})
+  const page = await open(t, server)
+  await page.goto('/ui/schedules')
+  assert.match(await page.locator('[data-key="taken/"]').innerText(), /\d skipped, last .* \(policy\)/)
+  await page.locator('[data-key="keyed/a b"]').getByRole('button', { name: 'Run now' }).click()
+  await shows(page, "Sent the schedule's job.")
+  assert.deepEqual((await api('jobQueues/keyed:find', {})).jobs.map(job => job.data), ['a b'])
 })

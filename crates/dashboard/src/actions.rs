@@ -239,7 +239,9 @@ mod tests {
             assert_eq!(templates.contains("$resource"), !action.kinds.is_empty(), "{}", action.name);
             for field in action.fields {
                 values.set(field.name, if field.name == "resource" { "queues/a" } else { "1" });
-                assert!(templates.contains(&format!("${}", field.name)), "{}: {}", action.name, field.name);
+                let selects_job = (action.name, field.name) == ("run-schedule", "key");
+                let is_used = selects_job || templates.contains(&format!("${}", field.name));
+                assert!(is_used, "{}: {}", action.name, field.name);
             }
             let request = fill(action.request, action.fields, &values, Field::segment).expect(action.name);
             assert!(request.starts_with("POST ") || request.starts_with("DELETE "), "{request}");

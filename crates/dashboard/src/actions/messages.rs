@@ -20,8 +20,13 @@ const REQUIRED_DESTINATION: Field = Field::input(
 .required();
 
 const ON_FAILURES: Action = Action {
-    body: r#"{"error_id":$error_id,"end_time":$end_time}"#,
-    fields: &[RESOURCE, Field::given("error_id", ""), END_TIME],
+    body: r#"{"error_id":$error_id,"end_time":$end_time,"exclude_copies":$exclude_copies}"#,
+    fields: &[
+        RESOURCE,
+        Field::given("error_id", ""),
+        END_TIME,
+        Field::given("exclude_copies", "").of(Kind::Flag),
+    ],
     kinds: &["queue", "group"],
     affects: Affects::Failures,
     noun: "failure",

@@ -222,7 +222,7 @@ pub(super) const ACTIONS: &[Action] = &[
         scopes: &["events:read", "events:publish"],
         request: "POST jobQueues/$queue:send",
         body: r#"{"jobs":[$job]}"#,
-        fields: &[QUEUE, Field::given("job", "").of(Kind::Json)],
+        fields: &[QUEUE, SCHEDULE_KEY, Field::given("job", "").of(Kind::Json)],
         done: "Sent the schedule's job",
         ..ACTION
     },

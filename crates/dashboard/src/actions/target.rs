@@ -51,7 +51,12 @@ async fn holds_moved_dead_letters(visit: &Visit, resource: Resource<'_>) -> Resu
 pub(super) async fn count_failures(visit: &Visit, values: &mut Parameters) -> Result<Value> {
     let resource = resource_of(values)?;
     let summary = resource.summary(&visit.api).await?;
-    let query = [("error_id", values.get("error_id")), ("limit", COUNTED_FAILURES_MAX)];
+    let exclude_copies = if values.get("exclude_copies").is_empty() { "" } else { "true" };
+    let query = [
+        ("error_id", values.get("error_id")),
+        ("exclude_copies", exclude_copies),
+        ("limit", COUNTED_FAILURES_MAX),
+    ];
     let failures = visit.api.get(&with_query(&format!("{}/failures", resource.path()), &query)).await?;
     values.set("end_time", text(&failures["time"]));
     let (groups, is_complete) = (items(&failures["groups"]), failures["complete"] == true);

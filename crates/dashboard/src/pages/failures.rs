@@ -42,8 +42,11 @@ pub(super) async fn of_environment(visit: &Visit) -> Result<Value> {
     }))
 }
 
+/// Returns the failures of a queue or group. A failed job is listed in its own queue, so its dead letter is left out.
 async fn section(visit: &Visit, path: &str) -> Result<Option<Value>> {
-    let failures = optional(visit.api.get(&format!("{path}/failures?limit={EXAMINED_MAX}")).await)?;
-    let failures = failures.filter(|failures| !items(&failures["groups"]).is_empty());
+    let request = format!("{path}/failures?limit={EXAMINED_MAX}&exclude_copies=true");
+    let failures = optional(visit.api.get(&request).await)?;
+    let failures =
+        failures.filter(|failures| !items(&failures["groups"]).is_empty() || failures["complete"] == false);
     Ok(failures.map(|failures| json!({ "path": path, "failures": failures })))
 }
