@@ -126,7 +126,7 @@ pub enum Recipient {
     Webhook(Box<str>),
 }
 
-/// An attempt to make, and then to report with [`AlertCommand::Report`].
+/// An attempt to make, and then to report with [`AlertCommand::Report`] or [`AlertCommand::Abandon`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct AlertDispatch {
@@ -154,6 +154,8 @@ pub struct AlertChange {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum AlertCommand {
+    /// Records an attempt that failed permanently, with its error. The delivery is not retried.
+    Abandon(AlertDispatch, Box<str>),
     /// Changes the settings and returns them. An empty change only reads.
     Configure(Box<AlertChange>),
     /// Lists up to this many alerts, newest first.

@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::call::{CallRequest, CallSettings, Caller};
-use crate::mail::Mailer;
+use crate::mail::{Mailer, Undelivered};
 use crate::secrets::Secrets;
 use crate::signature::{Secret, sign};
 use crate::target::Target;
@@ -63,21 +63,37 @@ impl Channels {
         let sent = tokio::time::timeout(TIMEOUT, async {
             match &dispatch.recipient {
                 Recipient::Email(address) => self.mail(&environment, alert, address).await,
-                Recipient::Webhook(url) => self.post(&environment, alert, url).await,
+                Recipient::Webhook(url) => {
+                    self.post(&environment, alert, url).await.map_err(Undelivered::Transient)
+                }
             }
         });
-        let error = sent.await.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}"))).err();
-        if let Some(error) = &error {
-            tracing::warn!(environment = &*environment, alert = &*alert.id, error, "cannot deliver an alert");
-        }
-        let report = JobCommand::Alert(AlertCommand::Report(dispatch, error.map(Into::into)));
-        if let Err(error) = self.engine.submit_job(&environment, report).await {
+        let late = |_| Err(Undelivered::Transient(format!("no response within {TIMEOUT:?}")));
+        let (sent, environment) = (sent.await.unwrap_or_else(late), &*environment);
+        let report = match sent {
+            Ok(()) => AlertCommand::Report(dispatch, None),
+            Err(Undelivered::Transient(error)) => {
+                tracing::warn!(environment, alert = &*alert.id, error, "cannot deliver an alert");
+                AlertCommand::Report(dispatch, Some(error.into()))
+            }
+            Err(Undelivered::Permanent(error)) => {
+                tracing::error!(
+                    environment,
+                    alert = &*alert.id,
+                    error,
+                    "alert mail was rejected and is not retried"
+                );
+                AlertCommand::Abandon(dispatch, error.into())
+            }
+        };
+        if let Err(error) = self.engine.submit_job(environment, JobCommand::Alert(report)).await {
             tracing::debug!(%error, "cannot record an alert's delivery");
         }
     }
 
-    async fn mail(&self, environment: &str, alert: &AlertRow, to: &str) -> Result<(), String> {
-        let mailer = self.mailer.as_ref().ok_or("the server has no --smtp-url")?;
+    async fn mail(&self, environment: &str, alert: &AlertRow, to: &str) -> Result<(), Undelivered> {
+        let missing = || Undelivered::Transient("the server has no --smtp-url".to_owned());
+        let mailer = self.mailer.as_ref().ok_or_else(missing)?;
         let subject = format!("[Millpond] {} {}", alert.kind.word(), alert.subject);
         let raised = time::render(alert.created_at.as_millis());
         let body = format!("{}\n\nEnvironment: {environment}\nRaised: {raised}\n", alert.message);

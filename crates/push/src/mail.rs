@@ -4,6 +4,7 @@ use std::fmt;
 
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
+use lettre::transport::smtp::extension::ClientId;
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
 
 /// An SMTP server and the sender's address. Each message uses a connection of its own.
@@ -18,12 +19,21 @@ pub struct Mailer {
 pub enum MailSettingsError {
     /// The URL of the server.
     #[error(
-        "smtp-url is invalid, expected smtps://USER:PASSWORD@HOST:PORT or smtp://HOST:PORT[?tls=required]"
+        "smtp-url is invalid, expected smtps://USER:PASSWORD@HOST:PORT or smtp://HOST:PORT[?tls=required]; \
+         percent-encode the user and the password, such as / as %2F, ? as %3F and # as %23"
     )]
     Url,
     /// The sender.
     #[error("mail-from is {0:?}, expected an address such as alerts@example.com")]
     From(String),
+}
+
+/// A failed attempt to deliver an alert.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Undelivered {
+    /// Another attempt would fail the same way.
+    Permanent(String),
+    Transient(String),
 }
 
 impl fmt::Debug for Mailer {
@@ -54,16 +64,33 @@ impl Mailer {
         if query.is_some_and(|query| !matches!(query, "tls=required" | "tls=opportunistic")) {
             return Err(MailSettingsError::Url);
         }
+        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let after_host = rest.find(['/', '?', '#']).map_or("", |end| &rest[end..]);
+        // `user:123/abc@host` is a valid URL, whose host is `user` and whose path has the rest of the password.
+        if after_host.contains(['@', '#']) {
+            return Err(MailSettingsError::Url);
+        }
         let builder = AsyncSmtpTransport::<Tokio1Executor>::from_url(&with_safe_default(url));
-        Ok(Self {
-            transport: builder.map_err(|_| MailSettingsError::Url)?.build(),
-            from: from.parse().map_err(|_| MailSettingsError::From(from.to_owned()))?,
-        })
+        let mut builder = builder.map_err(|_| MailSettingsError::Url)?;
+        let from: Mailbox = from.parse().map_err(|_| MailSettingsError::From(from.to_owned()))?;
+        // The default greeting is `[127.0.0.1]`, which relays reject. A path in the URL names another.
+        let has_name = after_host.split('?').next().is_some_and(|path| path.len() > 1);
+        if !has_name && from.email.domain().is_ascii() {
+            builder = builder.hello_name(ClientId::Domain(from.email.domain().to_owned()));
+        }
+        Ok(Self { transport: builder.build(), from })
     }
 
     /// Sends one message. Repeats share `id`, so that mail systems can drop them.
-    pub(crate) async fn send(&self, to: &str, id: &str, subject: String, body: String) -> Result<(), String> {
-        let to: Address = to.parse().map_err(|error| format!("invalid recipient: {error}"))?;
+    pub(crate) async fn send(
+        &self,
+        to: &str,
+        id: &str,
+        subject: String,
+        body: String,
+    ) -> Result<(), Undelivered> {
+        let to: Address =
+            to.parse().map_err(|error| Undelivered::Permanent(format!("invalid recipient: {error}")))?;
         let message = Message::builder()
             .from(self.from.clone())
             .to(to.into())
@@ -71,8 +98,13 @@ impl Mailer {
             .subject(subject)
             .header(ContentType::TEXT_PLAIN)
             .body(body);
-        let sent = self.transport.send(message.map_err(|error| error.to_string())?).await;
-        sent.map(drop).map_err(|error| format!("SMTP: {error}"))
+        let message = message.map_err(|error| Undelivered::Permanent(error.to_string()))?;
+        match self.transport.send(message).await {
+            Ok(_) => Ok(()),
+            // RFC 5321 forbids repeating a request after a 5xx reply, and repeated logins can lock an account.
+            Err(error) if error.is_permanent() => Err(Undelivered::Permanent(format!("SMTP: {error}"))),
+            Err(error) => Err(Undelivered::Transient(format!("SMTP: {error}"))),
+        }
     }
 }
 
@@ -93,6 +125,11 @@ mod tests {
         for url in ["h:25", "http://h", "smtp://u:p@h?tsl=required"] {
             assert_eq!(Mailer::new(url, "a@example.com").err(), Some(MailSettingsError::Url), "{url}");
         }
+        for url in ["smtps://u:a/b@h", "smtps://u:123/b@h", "smtps://u:1#b@h", "smtps://u:a?b@h"] {
+            let error = Mailer::new(url, "a@example.com").expect_err(url);
+            assert!(error.to_string().contains("/ as %2F"), "{error}");
+        }
+        assert!(Mailer::new("smtps://u%40example.com:a%2Fb@h", "a@example.com").is_ok());
         assert_eq!(Mailer::new("smtp://h", "a").err(), Some(MailSettingsError::From("a".to_owned())));
         assert!(!is_address("a@example.com\r\nBcc: b@example.com"));
     }

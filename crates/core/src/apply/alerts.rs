@@ -19,6 +19,10 @@ use crate::state::Core;
 impl Core {
     pub(super) fn dispatch_alert(&mut self, command: &AlertCommand, stamp: &Stamp) -> Step<AlertOutcome> {
         let alerts = match command {
+            AlertCommand::Abandon(dispatch, error) => {
+                self.abandon_delivery(dispatch, error);
+                Vec::new()
+            }
             AlertCommand::Configure(change) => return self.configure_alerts(change, stamp),
             AlertCommand::List(limit) => self.alerts.rows.values().rev().take(*limit).cloned().collect(),
             AlertCommand::Report(dispatch, error) => {

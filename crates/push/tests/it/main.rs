@@ -2,6 +2,7 @@
 
 mod broken;
 mod examples;
+mod mail;
 mod networks;
 mod pushes;
 mod replies;

@@ -18,6 +18,8 @@ pub(super) struct Receiver {
     attempts: Vec<AlertDispatch>,
     /// The alert ID and delivery index of each attempt that succeeded.
     accepted: BTreeSet<(Box<str>, usize)>,
+    /// The same for those that failed permanently.
+    rejected: BTreeSet<(Box<str>, usize)>,
 }
 
 impl Receiver {
@@ -44,6 +46,11 @@ impl Receiver {
             2..5 => {
                 driver.note("failed alert attempts");
                 Some(alert(AlertCommand::Report(dispatch, Some("refused".into()))))
+            }
+            5 => {
+                driver.note("abandoned alert deliveries");
+                self.rejected.insert((dispatch.alert.id.clone(), dispatch.delivery));
+                Some(alert(AlertCommand::Abandon(dispatch, "no such user".into())))
             }
             _ => Some(self.accept(dispatch)),
         }
@@ -76,7 +83,7 @@ impl Receiver {
         after.dump.queues.iter().try_for_each(|queue| check_failure_alert(commit, queue))
     }
 
-    /// Checks that a delivery ends only when it is accepted, has run out of time or has lost its recipient.
+    /// Checks that a delivery ends only when it is accepted or rejected, has run out of time or has lost its recipient.
     fn check_deliveries(&self, commit: &Commit<'_>, old: &AlertRow, row: &AlertRow) -> Verdict {
         for (index, (old, new)) in old.deliveries.iter().zip(&row.deliveries).enumerate() {
             demand!(old.next_at.is_some() || old == new, "a finished delivery of {row:?} has changed");
@@ -86,7 +93,9 @@ impl Receiver {
             let is_explained = if new.sent {
                 self.accepted.contains(&(row.id.clone(), index))
             } else {
-                commit.now().since(row.created_at) >= RETRY_FOR || !has_recipient(commit.after, new)
+                self.rejected.contains(&(row.id.clone(), index))
+                    || commit.now().since(row.created_at) >= RETRY_FOR
+                    || !has_recipient(commit.after, new)
             };
             demand!(is_explained, "delivery {index} of {row:?} ends without a cause");
         }

@@ -16,6 +16,7 @@ const EVENTS: &[&str] = &[
     "error",
     "expired batches",
     "failed",
+    "abandoned alert deliveries",
     "failed alert attempts",
     "failed commits",
     "full batches",

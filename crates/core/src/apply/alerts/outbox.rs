@@ -104,10 +104,24 @@ impl Core {
     }
 
     pub(super) fn report_attempt(&mut self, dispatch: &AlertDispatch, error: Option<&str>, now: Timestamp) {
-        let number = dispatch.alert.number;
-        if self.alerts.rows.get(&number).is_some_and(|row| row.id == dispatch.alert.id) {
-            self.end_alert_attempt((number, dispatch.delivery), error, now);
+        if let Some(key) = self.key_of_dispatch(dispatch) {
+            self.end_alert_attempt(key, error, now);
         }
+    }
+
+    pub(super) fn abandon_delivery(&mut self, dispatch: &AlertDispatch, error: &str) {
+        let Some(key) = self.key_of_dispatch(dispatch) else { return };
+        self.alerts.in_flight.remove(&key);
+        self.change_delivery(key, |delivery| {
+            delivery.attempts += 1;
+            (delivery.next_at, delivery.error) = (None, Some(clip(error)));
+        });
+    }
+
+    /// Returns `None` if the alert is no longer stored. Its number may have been reused after a restore.
+    fn key_of_dispatch(&self, dispatch: &AlertDispatch) -> Option<DeliveryKey> {
+        let row = self.alerts.rows.get(&dispatch.alert.number)?;
+        (row.id == dispatch.alert.id).then_some((row.number, dispatch.delivery))
     }
 
     fn end_alert_attempt(&mut self, key: DeliveryKey, error: Option<&str>, now: Timestamp) {
