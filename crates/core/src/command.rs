@@ -554,7 +554,8 @@ pub enum SettleAction {
     /// Reports a failure. The message is retried after this delay, or the queue's backoff.
     Nack(Option<Duration>),
     /// Reports that a push handler returned successfully. If the handler changed the lease's deadline, the
-    /// message stops being in flight and is redelivered at that time. Otherwise the lease continues.
+    /// message stops being in flight and is redelivered at that time; until then, a group still accepts the
+    /// holder's ack, extension or nack. Otherwise the lease continues.
     EndCall,
     /// Reserves the lease for the first client that leases the message by ID. Groups only.
     Reserve,

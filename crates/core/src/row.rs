@@ -388,7 +388,8 @@ pub struct DeliveryRow {
     pub expires_at: Timestamp,
     /// Generation of the present or last lease.
     pub lease_generation: LeaseGeneration,
-    /// Of the present lease; otherwise [`Hold::Granted`].
+    /// Of the present lease. A group's delayed delivery is [`Hold::Extended`] while its last holder can still settle
+    /// it. Otherwise [`Hold::Granted`].
     pub hold: Hold,
     /// Leases granted.
     pub delivery_count: u32,
@@ -435,6 +436,11 @@ impl From<ReadyKey> for DueKey {
 }
 
 impl DeliveryRow {
+    /// Returns whether its push handler moved the lease's deadline and then returned without an ack.
+    pub(crate) fn is_rescheduled(&self) -> bool {
+        self.state == DeliveryState::Delayed && self.hold == Hold::Extended && self.is_progress()
+    }
+
     /// The id that the sender got.
     #[must_use]
     pub fn message_id(&self) -> MessageId {

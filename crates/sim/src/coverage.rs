@@ -43,7 +43,7 @@ const OF_GROUPS: [&str; 12] = [
 ];
 
 /// What has to occur of pushes.
-const OF_PUSHES: [&str; 11] = [
+const OF_PUSHES: [&str; 12] = [
     "call ended",
     "copy made",
     "group pushed",
@@ -51,6 +51,7 @@ const OF_PUSHES: [&str; 11] = [
     "lease reserved",
     "notice of a topic",
     "notice of triggers",
+    "rescheduled delivery settled",
     "reservation taken",
     "secret kept",
     "secret replaced",
@@ -311,6 +312,11 @@ impl Coverage {
     /// A reservation was taken by who asked for its message.
     pub fn reservation(&mut self) {
         self.add("reservation taken".to_owned(), 1);
+    }
+
+    /// Counts the rescheduled deliveries that their holders settled.
+    pub fn rescheduled(&mut self, count: usize) {
+        self.add("rescheduled delivery settled".to_owned(), count as u64);
     }
 
     /// A bulk verb came to its end.

@@ -189,6 +189,9 @@ impl World {
                 let kind = Kind::draw(&mut self.streams.workload, self.workload.theme);
                 self.submit_kind(kind);
             }
+            if let Some(command) = self.workload.background.next_request() {
+                self.submit(command);
+            }
             if self.streams.workload.chance(WALK_CHANCE) {
                 self.start_a_walk();
             }

@@ -3,6 +3,7 @@
 //! Both directions are matches without a default, so a command without a workload does not compile.
 
 mod append_upload;
+mod background;
 mod begin_upload;
 mod browse;
 mod cancel_upload;
@@ -52,6 +53,7 @@ use crate::auditor::{Answered, Auditor, Life, Message, Token, Verdict};
 use crate::names::{self, kind_of};
 use crate::random::Random;
 
+pub use background::Background;
 pub use kind::Kind;
 pub use large::{bytes_of, data_of};
 pub use named::Theme;
@@ -109,6 +111,8 @@ pub struct Workload {
     pub hands: Vec<Hand>,
     /// Leases that were ended, or taken to be.
     pub retired: Vec<Hand>,
+    /// A push handler that works in the background.
+    pub background: Background,
     /// Uploads under way.
     pub sendings: Vec<Sending>,
     /// Uploads that store nothing, because their key is remembered.
@@ -149,6 +153,7 @@ impl Workload {
             deployment: 0,
             hands: Vec::new(),
             retired: Vec::new(),
+            background: Background::default(),
             sendings: Vec::new(),
             repeats: Vec::new(),
             ended: Vec::new(),

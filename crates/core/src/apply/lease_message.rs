@@ -148,6 +148,8 @@ impl Core {
                 }
             }
             self.end_due_lease(sequence, stamp);
+        } else if own.is_rescheduled() && own.due_at <= stamp.now {
+            self.end_delay(sequence, stamp);
         }
         // Its lease may have been the last that it had, or it waits after it.
         match self.rows.live(sequence).map(|row| (row.state, row.due_at)) {

@@ -4,6 +4,11 @@
 //! - Out of attempts, it is dead-lettered, moved or dropped.
 //! - If it expired or was purged while leased, it is deleted.
 //!
+//! A push handler that moves its lease's deadline and then returns may want a retry at that time, or may still be
+//! working in the background: Vercel's clients send the same request for both. Such a delivery is *rescheduled*. It
+//! is delayed, so it frees its concurrency slot, but its holder can settle it until the deadline. Only then can it
+//! run out of attempts.
+//!
 //! A group's dead letter that goes to a queue is copied within one commit. A 100 MiB payload, or many large ones
 //! together, delays the whole environment.
 
@@ -11,11 +16,12 @@ use std::time::Duration;
 
 use crate::alert::AlertKind;
 use crate::change::MessageCopy;
+use crate::command::LeaseRef;
 use crate::evidence::{AttemptOutcome, LossKind};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
 use crate::limits;
 use crate::planted;
-use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState, Role};
+use crate::row::{DeadLetter, DeadReason, DeliveryRow, DeliveryState, Hold, Role};
 use crate::spec::{AtLimit, Backoff, Counted, Gone, Order, QueueSpec};
 use crate::stamp::{Stamp, mix, nonce};
 use crate::state::{Core, Task};
@@ -31,19 +37,53 @@ pub(super) enum Ended {
 }
 
 impl Core {
-    /// Ends a lease whose work was not done. The delivery is leased.
+    /// Ends a lease whose work was not done. The delivery is leased or rescheduled.
     pub(super) fn end_attempt(&mut self, sequence: Sequence, ended: Ended, stamp: &Stamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         if self.leaves_for_good(&row, stamp.now) {
             return;
         }
-        let (outcome, at) = match ended {
-            Ended::Nacked(_) => (AttemptOutcome::Failed, stamp.now),
-            Ended::Lost => (AttemptOutcome::LeaseExpired, row.due_at),
-        };
-        self.record_attempt(&row, outcome, at);
+        if !row.is_rescheduled() {
+            self.count_attempt(&mut row, ended, stamp.now);
+        }
+        self.retry_or_put_out(row, ended, stamp);
+    }
+
+    /// Counts a group's extended lease as a failed attempt, and delays its message until the lease's deadline.
+    pub(super) fn reschedule(&mut self, sequence: Sequence, now: Timestamp) {
+        let Some(mut row) = self.rows.live(sequence).cloned() else { return };
+        if self.leaves_for_good(&row, now) {
+            return;
+        }
+        self.count_attempt(&mut row, Ended::Nacked(None), now);
+        row.state = DeliveryState::Delayed;
+        self.write_row(row);
+    }
+
+    /// Returns the rescheduled delivery that the holder of `lease` can still settle.
+    pub(super) fn rescheduled(
+        &self,
+        lease: &LeaseRef,
+        group: QueueNumber,
+        now: Timestamp,
+    ) -> Option<&DeliveryRow> {
+        self.rows.live(lease.delivery).filter(|row| {
+            row.is_rescheduled()
+                && self.is_cursor_of(row.queue, group)
+                && self.queues.get(&row.queue).is_some_and(|cursor| !cursor.is_gone(row))
+                && row.message_id() == lease.message
+                && row.lease_generation == lease.generation
+                && row.lease_generation >= self.environment.leases_void_below
+                && row.due_at > now
+        })
+    }
+
+    fn count_attempt(&mut self, row: &mut DeliveryRow, ended: Ended, now: Timestamp) {
+        match ended {
+            Ended::Nacked(_) => self.record_attempt(row, AttemptOutcome::Failed, now),
+            Ended::Lost => self.record_attempt(row, AttemptOutcome::LeaseExpired, row.due_at),
+        }
         let Some(queue) = self.queues.get(&row.queue) else { return };
-        let spec = &queue.row.spec;
         let spends = match ended {
             Ended::Nacked(_) => {
                 row.lost_lease_count = 0;
@@ -51,10 +91,15 @@ impl Core {
             }
             Ended::Lost => {
                 row.lost_lease_count += 1;
-                spec.lost_lease.spends_attempt
+                queue.row.spec.lost_lease.spends_attempt
             }
         };
         row.failure_count += u32::from(spends);
+    }
+
+    fn retry_or_put_out(&mut self, mut row: DeliveryRow, ended: Ended, stamp: &Stamp) {
+        let Some(queue) = self.queues.get(&row.queue) else { return };
+        let spec = &queue.row.spec;
         if let Some(reason) = out_of_attempts(&row, spec) {
             self.put_out(row, reason, stamp);
             return;
@@ -64,6 +109,7 @@ impl Core {
             Ended::Lost if !spec.lost_lease.backs_off => Duration::ZERO,
             Ended::Nacked(None) | Ended::Lost => backoff(spec.backoff, &row, stamp),
         };
+        let at = if matches!(ended, Ended::Lost) { row.due_at } else { stamp.now };
         make_available(&mut row, spec, self.jump.start(at, wait), wait);
         self.write_row(row);
     }
@@ -254,7 +300,7 @@ impl Core {
             if Some(first) == leased {
                 self.end_due_lease(first.sequence, stamp);
             } else {
-                self.promote(first.sequence);
+                self.end_delay(first.sequence, stamp);
             }
         }
     }
@@ -265,6 +311,18 @@ impl Core {
             self.return_lease(sequence, stamp.now);
         } else {
             self.end_attempt(sequence, Ended::Lost, stamp);
+        }
+    }
+
+    /// Promotes a delivery that is due, unless it was rescheduled on its last attempt.
+    pub(super) fn end_delay(&mut self, sequence: Sequence, stamp: &Stamp) {
+        let is_spent = |row: &DeliveryRow| {
+            self.queues.get(&row.queue).is_some_and(|queue| out_of_attempts(row, &queue.row.spec).is_some())
+        };
+        if self.rows.live(sequence).is_some_and(|row| row.is_rescheduled() && is_spent(row)) {
+            self.end_attempt(sequence, Ended::Nacked(None), stamp);
+        } else {
+            self.promote(sequence);
         }
     }
 
@@ -311,6 +369,7 @@ pub(super) fn start_afresh(row: &mut DeliveryRow, spec: &QueueSpec, entered: Seq
 }
 
 fn make_available(row: &mut DeliveryRow, spec: &QueueSpec, at: Timestamp, wait: Duration) {
+    row.hold = Hold::Granted;
     row.due_at = at.plus(wait);
     take_place(row, spec);
     row.state = if wait.is_zero() { DeliveryState::Ready } else { DeliveryState::Delayed };

@@ -148,9 +148,8 @@ impl Core {
     /// Remembers when the holder of a lease that is still held asked. Whatever changes its row has forgotten that.
     fn note_asked(&mut self, delivery: Sequence, asked_at: Option<Timestamp>) {
         let Some(asked_at) = asked_at else { return };
-        let Some(row) = self.rows.live(delivery).filter(|row| row.state == DeliveryState::Leased) else {
-            return;
-        };
+        let has_holder = |row: &&DeliveryRow| row.state == DeliveryState::Leased || row.is_rescheduled();
+        let Some(row) = self.rows.live(delivery).filter(has_holder) else { return };
         let number = row.queue;
         if let Some(cursor) = self.queues.get_mut(&number).and_then(QueueState::cursor_mut) {
             cursor.asked.insert(delivery, asked_at);
@@ -188,9 +187,13 @@ impl Core {
         let mut stale = Vec::new();
         for settlement in settlements {
             let Some(number) = self.number_of(&settlement.queue) else { continue };
-            let Some(row) =
-                self.held(&settlement.lease, number, now).filter(|row| self.suits(row, settlement))
-            else {
+            let row = self.held(&settlement.lease, number, now).or_else(|| match settlement.action {
+                SettleAction::Ack | SettleAction::Extend(_) | SettleAction::Nack(_) => {
+                    self.rescheduled(&settlement.lease, number, now)
+                }
+                SettleAction::EndCall | SettleAction::Reserve => None,
+            });
+            let Some(row) = row.filter(|row| self.suits(row, settlement)) else {
                 if self.is_settled_beside(settlement) {
                     continue;
                 }
@@ -366,6 +369,10 @@ impl Core {
             }
             Hold::Granted => {}
             Hold::Extended if planted!(EndCallKeepsSlot) => {}
+            // A claim is final, so a lease that SQL could settle has to end here.
+            Hold::Extended if row.is_progress() && !self.is_settled_by_sql(row.queue) => {
+                self.reschedule(sequence, stamp.now);
+            }
             Hold::Extended => {
                 let wait = self.jump.remaining(stamp.now, row.due_at);
                 self.end_attempt(sequence, Ended::Nacked(Some(wait)), stamp);

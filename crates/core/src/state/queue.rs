@@ -221,13 +221,18 @@ impl QueueState {
             },
             DeliveryState::Delayed if planted!(PromotionTwice) => {}
             DeliveryState::Delayed => self.delayed.remove(&row.due_key()),
-            DeliveryState::Leased => {
-                self.leased.remove(&row.due_key());
-                if let Part::Cursor(cursor) = &mut self.part {
-                    cursor.asked.remove(&row.sequence);
-                }
-            }
+            DeliveryState::Leased => self.leased.remove(&row.due_key()),
             DeliveryState::Cancelled | DeliveryState::Completed | DeliveryState::Dead => {}
+        }
+        if row.state == DeliveryState::Leased || row.is_rescheduled() {
+            self.forget_asked(row.sequence);
+        }
+    }
+
+    /// Forgets the client timestamp of the holder's last request.
+    pub(crate) fn forget_asked(&mut self, delivery: Sequence) {
+        if let Part::Cursor(cursor) = &mut self.part {
+            cursor.asked.remove(&delivery);
         }
     }
 

@@ -17,7 +17,7 @@ impl Core {
 
     /// The same for a delivery that is to be stored exactly as given.
     pub(crate) fn put_row(&mut self, mut row: DeliveryRow) {
-        if row.state != DeliveryState::Leased {
+        if row.state != DeliveryState::Leased && !row.is_rescheduled() {
             row.hold = Hold::Granted;
         }
         let next = self.next_commit();
@@ -107,6 +107,12 @@ impl Core {
         self.sweeps.note_message_left(self.wide_mark_pace());
         self.note_lease_end(Some(&old), sequence);
         self.note_app_change(Some(&old), sequence);
+        // A purged delivery is not unlinked.
+        if old.is_rescheduled()
+            && let Some(queue) = self.queues.get_mut(&old.queue)
+        {
+            queue.forget_asked(sequence);
+        }
         if self.may_have_history(&old) {
             self.forget_history(sequence);
         }

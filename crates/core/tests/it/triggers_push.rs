@@ -309,8 +309,85 @@ fn a_call_that_ends_well_leaves_the_lease_unless_its_holder_asked_for_another_en
         -> a#2 deliveries=2 until=320
         extend a#2 by=20
         end_call a#2
+        after 20
         show queue=topics/t/groups/g
         -> why=empty",
+    );
+}
+
+/// Runs `steps` after the handler of `a#1` has extended its lease to 20 and returned.
+fn check_rescheduled(deliveries_max: u32, steps: &str) {
+    check(&format!(
+        "create failed
+        create topics/t
+        trigger x topic=t group=g deliveries_max={deliveries_max} dead=failed
+        -> x t>g
+        -> pushers look again
+        create topics/t/groups/g
+        send a queue=topics/t
+        -> sent
+        lease queue=topics/t/groups/g timeout=300 pushes
+        -> a#1 deliveries=1 until=300
+        extend a#1 by=20 asked=5
+        end_call a#1
+        {steps}"
+    ));
+}
+
+#[test]
+fn a_handler_that_extended_and_returned_can_extend_and_ack_even_on_its_last_delivery() {
+    for deliveries_max in [1, 2] {
+        check_rescheduled(
+            deliveries_max,
+            "after 19
+            extend a#1 by=20
+            after 19
+            ack a#1
+            after 1
+            lease queue=topics/t/groups/g timeout=300 pushes
+            -> nothing
+            lease queue=failed
+            -> nothing",
+        );
+    }
+}
+
+#[test]
+fn a_late_renewal_does_not_move_a_rescheduled_delivery() {
+    check_rescheduled(
+        2,
+        "extend a#1 by=300 asked=4
+        after 20
+        ack a#1
+        -> stale a
+        lease queue=topics/t/groups/g timeout=300 pushes
+        -> a#2 deliveries=2 until=320",
+    );
+}
+
+#[test]
+fn a_nack_ends_the_hold_on_a_rescheduled_delivery() {
+    check_rescheduled(
+        2,
+        "nack a#1 delay=5
+        ack a#1
+        -> stale a
+        after 5
+        lease queue=topics/t/groups/g timeout=300 pushes
+        -> a#2 deliveries=2 until=305",
+    );
+}
+
+#[test]
+fn a_rescheduled_last_delivery_is_dead_lettered_at_its_deadline() {
+    check_rescheduled(
+        1,
+        "after 19
+        show queue=failed
+        -> why=empty
+        after 1
+        show queue=failed bytes
+        -> waiting=3 in_all=3",
     );
 }
 

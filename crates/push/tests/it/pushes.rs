@@ -277,13 +277,19 @@ async fn a_message_wanted_again_later_is_not_in_flight_meanwhile() {
     world.send("topics/t", "two").await;
     let push = world.pushed().await;
     assert_eq!(push.body(), "one");
-    assert!(world.settle(lease_of(&push), SettleAction::Extend(Some(Duration::from_secs(900)))).await);
+    let lease = lease_of(&push);
+    assert!(world.settle(lease, SettleAction::Extend(Some(Duration::from_secs(900)))).await);
     push.reply(OK);
     // Dropped, it would be a call that failed.
     let second = world.pushed().await;
     assert_eq!(second.body(), "two");
     let view = world.until(|_| true).await;
     assert_eq!((view.counters.leased, view.counters.delayed), (1, 1));
+
+    // The extension may have been a renewal by work that goes on in the background.
+    assert!(world.settle(lease, SettleAction::Extend(Some(Duration::from_secs(900)))).await);
+    assert!(world.settle(lease, SettleAction::Ack).await);
+    assert_eq!(world.until(|_| true).await.counters.delayed, 0);
 }
 
 #[tokio::test]

@@ -115,6 +115,7 @@ impl Auditor {
                 ended,
                 void: false,
                 asked_at: None,
+                rescheduled: false,
                 hold: Hold::Unsure,
                 hold_changed: 0,
             };
@@ -227,6 +228,7 @@ impl Auditor {
             ended: Ended::Open,
             void: false,
             asked_at: None,
+            rescheduled: false,
             hold: Hold::Granted,
             hold_changed: 0,
         };

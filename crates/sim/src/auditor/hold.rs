@@ -92,14 +92,23 @@ impl Auditor {
         let mut not_before = None;
         match settlement.action {
             SettleAction::Ack => {}
+            SettleAction::Extend(_) if grant.is_rescheduled() => not_before = Some(grant.until.0),
             SettleAction::Extend(_) => grant.is_now(Hold::Extended, index),
-            SettleAction::Nack(_) => not_before = Some(back),
-            SettleAction::Reserve => grant.is_now(Hold::Reserved, index),
+            SettleAction::Nack(_) => {
+                grant.rescheduled = false;
+                not_before = Some(back);
+            }
+            SettleAction::Reserve => {
+                grant.rescheduled = false;
+                grant.is_now(Hold::Reserved, index);
+            }
             SettleAction::EndCall if unsure => {
+                grant.rescheduled = number.is_some();
                 grant.is_now(Hold::Unsure, index);
                 grant.ended = Ended::PerhapsUndone;
             }
             SettleAction::EndCall => {
+                grant.rescheduled = number.is_some() && grant.hold == Hold::Extended;
                 not_before = match grant.hold {
                     Hold::Granted | Hold::Unsure => None,
                     Hold::Extended => Some(grant.until.0),
@@ -275,8 +284,9 @@ impl Auditor {
         until: Option<Timestamp>,
         answered: &Answered<'_>,
     ) -> Verdict {
-        let settlement =
-            Settlement { queue: queue.into(), lease, action: SettleAction::Ack, holder: Default::default() };
+        // Like the end of a call, it needs a lease that is in flight.
+        let action = SettleAction::EndCall;
+        let settlement = Settlement { queue: queue.into(), lease, action, holder: Default::default() };
         let (over, held) = self.standing(&settlement, answered);
         demand!(!held || until.is_some(), "{lease:?} is held and was called over");
         demand!(!over || until.is_none(), "{lease:?} is over and was called held until {until:?}");
@@ -290,6 +300,18 @@ impl Auditor {
             "{lease:?} is held until {until:?}, not {known:?}"
         );
         Ok(())
+    }
+
+    /// Returns how many rescheduled deliveries a command has settled.
+    #[must_use]
+    pub fn settles_rescheduled(&self, command: &Command, outcome: &Outcome) -> usize {
+        let (Command::Settle(settle), Outcome::Settled { stale, .. }) = (command, outcome) else { return 0 };
+        let is_settled = |one: &&Settlement| {
+            let own = self.delivery(self.reader_named(&one.queue), &one.lease.message);
+            own.and_then(|own| own.grants.get(&one.lease.generation)).is_some_and(Grant::is_rescheduled)
+                && stale.iter().all(|stale| stale.lease != one.lease)
+        };
+        settle.settlements.iter().filter(is_settled).count()
     }
 
     /// Whether somebody got a reservation that is known.

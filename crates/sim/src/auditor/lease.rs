@@ -65,6 +65,7 @@ impl Auditor {
                 ended: Ended::PerhapsUndone,
                 void: false,
                 asked_at: None,
+                rescheduled: false,
                 hold: Hold::Unsure,
                 hold_changed: 0,
             };
@@ -211,6 +212,7 @@ impl Auditor {
                 ended,
                 void: false,
                 asked_at: None,
+                rescheduled: false,
                 hold: Hold::Granted,
                 hold_changed: 0,
             };

@@ -61,6 +61,9 @@ pub struct Grant {
     pub void: bool,
     /// When its holder last asked for something by its own clock, if the environment remembers that.
     pub asked_at: Option<Timestamp>,
+    /// Its call ended after an extension, so its holder can settle it until it runs out. That is certain if it counts as
+    /// nacked.
+    pub rescheduled: bool,
     /// What is known of it beyond its end.
     pub hold: Hold,
     /// The last answer that changed that.
@@ -72,6 +75,11 @@ impl Grant {
     #[must_use]
     pub fn is_held(&self, now: Timestamp) -> bool {
         self.ended == Ended::Open && !self.void && self.until.0 > now
+    }
+
+    /// Returns whether it is rescheduled for sure.
+    pub(super) fn is_rescheduled(&self) -> bool {
+        self.rescheduled && self.ended == Ended::Nacked
     }
 
     /// Its holder ended it, or it was taken back for sure.
@@ -380,8 +388,16 @@ impl Message {
         };
         self.expires = (row.expires_at, row.expires_at);
         self.dead_at = (row.state == DeliveryState::Dead).then_some(row.due_at);
+        let rescheduled = row.state == DeliveryState::Delayed && Hold::from(row.hold) == Hold::Extended;
         for (generation, grant) in &mut self.grants {
-            if leased && *generation == row.lease_generation {
+            // A settlement whose response was lost may have moved the redelivery.
+            if std::mem::take(&mut grant.rescheduled) {
+                self.not_before.take_if(|(_, of, _)| of == generation);
+            }
+            if rescheduled && *generation == row.lease_generation {
+                (grant.rescheduled, grant.ended) = (true, Ended::Nacked);
+                grant.until = (row.due_at, row.due_at);
+            } else if leased && *generation == row.lease_generation {
                 grant.until = (row.due_at, row.due_at);
                 grant.hold = row.hold.into();
             } else if grant.ended == Ended::Open {

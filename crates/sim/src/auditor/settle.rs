@@ -5,6 +5,7 @@ use millpond_core::limits::{LEASE_MAX, LEASE_MIN};
 use millpond_core::outcome::WhyStale;
 use millpond_core::spec::{AtLimit, Gone};
 
+use crate::auditor::doubt::Doubt;
 use crate::auditor::group_settle::Acked;
 use crate::auditor::{Answered, Auditor, Breach, Ended, Hold, Life, Message, Verdict, demand};
 
@@ -26,6 +27,13 @@ impl Auditor {
         let unsure = |own: &Message| self.is_being_taken(own) || !self.suits(own, settlement, answered).1;
         if own.is_some_and(unsure) {
             return (!same, false);
+        }
+        let is_in_call = matches!(settlement.action, SettleAction::EndCall | SettleAction::Reserve);
+        if let Some(own) = own.filter(|_| grant.is_rescheduled() && !is_in_call) {
+            let is_valid = same && !grant.void && own.life == Life::Alive;
+            let stays = !self.may_be_gone(own, &Doubt::about(&[], self), answered.stamp);
+            let over = !is_valid || grant.until.1 <= answered.submitted.stamp;
+            return (over, is_valid && stays && grant.until.0 > answered.stamp);
         }
         (!same || grant.is_over(answered.submitted.stamp), same && grant.is_held(answered.stamp))
     }
@@ -93,7 +101,9 @@ impl Auditor {
                 let times: Vec<_> = timeout.map_or_else(|| by_queue.collect(), |timeout| vec![timeout]);
                 let shortest = times.iter().min().copied().unwrap_or(LEASE_MIN);
                 let longest = times.iter().max().copied().unwrap_or(LEASE_MAX);
-                grant.ended = Ended::Open;
+                if !grant.rescheduled {
+                    grant.ended = Ended::Open;
+                }
                 grant.until = (answered.submitted.stamp.plus(shortest), answered.stamp.plus(longest));
             }
         }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use millpond_core::limits::RETENTION_MIN;
 use millpond_core::remembered::Remembered;
-use millpond_core::row::{DeliveryRow, DeliveryState};
+use millpond_core::row::{DeliveryRow, DeliveryState, Hold};
 use millpond_core::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
 use millpond_core::time::Timestamp;
 use millpond_store::MemoryDump;
@@ -175,8 +175,13 @@ impl Auditor {
                     Counted::Deliveries => row.delivery_count < limit.max,
                     Counted::Failures => row.failure_count < limit.max,
                 };
-                let allowed = specs.iter().any(|spec| spec.attempt_limit.is_none_or(has_attempt));
-                demand!(allowed, "{id} has no attempt left and is {:?}", row.state);
+                let allowed = if row.hold == Hold::Extended {
+                    doubtful
+                        || message.grants.get(&row.lease_generation).is_some_and(|grant| grant.rescheduled)
+                } else {
+                    specs.iter().any(|spec| spec.attempt_limit.is_none_or(has_attempt))
+                };
+                demand!(allowed, "{id} has no attempt left or was never rescheduled, and is {row:?}");
             }
             DeliveryState::Leased => {
                 let grant = message.grants.get(&row.lease_generation);
@@ -231,6 +236,7 @@ impl Auditor {
                 ended: Ended::PerhapsUndone,
                 void: false,
                 asked_at: None,
+                rescheduled: false,
                 hold: row.hold.into(),
                 hold_changed: 0,
             };

@@ -47,6 +47,7 @@ impl World {
         if self.auditor.takes_reservation(&submitted.command, &answer.outcome) {
             self.coverage.reservation();
         }
+        self.coverage.rescheduled(self.auditor.settles_rescheduled(&submitted.command, &answer.outcome));
         predict(&mut self.auditor, &answered)?;
         self.workload.look_on(&submitted.command, &answer.outcome);
         self.walk_on(&submitted, &answer.outcome);
@@ -79,6 +80,7 @@ impl World {
                 self.workload.retired.push(Hand { queue: queue.clone(), lease });
             } else {
                 self.workload.take(&queue, lease);
+                self.workload.background.offer(&queue, lease, &self.auditor, &mut self.streams.workload);
             }
         }
     }

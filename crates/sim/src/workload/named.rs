@@ -211,7 +211,7 @@ impl Scene<'_> {
             return self.random.pick(&self.workload.names).cloned().unwrap_or_default();
         }
         let drawn = self.random.below(10);
-        if drawn < 2 || self.known(|kind| kind == Kind::Topic).is_none() {
+        if drawn < 3 || self.known(|kind| kind == Kind::Topic).is_none() {
             let id = if self.random.chance(25) {
                 "a.b"
             } else {
@@ -219,7 +219,7 @@ impl Scene<'_> {
             };
             return format!("topics/{id}").into();
         }
-        if drawn < 7 { self.missing(Self::new_group) } else { self.missing(Self::new_partition) }
+        if drawn < 8 { self.missing(Self::new_group) } else { self.missing(Self::new_partition) }
     }
 
     /// Whose list is wanted.
