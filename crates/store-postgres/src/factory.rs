@@ -135,6 +135,13 @@ impl PostgresFactory {
         self.shared.presence.clock_offset_millis()
     }
 
+    /// Returns whether the schema has been dropped, which is noticed within about a second. The factory then serves
+    /// nothing until another has created the schema again.
+    #[must_use]
+    pub fn is_dropped(&self) -> bool {
+        self.shared.presence.is_dropped()
+    }
+
     fn create(&self, session: &Session, name: &str) -> Result<bool, StoreError> {
         let sql = "with made as (insert into environment (name) values ($1) on conflict (name) do nothing returning number) \
                    insert into head (environment) select number from made returning 1";

@@ -15,6 +15,8 @@
 //!
 //! A server also reopens its environments if its own row is older than it left it, or if it finds a different
 //! database, a different timeline or missing commits. Its in-memory state is then out of date.
+//!
+//! If the schema is dropped, the lease ends with it. Only a server that starts creates the schema again.
 
 mod acquire;
 mod clock;
@@ -37,6 +39,7 @@ use crate::presence::clock::{CLOCK_SAMPLES_FIRST, ClockSamples};
 use crate::presence::memory::Memory;
 pub(crate) use crate::presence::rows::ServerRow;
 use crate::row::get;
+use crate::schema;
 use crate::session::Session;
 
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
@@ -67,6 +70,8 @@ pub(crate) struct Presence {
     hold: AtomicU64,
     /// A server was seen within a minute before this one took the ownership lease.
     lived_lately: AtomicBool,
+    /// The schema was found missing, and the lease has not been held since.
+    is_dropped: AtomicBool,
     /// How far the database's clock is ahead of this machine's, in milliseconds.
     clock_offset: AtomicI64,
     /// Which database has the row, and when the row was renewed last: microseconds by the database's clock.
@@ -91,6 +96,7 @@ impl Presence {
             held_until: AtomicU64::new(0),
             hold: AtomicU64::new(0),
             lived_lately: AtomicBool::new(false),
+            is_dropped: AtomicBool::new(false),
             clock_offset: AtomicI64::new(0),
             renewed: Mutex::default(),
             memory: Memory::default(),
@@ -161,6 +167,10 @@ impl Presence {
         self.lived_lately.load(Ordering::Acquire)
     }
 
+    pub(crate) fn is_dropped(&self) -> bool {
+        self.is_dropped.load(Ordering::Acquire)
+    }
+
     /// Whether the ownership lease is held in this database.
     pub(crate) fn is_in(&self, identity: &Identity) -> bool {
         lock(&self.renewed).0 == *identity
@@ -206,6 +216,9 @@ impl Presence {
                 }
                 Err(error) => {
                     pool.forget_free();
+                    if error.kind == StoreErrorKind::Corrupt && !self.is_dropped() {
+                        self.check_schema(pool);
+                    }
                     if self.hold().is_none()
                         && let Some(lasted) = outage.failed(self.begun.elapsed())
                     {
@@ -220,6 +233,19 @@ impl Presence {
             let sql = "update server set process = $2 where id = $1::text::uuid";
             // A lease that is not released expires.
             let _: Result<_, StoreError> = session.query(sql, &[&self.id, &STOPPED], "leaving");
+        }
+    }
+
+    /// Gives up the lease at once if the schema is gone, so that nothing more is served from memory.
+    fn check_schema(&self, pool: &Pool) {
+        let schema = &pool.settings().schema;
+        let is_missing =
+            pool.connect_for(ANSWER_WITHIN).and_then(|session| schema::is_missing(&session, schema));
+        if is_missing.unwrap_or(false) {
+            self.held_until.store(0, Ordering::Release);
+            self.hold.fetch_add(1, Ordering::AcqRel);
+            self.is_dropped.store(true, Ordering::Release);
+            tracing::error!(schema, "the schema was dropped; the next server that starts creates it again");
         }
     }
 
@@ -283,6 +309,7 @@ impl Presence {
     }
 
     fn note_renewed(&self, sent: Duration) {
+        self.is_dropped.store(false, Ordering::Release);
         let until = sent.saturating_add(HELD_FOR).as_nanos();
         self.held_until.store(u64::try_from(until).unwrap_or(u64::MAX), Ordering::Release);
     }

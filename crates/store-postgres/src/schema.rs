@@ -43,6 +43,11 @@ pub(crate) fn check_supported(session: &Session, schema: &str) -> Result<(), Sto
     check_not_later(schema, applied(session, schema)?, known())
 }
 
+/// Returns whether the schema's tables do not exist.
+pub(crate) fn is_missing(session: &Session, schema: &str) -> Result<bool, StoreError> {
+    Ok(applied(session, schema)? == 0)
+}
+
 /// Returns whether migrations are missing.
 pub(crate) fn is_behind(session: &Session, schema: &str) -> Result<bool, StoreError> {
     Ok(applied(session, schema)? < known())

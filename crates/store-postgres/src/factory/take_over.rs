@@ -5,7 +5,7 @@ use millpond_core::row::{EnvironmentRow, SecretRow};
 use millpond_store::{Lineage, Opened, StoreError, StoreErrorKind};
 use tokio_postgres::Row;
 
-use super::FactoryState;
+use super::{FactoryState, not_held};
 use crate::lineage::{Identity, Stored, judge};
 use crate::row::{self, QUEUE_COLUMNS, get, newest_counters, unsigned};
 use crate::session::Session;
@@ -43,10 +43,15 @@ fn take_over_in_transaction(
 ) -> Result<Taken, StoreError> {
     let context = "taking ownership of an environment";
     session.batch("begin", context)?;
-    let sql = "select number, system, timeline, database from environment where name = $1 for no key update";
-    let rows = session.query(sql, &[&text::stored(name)], context)?;
+    let sql = "select number, system, timeline, database, pg_current_xact_id()::text::bigint, \
+               exists (select from server where id = $2::text::uuid) from environment where name = $1 for no key update";
+    let rows = session.query(sql, &[&text::stored(name), &shared.presence.id()], context)?;
     let gone = || StoreError::new(StoreErrorKind::Corrupt, "the environment is missing");
     let known = rows.first().ok_or_else(gone)?;
+    // The lease may be one of a schema that has been dropped and created again since its last renewal.
+    if !get::<bool>(known, 5)? {
+        return Err(not_held());
+    }
     let number: i32 = get(known, 0)?;
     // Waits for a commit that is under way.
     let sql = "select epoch, commit_seq, incarnation, stamp, next_sequence, next_queue, dedup_count, leases_void_below \
@@ -71,7 +76,9 @@ fn take_over_in_transaction(
         // Along with the lineage: an owner that dies before its first commit leaves its successor the same.
         environment.leases_void_below = LeaseGeneration::HIGHEST;
     }
-    let epoch = stored.epoch + 1;
+    // A schema that is created again reuses environment and commit numbers. Each opening uses up a transaction ID, so
+    // starting from one gives its environments epochs that no owner in the dropped schema has.
+    let epoch = if stored.epoch == 0 { get(known, 4)? } else { stored.epoch + 1 };
     let sql = "update head set epoch = $2, leases_void_below = $3, transaction = pg_current_xact_id() \
                where environment = $1 and commit_seq = $4";
     let void_below = environment.leases_void_below.0.cast_signed();

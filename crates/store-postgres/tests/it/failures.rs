@@ -41,7 +41,7 @@ pub(crate) fn until_reached<T>(mut work: impl FnMut() -> Result<T, StoreError>) 
 }
 
 /// A change set that sends one message.
-fn sending(commit: u64) -> ChangeSet {
+pub(crate) fn sending(commit: u64) -> ChangeSet {
     let mut changes = ChangeSet {
         commit: CommitSequence(commit),
         environment: environment(commit),

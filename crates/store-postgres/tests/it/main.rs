@@ -6,6 +6,7 @@ mod claims;
 mod conformance;
 mod connection_strings;
 mod documented;
+mod dropped;
 mod failures;
 mod intake_pages;
 mod lineages;
