@@ -62,7 +62,10 @@ mod wiring {
         pub(crate) factory: Arc<dyn StoreFactory>,
         pub(crate) clock: Arc<dyn Clock>,
         pub(crate) location: String,
+        pub(crate) is_removed: IsRemoved,
     }
+
+    pub(crate) type IsRemoved = Arc<dyn Fn() -> bool + Send + Sync>;
 
     pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
         let sqlite = SqliteSettings { synchronous: Synchronous::Off, ..SqliteSettings::default() };
@@ -70,6 +73,7 @@ mod wiring {
             factory: Arc::new(SqliteFactory::open(&settings.data_dir, sqlite)?),
             clock: Arc::new(SystemClock::default()),
             location: settings.data_dir.display().to_string(),
+            is_removed: Arc::new(|| false),
         })
     }
 }

@@ -58,14 +58,8 @@ pub(crate) struct AccessArguments {
     #[arg(long, env = "MILLPOND_OIDC_SCOPE_CLAIM", value_name = "CLAIM", requires = "oidc_issuer")]
     oidc_scope_claim: Option<String>,
 
-    /// Claim that tokens must have; repeat a claim to allow several values
-    #[arg(
-        long,
-        env = "MILLPOND_OIDC_REQUIRE",
-        value_delimiter = ',',
-        value_name = "CLAIM=VALUE",
-        requires = "oidc_issuer"
-    )]
+    /// Claim that tokens must have; repeat a claim to allow several values; write a comma in a value as \,
+    #[arg(long, env = "MILLPOND_OIDC_REQUIRE", value_name = "CLAIM=VALUE", requires = "oidc_issuer")]
     oidc_require: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! `millpond serve --attached`: a server that lives as long as its parent keeps stdin open.
+//! `millpond serve --attached`: a server that lives as long as its parent keeps stdin open and its store exists.
 //!
 //! Several processes may start one for the same socket at once. A lock file beside the socket elects one of
 //! them, and only the holder of the lock creates or removes the socket.
@@ -19,11 +19,14 @@ use serde::{Deserialize, Serialize};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 
+use crate::wiring::IsRemoved;
+
 /// The maximum length of the line of settings.
 const SETTINGS_BYTES_MAX: u64 = 64 << 10;
 /// How long to wait for the holder of the lock to listen or to exit.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
 const LOCK_POLL: Duration = Duration::from_millis(10);
+const STORE_POLL: Duration = Duration::from_millis(250);
 
 /// The settings on stdin, where other users cannot read the database password.
 #[derive(Deserialize)]
@@ -122,10 +125,12 @@ impl Attachment {
         bind().with_context(|| format!("cannot listen on {}", self.socket.display()))
     }
 
-    /// Waits until stdin closes.
-    pub(crate) async fn detached(&self) {
-        // Nothing is ever sent, so this returns only when the sender is dropped.
-        let _ = self.parent.clone().changed().await;
+    /// Waits until stdin closes or the store is removed. A server without a store has to leave the socket to one that
+    /// creates it again.
+    pub(crate) async fn detached(&self, is_removed: &IsRemoved) {
+        let mut parent = self.parent.clone();
+        // Nothing is ever sent, so `changed` returns only when the sender is dropped.
+        while tokio::time::timeout(STORE_POLL, parent.changed()).await.is_err() && !is_removed() {}
     }
 
     /// Removes this server's socket, or the one that a crashed server left. Other kinds of files stay.

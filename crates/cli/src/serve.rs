@@ -19,7 +19,7 @@ use crate::{descriptors, log, serve_shared, wiring};
 pub(crate) const CANNOT_ANNOUNCE: &str = "cannot write to stdout to announce the listen address";
 
 /// Options that `--attached` replaces with its settings on stdin, or that need a TCP port.
-const NOT_ATTACHED: [&str; 9] = [
+const NOT_ATTACHED: [&str; 11] = [
     "listen",
     "data_dir",
     "database_url",
@@ -29,6 +29,8 @@ const NOT_ATTACHED: [&str; 9] = [
     "tls_key",
     "advertise",
     "require_sync",
+    "max_client_connections",
+    "unauthenticated_rate_limit",
 ];
 
 #[derive(Debug, Args)]
@@ -51,7 +53,7 @@ impl Serve {
         let Self { attached, arguments } = self;
         // Before anything else: until then a signal to stop ends the process as if it had failed.
         let (runtime, signals) = runtime()?;
-        matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check_location(own))?;
+        matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check(own))?;
         log::start(arguments.log_filter()?, arguments.log_format);
         let mut settings = arguments.settings();
         if !attached {
@@ -90,7 +92,7 @@ async fn serve_until_stopped(
         };
         announced.context(CANNOT_ANNOUNCE)?;
         match attachment {
-            Some(attachment) => attachment.detached().await,
+            Some(attachment) => attachment.detached(&server.is_removed).await,
             None => signals.received().await,
         }
         Ok(())
@@ -104,6 +106,7 @@ pub(crate) struct Listening {
     pub(crate) engine: Engine,
     /// Where the data is.
     pub(crate) location: String,
+    is_removed: wiring::IsRemoved,
 }
 
 /// Serves while `until` runs, then shuts down gracefully and returns its result. `clock` replaces the store's.
@@ -115,7 +118,7 @@ pub(crate) async fn serve_until(
 ) -> anyhow::Result<()> {
     let tls = load_tls(&settings)?;
     let store = wiring::open_store(&settings).map_err(|error| cannot_serve(&settings, error))?;
-    let location = store.location.clone();
+    let (location, is_removed) = (store.location.clone(), Arc::clone(&store.is_removed));
     let prepared = Prepared::new(&settings, store, clock).await?;
     let (listener, url) = match attachment {
         Some(attachment) => (Listener::from(attachment.listen()?), format!("http://{}", settings.listen)),
@@ -124,8 +127,9 @@ pub(crate) async fn serve_until(
     let shutdown = Shutdown::default();
     let (services, served) = prepared.start(&settings, &shutdown)?;
     let connections = served.connections(descriptors::connections_that_fit(settings.max_connections));
+    let connections = connections.per_client(settings.clients.connections);
     let router = millpond_dashboard::mount(app(served));
-    let server = Listening { url, engine: services.engine.clone(), location };
+    let server = Listening { url, engine: services.engine.clone(), location, is_removed };
     let mut result = Ok(());
     let stop = async {
         result = until(&server).await;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, ValueEnum};
 use millpond_server::config::{
-    ALLOWED_DEFAULT, DEFAULT_DATA_DIR, DEFAULT_ENVIRONMENT, DEFAULT_LISTEN, DEFAULT_SCHEMA, Database, PUSHES,
-    Secret, Sharing,
+    ALLOWED_DEFAULT, ClientLimits, DEFAULT_DATA_DIR, DEFAULT_ENVIRONMENT, DEFAULT_LISTEN, DEFAULT_SCHEMA,
+    Database, PUSHES, Secret, Sharing,
 };
 use millpond_server::{AUDIT_TARGET, CONNECTIONS, DATA_BYTES, METRICS_QUEUES, QUEUES, Quotas, RawSettings};
 use tracing_subscriber::EnvFilter;
@@ -31,6 +31,10 @@ pub(crate) struct ServeArguments {
     /// Directory for online backups (`millpond backup`) [default: backups in the data directory]
     #[arg(long, env = "MILLPOND_BACKUP_DIR", value_name = "DIR")]
     backup_dir: Option<PathBuf>,
+
+    /// After each online backup, delete this server's older ones beyond this many [default: keep all]
+    #[arg(long, env = "MILLPOND_BACKUP_KEEP", value_name = "COUNT")]
+    backup_keep: Option<usize>,
 
     #[command(flatten)]
     pub(crate) database: DatabaseArguments,
@@ -66,6 +70,14 @@ pub(crate) struct ServeArguments {
     /// Maximum concurrent connections; further connections are refused
     #[arg(long, env = "MILLPOND_MAX_CONNECTIONS", default_value_t = CONNECTIONS, value_name = "COUNT")]
     max_connections: usize,
+
+    /// Maximum concurrent connections from one IP address [default: no limit]
+    #[arg(long, env = "MILLPOND_MAX_CLIENT_CONNECTIONS", value_name = "COUNT")]
+    max_client_connections: Option<usize>,
+
+    /// Maximum requests per second without a valid key from one IP address [default: no limit]
+    #[arg(long, env = "MILLPOND_UNAUTHENTICATED_RATE_LIMIT", value_name = "COUNT")]
+    unauthenticated_rate_limit: Option<usize>,
 
     /// Maximum queues with their own series in /metrics; the rest are aggregated
     #[arg(long, env = "MILLPOND_METRICS_QUEUES", default_value_t = METRICS_QUEUES, value_name = "COUNT")]
@@ -167,10 +179,37 @@ impl std::fmt::Display for ArgumentError {
 
 impl std::error::Error for ArgumentError {}
 
+/// Refuses an empty value, which usually means that a secret or a template's variable was missing. Taking it as unset
+/// could start the server on another store, or without a restriction.
+fn check_not_empty(matches: &ArgMatches) -> Result<(), ArgumentError> {
+    let has_directory = matches.value_source("data_dir") == Some(ValueSource::CommandLine);
+    for argument in ServeArguments::augment_args(clap::Command::new("serve")).get_arguments() {
+        let id = argument.get_id().as_str();
+        let is_empty = matches.get_raw(id).is_some_and(|mut values| values.all(|value| value.is_empty()));
+        let is_harmless = id == "log" || id == "database_url" && has_directory;
+        if !is_empty || is_harmless {
+            continue;
+        }
+        let name = match argument.get_env() {
+            Some(variable) if matches.value_source(id) == Some(ValueSource::EnvVariable) => {
+                variable.to_string_lossy().into_owned()
+            }
+            _ => format!("--{}", argument.get_long().unwrap_or(id)),
+        };
+        return Err(ArgumentError(format!("{name} is empty: give it a value, or remove it")));
+    }
+    Ok(())
+}
+
 impl ServeArguments {
+    /// Checks what depends on where a value comes from, which only the command's own `matches` know.
+    pub(crate) fn check(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
+        check_not_empty(matches)?;
+        self.check_location(matches)
+    }
+
     /// Whoever names a directory on the command line means it: a variable that the shell still has must not put the data elsewhere.
-    /// `matches` are those of the command: only they know where a value comes from.
-    pub(crate) fn check_location(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
+    fn check_location(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
         let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         if self.database.database().is_none() || !is_given("data_dir") {
             return Ok(());
@@ -203,7 +242,7 @@ impl ServeArguments {
     /// The filter that counts, and what it is called where it comes from.
     pub(crate) fn log_in_force(&self) -> (&'static str, String) {
         let common = std::env::var(RUST_LOG).ok().filter(|filter| !filter.is_empty());
-        match (&self.log, common) {
+        match (self.log.as_ref().filter(|filter| !filter.is_empty()), common) {
             (Some(own), _) => ("log", own.clone()),
             (None, Some(common)) => (RUST_LOG, common),
             (None, None) => ("log", LOG_DEFAULT.to_owned()),
@@ -216,12 +255,17 @@ impl ServeArguments {
             listen: self.listen,
             data_dir: self.data_dir,
             backup_dir: self.backup_dir,
+            backup_keep: self.backup_keep,
             database: self.database.database(),
             sharing: Sharing { advertise: self.advertise, require_sync: self.require_sync },
             allow_hosts: self.allow_host,
             default_environment: self.default_environment,
             assume_restart: self.assume_restart,
             max_connections: self.max_connections,
+            clients: ClientLimits {
+                connections: self.max_client_connections,
+                unauthenticated_rate: self.unauthenticated_rate_limit,
+            },
             metrics_queues: self.metrics_queues,
             max_data_bytes: self.max_data_bytes,
             quotas: Quotas {

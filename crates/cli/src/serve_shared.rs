@@ -64,6 +64,7 @@ pub(crate) async fn serve_shared(
         }
     };
     let connections = front.connections(descriptors::connections_that_fit(settings.max_connections));
+    let connections = connections.per_client(settings.clients.connections);
     serve(listener, front.router(), &connections, &shutdown, stop).await;
     if let Some(services) = &services {
         services.engine.shut_down().await;

@@ -62,7 +62,7 @@ impl Prepared {
                 .with_access(access)
                 .with_pushes(Arc::new(pusher.clone()))
                 .with_mail(settings.mailer.is_some())
-                .with_backups(settings.backup_dir.clone())
+                .with_backups(settings.backup_dir.clone(), settings.backup_retention.clone())
                 .with_metrics_queues(settings.metrics_queues)
                 .with_data_bytes(settings.max_data_bytes)
                 .with_vercel_regions(settings.vercel_regions.clone());
@@ -85,6 +85,16 @@ async fn load_access(engine: &Engine, settings: &Settings) -> anyhow::Result<Acc
     let admin_key = settings.access.admin_key.as_ref().map(|key| key.0.as_str());
     let access = AccessControl::load(engine, admin_key, settings.access.oidc.clone()).await;
     let access = access.context("cannot read the access keys")?;
+    if let Some(oidc) = settings.access.oidc.as_ref().filter(|oidc| oidc.required_claims.is_empty()) {
+        tracing::warn!(
+            issuer = oidc.issuer,
+            "any subject of the OIDC issuer is accepted, and some issuers serve all their customers: pass --oidc-require"
+        );
+    }
+    let rate_limit = settings.clients.unauthenticated_rate;
+    if rate_limit.is_some() && !access.is_enforced() {
+        tracing::warn!("--unauthenticated-rate-limit has no effect on a server that requires no keys");
+    }
     if !settings.listen.ip().is_loopback() {
         if !access.is_enforced() {
             engine.shut_down().await;
@@ -96,7 +106,7 @@ async fn load_access(engine: &Engine, settings: &Settings) -> anyhow::Result<Acc
             );
         }
     }
-    Ok(access)
+    Ok(access.with_unauthenticated_rate_limit(rate_limit))
 }
 
 /// Describes a failure to open the store.

@@ -58,6 +58,7 @@ fn unused(command: &[&str], options: &Options<'_>) -> Vec<String> {
         ("directory", command == ["bench"] && options.is_given("server"), "with --server"),
         ("database_schema", !has_database, "without --database-url"),
         ("backup_dir", has_database, "with a PostgreSQL database"),
+        ("backup_keep", has_database, "with a PostgreSQL database"),
         ("server", is_offline, "with --data-dir"),
         ("ca_file", is_offline, "with --data-dir"),
         ("environment", is_server_wide, "on this command, which is not limited to one environment"),

@@ -1,6 +1,7 @@
 //! Opens the configured storage backend. No other product code depends on a specific backend.
 
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,17 +20,24 @@ pub(crate) struct Opened {
     pub(crate) clock: Arc<dyn Clock>,
     /// Where the data is, for messages.
     pub(crate) location: String,
+    pub(crate) is_removed: IsRemoved,
 }
+
+/// Returns whether the store's schema has been dropped, or its directory deleted, since it was opened.
+pub(crate) type IsRemoved = Arc<dyn Fn() -> bool + Send + Sync>;
 
 impl Opened {
     pub(crate) fn of_directory(factory: SqliteFactory, path: &Path) -> Self {
         let location = path.display().to_string();
-        Self { factory: Arc::new(factory), clock: Arc::new(SystemClock::default()), location }
+        let is_removed = is_replaced(path.join("catalogue.sqlite"));
+        Self { factory: Arc::new(factory), clock: Arc::new(SystemClock::default()), location, is_removed }
     }
 
     fn of_database(factory: PostgresFactory, location: String) -> Self {
         let clock = DatabaseClock { own: SystemClock::default(), factory: factory.clone() };
-        Self { factory: Arc::new(factory), clock: Arc::new(clock), location }
+        let watched = factory.clone();
+        let is_removed = Arc::new(move || watched.is_dropped());
+        Self { factory: Arc::new(factory), clock: Arc::new(clock), location, is_removed }
     }
 }
 
@@ -80,6 +88,16 @@ pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
 
 pub(crate) fn database_store(database: &Database, assume_restart: bool) -> Result<Opened, StoreError> {
     Ok(Opened::of_database(open_database(database, assume_restart)?, location(database)?))
+}
+
+/// Watches a file that the store keeps open, so that no new file can get its inode.
+fn is_replaced(file: PathBuf) -> IsRemoved {
+    let inode = move || std::fs::metadata(&file).map(|found| found.ino());
+    let opened = inode().ok();
+    Arc::new(move || match inode() {
+        Ok(found) => opened.is_some_and(|opened| opened != found),
+        Err(error) => error.kind() == std::io::ErrorKind::NotFound,
+    })
 }
 
 /// Takes a schema of a database, making it if there is none.

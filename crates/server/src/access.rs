@@ -11,6 +11,7 @@
 
 mod audit;
 mod caller;
+mod failures;
 mod jwks;
 mod keys;
 mod oidc;
@@ -31,11 +32,13 @@ use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
 
 use crate::app::App;
+use crate::client::Client;
 use crate::error::ApiError;
 use crate::extract::Environment;
 pub use audit::AUDIT_TARGET;
 pub(crate) use audit::Audit;
 pub(crate) use caller::{CALLER, Caller, Kind, caller};
+use failures::{Attempt, FailureLimit};
 pub(crate) use keys::{Keyring, state_of};
 use oidc::Oidc;
 pub use oidc::OidcSettings;
@@ -54,6 +57,7 @@ pub struct AccessControl {
     /// One caller for all the push tokens of an environment, so that they share one body budget.
     push_callers: Cache<String, Arc<Caller>>,
     anonymous: Arc<Caller>,
+    failure_limit: Option<FailureLimit>,
 }
 
 impl AccessControl {
@@ -64,6 +68,7 @@ impl AccessControl {
             oidc: None,
             push_callers: Cache::new(PUSH_CALLERS_MAX),
             anonymous: Arc::new(Caller::anonymous()),
+            failure_limit: None,
         }
     }
 
@@ -89,6 +94,15 @@ impl AccessControl {
         })
     }
 
+    /// Limits each client address to this many requests per second without a valid credential. By default there is no
+    /// limit.
+    #[must_use]
+    pub fn with_unauthenticated_rate_limit(mut self, per_second: Option<usize>) -> Self {
+        self.failure_limit =
+            per_second.map(|rate| FailureLimit::new(u32::try_from(rate).unwrap_or(u32::MAX)));
+        self
+    }
+
     /// Returns whether requests need a credential.
     #[must_use]
     pub fn is_enforced(&self) -> bool {
@@ -106,7 +120,31 @@ impl AccessControl {
     /// Identifies the caller and counts the request against its rate limit.
     pub(crate) async fn authenticate(&self, app: &App, headers: &HeaderMap) -> Result<Arc<Caller>, ApiError> {
         let Some(keyring) = &self.keyring else { return Ok(self.anonymous()) };
-        let Some(token) = bearer(headers) else {
+        let token = bearer(headers);
+        let attempt = self.begin_attempt(app, token.unwrap_or_default())?;
+        let result = self.verify(app, keyring, token).await;
+        match (attempt, &result) {
+            (Some(attempt), Ok(_)) => attempt.succeeded(),
+            (Some(attempt), Err(error)) => attempt.failed(error, app.engine.monotonic()),
+            (None, _) => {}
+        }
+        result
+    }
+
+    /// Applies the limit on requests without a valid credential. Returns `None` if there is none.
+    fn begin_attempt(&self, app: &App, token: &str) -> Result<Option<Attempt<'_>>, ApiError> {
+        let admit =
+            |limit| Some(FailureLimit::admit(limit, Client::current()?, token, app.engine.monotonic()));
+        self.failure_limit.as_ref().and_then(admit).transpose()
+    }
+
+    async fn verify(
+        &self,
+        app: &App,
+        keyring: &Arc<Keyring>,
+        token: Option<&str>,
+    ) -> Result<Arc<Caller>, ApiError> {
+        let Some(token) = token else {
             return Err(invalid("this server requires an access key: send `Authorization: Bearer KEY`"));
         };
         let caller = match self.identify(app, keyring, token).await? {
@@ -126,8 +164,15 @@ impl AccessControl {
         resolve: impl FnOnce(&Caller) -> Option<Arc<Environment>>,
     ) -> Option<Arc<Environment>> {
         let Some(keyring) = &self.keyring else { return resolve(&self.anonymous) };
-        match self.identify(app, keyring, bearer(headers)?).await.ok()? {
-            Identified::Caller(caller) => caller.check(&app.engine).ok().and_then(|()| resolve(&caller)),
+        let token = bearer(headers)?;
+        // A request that fails here stays on this server, which counts the failure when it authenticates it.
+        let attempt = self.begin_attempt(app, token).ok()?;
+        match self.identify(app, keyring, token).await.ok()? {
+            Identified::Caller(caller) => {
+                caller.check(&app.engine).ok()?;
+                attempt.into_iter().for_each(Attempt::succeeded);
+                resolve(&caller)
+            }
             // Only the owner has the secret that verifies the claim.
             Identified::Push(name) => {
                 Some(Arc::new(Environment::new(EnvironmentName::parse("env", &name).ok()?)))

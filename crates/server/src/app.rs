@@ -15,7 +15,7 @@ use millpond_store::Servers;
 
 use crate::access::AccessControl;
 use crate::answers::Answers;
-use crate::backups::Backups;
+use crate::backups::{BackupRetention, Backups};
 use crate::bodies::Bodies;
 use crate::connections::Connections;
 use crate::envelope;
@@ -28,6 +28,7 @@ use crate::making::Reporting;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::pushes::Pushes;
+use crate::reads::Reads;
 use crate::request::{Observer, Phases};
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
@@ -50,6 +51,7 @@ pub struct App {
     pub(crate) observer: Arc<Observer>,
     /// Who pushes; `None`: nobody does.
     pub(crate) pushes: Option<Arc<dyn Pushes>>,
+    pub(crate) reads: Reads,
     /// Of the default environment; none: it is off.
     pub(crate) runtime_cache: Option<Arc<RuntimeCache>>,
     /// Whether alerts can have mail recipients.
@@ -86,6 +88,7 @@ impl App {
             metrics,
             observer,
             pushes: None,
+            reads: Reads::default(),
             runtime_cache: None,
             sends_mail: false,
             peers: None,
@@ -126,10 +129,10 @@ impl App {
         self
     }
 
-    /// Enables backups, which are written to `directory`.
+    /// Enables backups, which are written to `directory`. Without a `retention`, none is ever deleted.
     #[must_use]
-    pub fn with_backups(mut self, directory: PathBuf) -> Self {
-        self.backups = Some(Arc::new(Backups::new(directory)));
+    pub fn with_backups(mut self, directory: PathBuf, retention: Option<BackupRetention>) -> Self {
+        self.backups = Some(Arc::new(Backups::new(directory, retention)));
         self
     }
 

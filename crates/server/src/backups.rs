@@ -1,7 +1,9 @@
 //! On-demand backups, one at a time. The client selects the environments; only the server's configuration
 //! selects the directory.
 //!
-//! No operation downloads, lists or deletes backups, so they accumulate until an operator removes them.
+//! No operation downloads, lists or deletes backups. Without a [`BackupRetention`] they accumulate.
+
+mod retention;
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -11,6 +13,8 @@ use millpond_api::backup::{BackedUpEnvironment, Backup, BackupProgress, BackupSt
 use millpond_api::time;
 use millpond_engine::{Engine, EngineError};
 use millpond_store::{BackedUp, RowKind};
+
+pub use retention::BackupRetention;
 
 /// Backups whose end is remembered.
 const KEPT_MAX: usize = 100;
@@ -22,6 +26,7 @@ const UNFINISHED: &str = ".part";
 #[derive(Debug)]
 pub(crate) struct Backups {
     directory: PathBuf,
+    retention: Option<BackupRetention>,
     /// The newest behind.
     known: Mutex<VecDeque<Backup>>,
 }
@@ -35,10 +40,10 @@ pub(crate) enum NotBegun {
 }
 
 impl Backups {
-    pub(crate) fn new(directory: PathBuf) -> Self {
+    pub(crate) fn new(directory: PathBuf, retention: Option<BackupRetention>) -> Self {
         // Whoever is told of it may stand elsewhere.
         let directory = std::path::absolute(&directory).unwrap_or(directory);
-        Self { directory, known: Mutex::default() }
+        Self { directory, retention, known: Mutex::default() }
     }
 
     /// Begins a backup of these environments, or of all.
@@ -78,6 +83,13 @@ impl Backups {
                 backups.change(&name, |backup| backup.progress = Some(shown(progress)));
             };
             let made = engine.back_up(&directory, &environments, &mut note).await;
+            // While it still counts as running, so that no other backup prunes at the same time.
+            if made.is_ok()
+                && let Some(retention) = backups.retention.clone()
+            {
+                // A panic has been reported already.
+                drop(tokio::task::spawn_blocking(move || retention.apply(&directory, environments)).await);
+            }
             backups.change(&name, |backup| end(backup, made));
         });
         Ok(begun)
@@ -140,11 +152,17 @@ fn remove_unfinished(directory: &Path) -> std::io::Result<()> {
     }
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        if entry.file_name().to_string_lossy().ends_with(UNFINISHED) {
+        let is_own = entry.file_name().to_string_lossy().strip_suffix(UNFINISHED).is_some_and(is_id);
+        if is_own && entry.file_type()?.is_dir() {
             std::fs::remove_dir_all(entry.path())?;
         }
     }
     Ok(())
+}
+
+/// Returns whether `name` has the form of [`id_of`]. The directory may hold the files of other programs too.
+fn is_id(name: &str) -> bool {
+    name.replace(|digit: char| digit.is_ascii_digit(), "0") == "00000000t000000000z"
 }
 
 /// The time as an id that no backup in the directory has.
@@ -167,7 +185,7 @@ mod tests {
     async fn while_one_is_made_no_other_is_begun() {
         let directory = tempfile::tempdir().expect("a directory");
         let engine = Engine::start(EngineSettings::default(), Arc::new(MemoryDisk::new()));
-        let backups = Arc::new(Backups::new(directory.path().to_owned()));
+        let backups = Arc::new(Backups::new(directory.path().to_owned(), None));
         // On this one thread the first is not worked on before something is awaited.
         let first = backups.begin(&engine, Vec::new()).unwrap_or_else(|_| panic!("none is being made"));
         let second = backups.begin(&engine, Vec::new());
@@ -179,7 +197,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let engine = Engine::start(EngineSettings::default(), Arc::new(MemoryDisk::new()));
         let data = directory.path().join("data");
-        assert!(Arc::new(Backups::new(data.join("backups"))).begin(&engine, Vec::new()).is_ok());
+        assert!(Arc::new(Backups::new(data.join("backups"), None)).begin(&engine, Vec::new()).is_ok());
         assert!(!data.exists());
     }
 

@@ -15,6 +15,7 @@ use millpond_push::AllowList;
 use millpond_push::mail::{MailSettingsError, Mailer};
 pub use millpond_push::target::ALLOWED_DEFAULT;
 
+pub use crate::backups::BackupRetention;
 use crate::connections::{CONNECTIONS, CONNECTIONS_MAX};
 use crate::metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 use crate::runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
@@ -32,6 +33,12 @@ pub const DEFAULT_LISTEN: &str = "127.0.0.1:8400";
 pub const DEFAULT_DATA_DIR: &str = "./data";
 /// Where backups are in the directory of the data, unless told.
 const BACKUPS: &str = "backups";
+/// The file in the data directory that lists the backups which the server may prune.
+const BACKUP_LEDGER: &str = "backups.json";
+/// The maximum number of backups to keep.
+const BACKUP_KEEP_MAX: usize = 10_000;
+/// The maximum rate limit for requests without a valid credential, per second.
+const UNAUTHENTICATED_RATE_MAX: usize = 1_000_000;
 /// Bytes of data that a message in binary mode can have unless told, and at most.
 pub const DATA_BYTES: usize = BINARY_BODY_BYTES_MAX;
 /// Queues that an environment can hold unless told.
@@ -52,6 +59,8 @@ pub struct RawSettings {
     pub data_dir: PathBuf,
     /// Directory of backups that are made on demand; none: `backups` in that of the data.
     pub backup_dir: Option<PathBuf>,
+    /// The number of backups to keep. `None` keeps all.
+    pub backup_keep: Option<usize>,
     /// The database that holds the data; none: the directory does.
     pub database: Option<Database>,
     /// How the database is shared with other servers.
@@ -64,6 +73,8 @@ pub struct RawSettings {
     pub assume_restart: bool,
     /// Connections served at once.
     pub max_connections: usize,
+    /// Limits per client address.
+    pub clients: ClientLimits,
     /// Queues shown singly in metrics.
     pub metrics_queues: usize,
     /// Bytes of data of a message in binary mode.
@@ -82,6 +93,23 @@ pub struct RawSettings {
     pub mail: Option<(Secret, String)>,
     /// Authentication and TLS.
     pub access: RawAccess,
+}
+
+/// Limits for each IPv4 address or IPv6 /64 network. `None`, the default, is no limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClientLimits {
+    /// Open connections: 1 to [`CONNECTIONS_MAX`].
+    pub connections: Option<usize>,
+    /// Requests per second without a valid credential: 1 to 1,000,000.
+    pub unauthenticated_rate: Option<usize>,
+}
+
+impl ClientLimits {
+    fn check(self) -> Result<Self, SettingsError> {
+        check_count("max-client-connections", self.connections, CONNECTIONS_MAX)?;
+        check_count("unauthenticated-rate-limit", self.unauthenticated_rate, UNAUTHENTICATED_RATE_MAX)?;
+        Ok(self)
+    }
 }
 
 /// What an environment can hold. Beyond it calls that would add to it are refused: `queue_limit`, `message_limit`,
@@ -137,12 +165,14 @@ impl Default for RawSettings {
             listen: DEFAULT_LISTEN.to_owned(),
             data_dir: PathBuf::from(DEFAULT_DATA_DIR),
             backup_dir: None,
+            backup_keep: None,
             database: None,
             sharing: Sharing::default(),
             allow_hosts: Vec::new(),
             default_environment: DEFAULT_ENVIRONMENT.to_owned(),
             assume_restart: false,
             max_connections: CONNECTIONS,
+            clients: ClientLimits::default(),
             metrics_queues: METRICS_QUEUES,
             max_data_bytes: DATA_BYTES,
             quotas: Quotas::default(),
@@ -187,6 +217,8 @@ pub struct Settings {
     pub data_dir: PathBuf,
     /// Directory of backups that are made on demand.
     pub backup_dir: PathBuf,
+    /// Which backups to keep. `None` keeps all.
+    pub backup_retention: Option<BackupRetention>,
     /// The database that holds the data; none: the directory does.
     pub database: Option<Database>,
     /// How the database is shared with other servers.
@@ -199,6 +231,8 @@ pub struct Settings {
     pub assume_restart: bool,
     /// Connections served at once: 1 to [`CONNECTIONS_MAX`].
     pub max_connections: usize,
+    /// Limits per client address.
+    pub clients: ClientLimits,
     /// Queues shown singly in metrics: up to [`METRICS_QUEUES_MAX`].
     pub metrics_queues: usize,
     /// Bytes of data of a message in binary mode: 256 KiB to [`DATA_BYTES`].
@@ -301,6 +335,8 @@ impl RawSettings {
         Ok(Settings {
             listen,
             backup_dir: self.backup_dir.unwrap_or_else(|| self.data_dir.join(BACKUPS)),
+            backup_retention: check_count("backup-keep", self.backup_keep, BACKUP_KEEP_MAX)?
+                .map(|keep| BackupRetention { keep, ledger: self.data_dir.join(BACKUP_LEDGER) }),
             data_dir: self.data_dir,
             sharing: self.sharing.check(self.database.is_some())?,
             database: self.database,
@@ -308,6 +344,7 @@ impl RawSettings {
             default_environment,
             assume_restart: self.assume_restart,
             max_connections: check_range("max-connections", self.max_connections, 1, CONNECTIONS_MAX)?,
+            clients: self.clients.check()?,
             metrics_queues: check_range("metrics-queues", self.metrics_queues, 0, METRICS_QUEUES_MAX)?,
             max_data_bytes: check_range("max-data-bytes", self.max_data_bytes, CHUNK_BYTES, DATA_BYTES)?,
             quotas: self.quotas.check()?,
@@ -340,6 +377,14 @@ fn check_range(name: &'static str, value: usize, least: usize, most: usize) -> R
     } else {
         Err(SettingsError::OutOfRange { name, value, least, most })
     }
+}
+
+fn check_count(
+    name: &'static str,
+    value: Option<usize>,
+    most: usize,
+) -> Result<Option<usize>, SettingsError> {
+    value.map(|value| check_range(name, value, 1, most)).transpose()
 }
 
 /// Each region has one environment; several may share one.

@@ -1,8 +1,10 @@
-//! The connection limit. An excess connection gets an error response if it sends a request promptly. When
+//! The connection limits, in total and per client. An excess connection gets an error response if it sends a request promptly. When
 //! many are already being refused, further ones are closed immediately.
 
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -15,6 +17,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::client::Client;
 use crate::envelope::write_error;
 use crate::error::ApiError;
 use crate::request::{Observer, REQUEST_ID};
@@ -34,21 +37,27 @@ const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(5);
 pub struct Connections {
     most: usize,
     free: Arc<Semaphore>,
+    per_client: Option<usize>,
+    by_client: OpenByClient,
     refusals: Arc<Semaphore>,
     observer: Arc<Observer>,
 }
+
+/// The number of open connections of each client that has any.
+type OpenByClient = Arc<Mutex<HashMap<Client, usize>>>;
 
 /// A connection that is served.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     observer: Arc<Observer>,
+    counted: Option<(Client, OpenByClient)>,
     _place: OwnedSemaphorePermit,
 }
 
 /// A connection that is one too many.
 #[derive(Debug)]
 pub(crate) struct Refusal {
-    most: usize,
+    error: ApiError,
     observer: Arc<Observer>,
     _place: OwnedSemaphorePermit,
 }
@@ -57,28 +66,57 @@ impl Connections {
     pub(crate) fn new(most: usize, observer: Arc<Observer>) -> Self {
         observer.http.connections_max_is(most);
         let free = Arc::new(Semaphore::new(most));
-        Self { most, free, refusals: Arc::new(Semaphore::new(REFUSALS_MAX)), observer }
+        let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
+        Self { most, free, per_client: None, by_client: Arc::default(), refusals, observer }
+    }
+
+    /// Limits the connections of each client address. By default there is no such limit.
+    #[must_use]
+    pub fn per_client(self, most: Option<usize>) -> Self {
+        Self { per_client: most, ..self }
     }
 
     /// A place for one more; it is given back when this is dropped.
-    pub(crate) fn admit(&self) -> Option<Admitted> {
-        let place = Arc::clone(&self.free).try_acquire_owned().ok()?;
+    pub(crate) fn admit(&self, client: Option<Client>) -> Result<Admitted, ApiError> {
+        let full = |_| ApiError::overloaded("too many connections are open".to_owned(), self.most);
+        let place = Arc::clone(&self.free).try_acquire_owned().map_err(full)?;
+        let mut counted = None;
+        if let Some((client, most)) = client.zip(self.per_client) {
+            let mut by_client = self.by_client.lock().unwrap_or_else(PoisonError::into_inner);
+            let open = by_client.entry(client).or_default();
+            if *open >= most {
+                return Err(ApiError::overloaded(
+                    "too many connections are open from this address".to_owned(),
+                    most,
+                ));
+            }
+            *open += 1;
+            counted = Some((client, Arc::clone(&self.by_client)));
+        }
         self.observer.http.connection_began();
-        Some(Admitted { observer: Arc::clone(&self.observer), _place: place })
+        Ok(Admitted { observer: Arc::clone(&self.observer), counted, _place: place })
     }
 
     /// One that has no place. `None`: it cannot even be told.
-    pub(crate) fn refuse(&self) -> Option<Refusal> {
+    pub(crate) fn refuse(&self, error: ApiError) -> Option<Refusal> {
         self.observer.http.connection_refused();
-        tracing::debug!(limit = self.most, "connection refused: limit reached");
+        tracing::debug!(?error, "connection refused: limit reached");
         let place = Arc::clone(&self.refusals).try_acquire_owned().ok()?;
-        Some(Refusal { most: self.most, observer: Arc::clone(&self.observer), _place: place })
+        Some(Refusal { error, observer: Arc::clone(&self.observer), _place: place })
     }
 }
 
 impl Drop for Admitted {
     fn drop(&mut self) {
         self.observer.http.connection_ended();
+        let Some((client, by_client)) = &self.counted else { return };
+        let mut by_client = by_client.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Entry::Occupied(mut open) = by_client.entry(*client) {
+            *open.get_mut() -= 1;
+            if *open.get() == 0 {
+                open.remove();
+            }
+        }
     }
 }
 
@@ -100,7 +138,7 @@ impl Refusal {
     }
 
     fn response(&self) -> Response<Body> {
-        let error = ApiError::overloaded("too many connections are open".to_owned(), self.most);
+        let error = self.error.clone();
         self.observer.http.refused(error.code());
         let id = self.observer.ids.next();
         let mut response = error.clone().into_response();
@@ -109,5 +147,21 @@ impl Refusal {
         response.headers_mut().insert(REQUEST_ID, id);
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         response
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_client_at_its_limit_leaves_room_for_others() {
+        let connections = Connections::new(3, Arc::new(Observer::new(Arc::default()))).per_client(Some(2));
+        let admit = |host: u8| connections.admit(Some(Client::at([127, 0, 0, host].into())));
+        let open = [admit(1), admit(1)].map(|admitted| admitted.expect("it is within the limit"));
+        assert!(admit(1).is_err());
+        assert!(admit(2).is_ok());
+        drop(open);
+        assert!(connections.by_client.lock().expect("no panic").is_empty());
     }
 }

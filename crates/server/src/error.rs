@@ -106,9 +106,8 @@ impl ApiError {
         Self::limited(code, detail, limit).retry_after_ms(RETRY_UNAVAILABLE_MS)
     }
 
-    /// A key has exceeded its rate limit, and can make its next request after `wait`.
-    pub(crate) fn rate_limited(per_second: u32, wait: std::time::Duration) -> Self {
-        let detail = format!("this key is limited to {per_second} requests per second");
+    /// A client has exceeded a rate limit, and can make its next request after `wait`.
+    pub(crate) fn rate_limited(detail: String, per_second: u32, wait: std::time::Duration) -> Self {
         let milliseconds = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         Self::limited(ErrorCode::RateLimited, detail, per_second).retry_after_ms(milliseconds)
     }

@@ -12,9 +12,9 @@
 //! | `app` | state shared by handlers |
 //! | `handlers`, `vercel`, `sylphx` | handlers of the native and Vercel APIs, and the Sylphx adapter |
 //! | `extract`, `convert`, `idempotency` | request parsing, conversion to core types, idempotency keys |
-//! | `bodies`, [`answers`] | memory budgets for request and response bodies |
+//! | `bodies`, `reads`, [`answers`] | memory budgets for request bodies, peeks and response bodies |
 //! | `incoming`, `pieces`, `stream` | chunked uploads and downloads |
-//! | `serve`, `connections`, `connection`, `linger`, `tls` | the listener and its connections |
+//! | `serve`, `connections`, `connection`, `client`, `linger`, `tls` | the listener and its connections |
 //! | `delivery` | confirming that a lease response was written |
 //! | `backups`, `metrics`, `pushes`, `runtime_cache` | supporting services |
 //! | [`config`], `shutdown` | settings and graceful shutdown |
@@ -26,6 +26,7 @@ pub mod answers;
 mod app;
 mod backups;
 mod bodies;
+mod client;
 pub mod config;
 mod connection;
 mod connections;
@@ -49,6 +50,7 @@ mod peers;
 mod pieces;
 mod preconditions;
 mod pushes;
+mod reads;
 mod request;
 mod router;
 mod runtime_cache;

@@ -10,6 +10,7 @@ use millpond_store::Outage;
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
+use crate::client::{CLIENT, Client};
 use crate::connection::serve_connection;
 use crate::connections::Connections;
 use crate::shutdown::Shutdown;
@@ -40,14 +41,17 @@ enum Socket {
 }
 
 enum Stream {
-    Tcp(TcpStream),
+    Tcp((TcpStream, Client)),
     Unix(UnixStream),
 }
 
 impl Socket {
     async fn accept(&self) -> io::Result<Stream> {
         Ok(match self {
-            Self::Tcp(listener) => Stream::Tcp(listener.accept().await?.0),
+            Self::Tcp(listener) => {
+                let (stream, address) = listener.accept().await?;
+                Stream::Tcp((stream, Client::at(address.ip())))
+            }
             Self::Unix(listener) => Stream::Unix(listener.accept().await?.0),
         })
     }
@@ -127,53 +131,57 @@ pub async fn serve(
 
 /// Serves a connection in a task of its own, or tells it that it is one too many. `alive` is held as long as it lasts.
 fn take(
-    stream: TcpStream,
+    (stream, client): (TcpStream, Client),
     tls: Option<Arc<Tls>>,
     app: &Router,
     connections: &Connections,
     shutdown: &Shutdown,
     alive: mpsc::Sender<()>,
 ) {
-    if let Some(admitted) = connections.admit() {
-        if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "cannot set TCP_NODELAY");
-        }
-        let (app, mut watch) = (app.clone(), shutdown.watch());
-        tokio::spawn(async move {
-            match tls {
-                None => serve_connection(stream, app, watch).await,
-                // Boxed, so that plain connections do not carry the TLS state.
-                Some(tls) => {
-                    Box::pin(async move {
-                        let stream = tokio::select! {
-                            stream = tls.accept(stream) => stream,
-                            () = watch.draining() => None,
-                        };
-                        if let Some(stream) = stream {
-                            serve_connection(stream, app, watch).await;
-                        }
-                    })
-                    .await;
-                }
+    match connections.admit(Some(client)).map_err(|error| connections.refuse(error)) {
+        Ok(admitted) => {
+            if let Err(error) = stream.set_nodelay(true) {
+                tracing::debug!(%error, "cannot set TCP_NODELAY");
             }
-            drop((admitted, alive));
-        });
-    } else if let Some(refusal) = connections.refuse() {
-        tokio::spawn(async move {
-            match tls {
-                None => refusal.answer(stream).await,
-                Some(tls) => {
-                    if let Some(stream) = tls.accept(stream).await {
-                        refusal.answer(stream).await;
+            let (app, mut watch) = (app.clone(), shutdown.watch());
+            tokio::spawn(CLIENT.scope(client, async move {
+                match tls {
+                    None => serve_connection(stream, app, watch).await,
+                    // Boxed, so that plain connections do not carry the TLS state.
+                    Some(tls) => {
+                        Box::pin(async move {
+                            let stream = tokio::select! {
+                                stream = tls.accept(stream) => stream,
+                                () = watch.draining() => None,
+                            };
+                            if let Some(stream) = stream {
+                                serve_connection(stream, app, watch).await;
+                            }
+                        })
+                        .await;
                     }
                 }
-            }
-            drop(alive);
-        });
+                drop((admitted, alive));
+            }));
+        }
+        Err(Some(refusal)) => {
+            tokio::spawn(async move {
+                match tls {
+                    None => refusal.answer(stream).await,
+                    Some(tls) => {
+                        if let Some(stream) = tls.accept(stream).await {
+                            refusal.answer(stream).await;
+                        }
+                    }
+                }
+                drop(alive);
+            });
+        }
+        Err(None) => {}
     }
 }
 
-/// Like [`take`], for a connection without TCP options or TLS.
+/// Like [`take`], for a connection without an address, TCP options or TLS.
 fn take_unix(
     stream: UnixStream,
     app: &Router,
@@ -181,17 +189,21 @@ fn take_unix(
     shutdown: &Shutdown,
     alive: mpsc::Sender<()>,
 ) {
-    if let Some(admitted) = connections.admit() {
-        let (app, watch) = (app.clone(), shutdown.watch());
-        tokio::spawn(async move {
-            serve_connection(stream, app, watch).await;
-            drop((admitted, alive));
-        });
-    } else if let Some(refusal) = connections.refuse() {
-        tokio::spawn(async move {
-            refusal.answer(stream).await;
-            drop(alive);
-        });
+    match connections.admit(None).map_err(|error| connections.refuse(error)) {
+        Ok(admitted) => {
+            let (app, watch) = (app.clone(), shutdown.watch());
+            tokio::spawn(async move {
+                serve_connection(stream, app, watch).await;
+                drop((admitted, alive));
+            });
+        }
+        Err(Some(refusal)) => {
+            tokio::spawn(async move {
+                refusal.answer(stream).await;
+                drop(alive);
+            });
+        }
+        Err(None) => {}
     }
 }
 

@@ -54,7 +54,7 @@ impl ConfigCommand {
         let refuse =
             |error: &dyn std::fmt::Display| Failure::usage("cannot use these settings", error.to_string());
         command.connection.client(&Trust::default())?;
-        own.map_or(Ok(()), |own| command.serve.check_location(own)).map_err(|error| refuse(&error))?;
+        own.map_or(Ok(()), |own| command.serve.check(own)).map_err(|error| refuse(&error))?;
         command.serve.log_filter().map_err(|error| refuse(&error))?;
         let tls = command.serve.settings().resolve().map_err(|error| refuse(&error))?.access.tls;
         tls.map(Tls::load).transpose().map_err(|error| refuse(&error))?;

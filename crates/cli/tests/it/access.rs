@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use millpond_test_wait::eventually;
 use serde_json::json;
 
 use crate::process::{Ran, Server, millpond, run};
@@ -147,4 +148,23 @@ fn environments_are_created_listed_and_deleted() {
     assert_eq!(server.json("environment-list", &[]).len(), 2);
     server.json_one("environment-delete", &[name, "--force", "--yes"]);
     assert_eq!(server.json("environment-list", &[]).len(), 1);
+}
+
+#[test]
+fn the_limits_per_client_apply_over_tcp() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let server = start(serve(&directory.path().join("a")).args(["--unauthenticated-rate-limit", "1"]));
+    server.run(&["queue", "create", "mail"]).done();
+    eventually("requests without a key are limited", || server.get("/v1/queues").1["code"] == "rate_limited");
+    server.run(&["queue", "list"]).done();
+
+    let server = start(serve(&directory.path().join("b")).args(["--max-client-connections", "1"]));
+    let first = server.connect();
+    let (status, problem) = server.get("/healthz");
+    assert_eq!(
+        (status, &problem["detail"]),
+        (429, &json!("too many connections are open from this address, limit 1"))
+    );
+    drop(first);
+    eventually("a connection is accepted", || server.get("/healthz").0 == 200);
 }

@@ -264,3 +264,18 @@ fn other_users_read_neither_data_nor_backups_nor_exports() {
         assert_eq!(mode & 0o077, 0, "{}: {mode:o}", path.display());
     }
 }
+
+#[test]
+fn backup_keep_deletes_the_older_backups_also_after_a_restart() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut made = Vec::new();
+    for count in [1, 2] {
+        let mut command = millpond();
+        command.args(["serve", "--listen", "127.0.0.1:0", "--backup-keep", "2", "--data-dir"]);
+        let server = Server::start_by(command.arg(directory.path()));
+        for _ in 0..count {
+            made.push(server.json_one("backup", &[])["directory"].as_str().expect("a path").to_owned());
+        }
+    }
+    assert_eq!(made.iter().map(|path| Path::new(path).exists()).collect::<Vec<_>>(), [false, true, true]);
+}

@@ -6,6 +6,9 @@ use std::process::Stdio;
 
 use crate::process::{Server, millpond, run};
 
+/// An issuer that is never contacted, since no request has a token.
+const OIDC: [&str; 4] = ["--oidc-issuer", "http://127.0.0.1:1", "--oidc-audience", "queues"];
+
 /// Runs `serve` on a directory; it must fail with one line.
 fn refused(directory: &Path) -> String {
     let output = run(millpond().args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory));
@@ -68,6 +71,10 @@ fn wrong_usage_has_its_own_exit_code() {
         (&["serve", "--log", "=="], "log is \"==\", expected a level or a filter"),
         (&["serve", "--log-format", "xml"], "possible values: json, text"),
         (&["serve", "--max-connections", "0"], "max-connections is 0, expected 1 to 1000000"),
+        (&["serve", "--max-client-connections", "0"], "max-client-connections is 0, expected 1 to 1000000"),
+        (&["serve", "--unauthenticated-rate-limit", "0"], "unauthenticated-rate-limit is 0, expected 1 to"),
+        (&["serve", "--backup-keep", "0"], "backup-keep is 0, expected 1 to 10000"),
+        (&["serve", "--database-url", ""], "--database-url is empty"),
         (&["serve", "--metrics-queues", "20001"], "metrics-queues is 20001, expected 0 to 20000"),
         (&["serve", "--runtime-cache", "1"], "runtime-cache is 1, expected 8388608 to 1073741824"),
         (&["serve", "--runtime-cache", "64MiB"], "invalid value '64MiB' for '--runtime-cache <BYTES>'"),
@@ -81,6 +88,36 @@ fn wrong_usage_has_its_own_exit_code() {
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {stderr}");
         assert!(stderr.contains(said), "{arguments:?}: {stderr}");
         assert!(!data.exists(), "{arguments:?}");
+    }
+}
+
+#[test]
+fn an_empty_variable_is_refused() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let data = directory.path().join("data");
+    for words in [&["serve"][..], &["config", "print"]] {
+        for name in ["DATABASE_URL", "DATABASE_SCHEMA", "OIDC_SCOPE_CLAIM", "OIDC_REQUIRE", "PUSH_ALLOW"] {
+            let mut command = millpond();
+            command.args(words).args(OIDC).args(["--listen", "127.0.0.1:0"]);
+            let output = run(command.env("MILLPOND_DATA_DIR", &data).env(format!("MILLPOND_{name}"), ""));
+            let stderr = String::from_utf8(output.stderr).expect("utf-8");
+            assert_eq!(output.status.code(), Some(2), "{name}: {stderr}");
+            assert!(stderr.contains(&format!("MILLPOND_{name} is empty")) && !data.exists(), "{stderr}");
+        }
+    }
+}
+
+#[test]
+fn an_oidc_issuer_without_a_required_claim_is_warned_of() {
+    for (require, warns) in [(&[][..], true), (&["--oidc-require", "team=Acme, Inc."], false)] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let mut command = millpond();
+        command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path());
+        // An empty filter must not silence the warning.
+        let server = Server::start_by(command.args(OIDC).args(require).env("MILLPOND_LOG", ""));
+        server.signal(libc::SIGTERM);
+        let (_, stderr) = server.ended();
+        assert_eq!(stderr.contains("pass --oidc-require"), warns, "{stderr}");
     }
 }
 
@@ -109,7 +146,7 @@ fn a_directory_that_is_named_is_never_passed_over_for_a_database() {
             assert!(!stderr.contains("swordfish") && !data.exists(), "{stderr}");
         }
     }
-    // Empty, it is not set. Of two variables the one of the database counts, as a machine may have the other for all.
+    // An empty variable cannot change a directory that is named. Of two variables the one of the database counts, as a machine may have the other for all.
     let mut command = millpond();
     command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&data);
     Server::start_by(command.env("MILLPOND_DATABASE_URL", ""));

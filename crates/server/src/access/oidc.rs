@@ -83,13 +83,13 @@ impl Oidc {
         if let Some((_, caller)) = self.verified.get(&hash).filter(|(until, _)| now < *until) {
             return Ok(caller);
         }
-        let claims = self.signed_claims(token, now).await?;
+        let claims = self.signed_claims(token).await?;
         let caller = Arc::new(self.caller_of(&claims, engine.now().as_millis()).map_err(refused)?);
         self.verified.insert(hash, (now + VERIFIED_FOR, Arc::clone(&caller)));
         Ok(caller)
     }
 
-    async fn signed_claims(&self, token: &str, now: Duration) -> Result<Claims, ApiError> {
+    async fn signed_claims(&self, token: &str) -> Result<Claims, ApiError> {
         let header = jsonwebtoken::decode_header(token).map_err(|_| refused("it is not a signed JWT"))?;
         if matches!(header.alg, Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512) {
             return Err(refused("it is not signed with a public-key algorithm"));
@@ -100,7 +100,7 @@ impl Oidc {
         validation.set_audience(&[&self.settings.audience]);
         validation.set_required_spec_claims(&["aud", "exp", "iss"]);
         let mut reason = "the issuer has not published its signing key".to_owned();
-        for key in self.jwks.keys_for(header.kid.as_deref(), now).await? {
+        for key in self.jwks.keys_for(header.kid.as_deref()).await? {
             reason = match jsonwebtoken::decode::<Claims>(token, &key, &validation)
                 .map_err(|error| error.into_kind())
             {

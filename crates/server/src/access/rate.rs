@@ -1,4 +1,4 @@
-//! A key's rate limit: a token bucket that holds one second of requests, kept in memory.
+//! A rate limit: a token bucket that holds one second of requests, kept in memory.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -21,12 +21,29 @@ impl RateLimit {
     /// Takes one token. A refused request takes none.
     pub(super) fn take(&self, now: Duration) -> Result<(), ApiError> {
         let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let after = now.max(*full_at) + BURST / self.per_second;
+        let after = self.after_one(*full_at, now);
         let wait = after.saturating_sub(now + BURST);
         if wait.is_zero() {
             *full_at = after;
             return Ok(());
         }
-        Err(ApiError::rate_limited(self.per_second, wait))
+        let detail = format!("this key is limited to {} requests per second", self.per_second);
+        Err(ApiError::rate_limited(detail, self.per_second, wait))
+    }
+
+    /// Returns the time until a token is available.
+    pub(super) fn wait(&self, now: Duration) -> Duration {
+        let full_at = *self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        self.after_one(full_at, now).saturating_sub(now + BURST)
+    }
+
+    /// Takes one token even if there is none, so that concurrent requests that all found one are all paid for.
+    pub(super) fn charge(&self, now: Duration) {
+        let mut full_at = self.full_at.lock().unwrap_or_else(PoisonError::into_inner);
+        *full_at = self.after_one(*full_at, now);
+    }
+
+    fn after_one(&self, full_at: Duration, now: Duration) -> Duration {
+        now.max(full_at) + BURST / self.per_second
     }
 }

@@ -1,18 +1,21 @@
 //! Calls every row of the table of operations, under every prefix, with every kind of credential.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
 use millpond_api::access::{KeyRequest, Parent, Scope};
 use millpond_api::name::EnvironmentName;
+use millpond_engine::clock::{Clock, Reading};
 use millpond_engine::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
 use serde_json::Value;
 use tower::ServiceExt as _;
 
 use super::{AccessControl, Keyring, Permission};
+use crate::client::{CLIENT, Client};
 use crate::operations::{Mount, OPERATIONS, Operation};
 use crate::{AllowedHosts, App, RUNTIME_CACHE_BYTES_MIN, Shutdown, app};
 
@@ -27,7 +30,10 @@ struct Server {
 impl Server {
     /// Starts a server whose default environment, which is also the region `iad1`, may or may not exist.
     async fn start(home_exists: bool) -> Self {
-        let engine = Engine::start(EngineSettings::default(), Arc::new(new_store()));
+        Self::on(Engine::start(EngineSettings::default(), Arc::new(new_store())), home_exists, None).await
+    }
+
+    async fn on(engine: Engine, home_exists: bool, unauthenticated_rate: Option<usize>) -> Self {
         if home_exists {
             engine.create_environment(HOME).await.expect("it is created");
         }
@@ -37,7 +43,7 @@ impl Server {
         let (home, shutdown) = (EnvironmentName::parse("home", HOME).expect("valid"), Shutdown::default());
         let hosts = AllowedHosts::new(([127, 0, 0, 1], 8400).into(), Vec::new());
         let served = App::new(engine, hosts, home.clone(), shutdown.watch())
-            .with_access(access)
+            .with_access(access.with_unauthenticated_rate_limit(unauthenticated_rate))
             .with_runtime_cache(RUNTIME_CACHE_BYTES_MIN)
             .with_vercel_regions([("iad1".to_owned(), home)]);
         Self { router: app(served), keyring, _shutdown: shutdown }
@@ -153,4 +159,36 @@ async fn a_foreign_key_cannot_tell_whether_an_environment_exists() {
             assert_eq!(without.call(operation, &path, Some(&keys[1])).await, (status, body), "{context}");
         }
     }
+}
+
+/// A clock that shows the time which the test has set.
+#[derive(Default)]
+struct SetClock(std::sync::Mutex<Duration>);
+
+impl Clock for SetClock {
+    fn read(&self) -> Reading {
+        Reading { monotonic: *self.0.lock().expect("no panic"), wall_millis: 1_700_000_000_000 }
+    }
+}
+
+#[tokio::test]
+async fn an_address_over_its_limit_can_use_only_the_keys_that_worked_before() {
+    let clock = Arc::new(SetClock::default());
+    let engine = Engine::start_with_clock(EngineSettings::default(), Arc::new(new_store()), clock.clone());
+    let server = Server::on(engine, true, Some(2)).await;
+    let (used, unused) =
+        (server.key("*", &[Scope::Read], None).await, server.key("*", &[Scope::Read], None).await);
+    let get = OPERATIONS.iter().find(|operation| operation.method == "GET").expect("there is one");
+    let status = async |host: u8, path, key: Option<&str>| {
+        CLIENT.scope(Client::at([127, 0, 0, host].into()), server.call(get, path, key)).await.0
+    };
+    let used = Some(used.as_str());
+    for (key, expected) in [(used, 200), (None, 401), (Some("guess"), 401), (None, 429), (used, 200)] {
+        assert_eq!(status(1, "/v1/queues", key).await, expected, "{key:?}");
+    }
+    assert_eq!(status(1, "/v1/queues", Some(&unused)).await, 429, "a right guess looks like a wrong one");
+    assert_eq!(status(1, "/healthz", None).await, 200);
+    assert_eq!(status(2, "/v1/queues", None).await, 401);
+    *clock.0.lock().expect("no panic") = Duration::from_millis(500);
+    assert_eq!(status(1, "/v1/queues", Some(&unused)).await, 200);
 }

@@ -52,7 +52,7 @@ pub struct RawOidc {
     pub scopes: Vec<String>,
     /// See [`OidcSettings::scope_claim`].
     pub scope_claim: Option<String>,
-    /// Required claims, each as `NAME=VALUE`.
+    /// Required claims, each as `NAME=VALUE` or a comma-separated list of those.
     pub required_claims: Vec<String>,
 }
 
@@ -95,7 +95,7 @@ impl RawOidc {
             let names = Scope::ALL.map(|(name, _)| name).join(", ");
             Scope::named(name).ok_or_else(|| format!("oidc-scope is {name:?}, expected one of {names}"))
         };
-        let claim = |text: &String| match text.split_once('=') {
+        let claim = |text: String| match text.split_once('=') {
             Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
             _ => Err(format!("oidc-require is {text:?}, expected CLAIM=VALUE")),
         };
@@ -107,11 +107,31 @@ impl RawOidc {
             environment: self.environment,
             scopes: if scopes.is_empty() { vec![Scope::Publish, Scope::Write] } else { scopes },
             scope_claim: self.scope_claim,
-            required_claims: self.required_claims.iter().map(claim).collect::<Result<_, _>>()?,
+            required_claims: self
+                .required_claims
+                .iter()
+                .flat_map(|list| split_claims(list))
+                .map(claim)
+                .collect::<Result<_, _>>()?,
             trust,
         };
         settings.check().map(|()| settings)
     }
+}
+
+/// Splits a list of claims at its commas. A comma belongs to a value if it is escaped as `\,`, or if the text up to the
+/// next comma has no `=`.
+fn split_claims(list: &str) -> Vec<String> {
+    let mut claims: Vec<String> = Vec::new();
+    for part in list.split(',') {
+        match claims.last_mut() {
+            Some(last) if last.ends_with('\\') || !part.contains('=') => {
+                *last = format!("{},{part}", last.strip_suffix('\\').unwrap_or(last));
+            }
+            _ => claims.push(part.to_owned()),
+        }
+    }
+    claims
 }
 
 /// An empty key is an error rather than no key, so that a failed secret lookup cannot leave the server open.
@@ -151,4 +171,16 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let text = crate::text::read(std::fs::read(path)?.as_slice());
     let text = text.map_err(|_| io::Error::other("expected text, not a binary format such as DER"))?;
     Ok(text.replace('\u{feff}', ""))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::split_claims;
+
+    #[test]
+    fn a_required_claim_can_contain_a_comma() {
+        assert_eq!(split_claims("a=1,b=2"), ["a=1", "b=2"]);
+        assert_eq!(split_claims("team=Acme, Inc.,b=2"), ["team=Acme, Inc.", "b=2"]);
+        assert_eq!(split_claims(r"sub=CN=ci\,O=acme,b=2"), ["sub=CN=ci,O=acme", "b=2"]);
+    }
 }

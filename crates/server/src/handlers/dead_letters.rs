@@ -23,6 +23,7 @@ use crate::convert::queue::queue_of;
 use crate::error::ApiError;
 use crate::extract::{Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark};
+use crate::reads::Read;
 use crate::request::Phases;
 
 pub(crate) async fn list(
@@ -47,6 +48,7 @@ pub(crate) async fn list(
         // The engine names the call.
         waiter: WaiterId(0),
     };
+    let _share = app.reads.reserve(&path.environment, Read::Page).await?;
     let (messages, next) = browse_messages(app, path, browse).await?;
     let position = next.map(position_of);
     let token = position.map(|position| list.token_after(&position)).unwrap_or_default();

@@ -30,6 +30,7 @@ use crate::convert::queue::topic_id_of;
 use crate::error::ApiError;
 use crate::extract::{self, Environment, Query, Target};
 use crate::idempotency::{Key, event_headers};
+use crate::reads::Read;
 
 /// The pages of the core that one request examines. A filter that selects few events gets short pages.
 const PAGES_EXAMINED_MAX: usize = 5;
@@ -111,6 +112,7 @@ pub(crate) async fn get(
         Err(error) if error.code() == ErrorCode::MessageNotFound => return Err(missing()),
         Err(error) => return Err(error),
     };
+    let _share = app.reads.reserve(environment, Read::Message).await?;
     let event = fetch(app, environment, &topic, message).await?.ok_or_else(missing)?;
     Ok(json(event.render(&environment.name, &topic)))
 }
@@ -163,6 +165,7 @@ pub(crate) async fn list(
         .map(|token| read_cursor(&page::read_token(&scope, token)?).ok_or_else(|| page::refuse(token)));
     let size = page::read_size(query.text("page_size"), QUEUES_PAGE_MAX)? as usize;
     let mut page = Page { events: Vec::new(), bytes: 0, after: after.transpose()?, more: true };
+    let _share = app.reads.reserve(environment, Read::Page).await?;
     for _ in 0..PAGES_EXAMINED_MAX {
         match page.extend(app, environment, topic, &filter, size).await {
             Err(error) if error.code() == ErrorCode::TopicNotFound && topic == DEFAULT_TOPIC => {

@@ -1,6 +1,4 @@
 //! Gets, peeks at and deletes messages, without taking leases or counting deliveries.
-//!
-//! Each request may read up to 8 MiB. Only the connection limit bounds how many do so at once.
 
 use std::sync::Arc;
 
@@ -24,6 +22,7 @@ use crate::convert::message::{message_of, state_to_core};
 use crate::error::ApiError;
 use crate::extract::{self, Environment, Query, ResourcePath};
 use crate::idempotency::{mark, no_arguments};
+use crate::reads::Read;
 
 pub(crate) async fn get(
     app: &App,
@@ -33,6 +32,7 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
     let wanted = named(app, path).await?;
+    let _share = app.reads.reserve(&path.environment, Read::Message).await?;
     let answer = app.submit(&path.environment, Command::GetMessage(wanted)).await?;
     let Outcome::Message(row) = answer.outcome else { return Err(unexpected(&answer.outcome)) };
     let messages = with_attempts(app, path, vec![*row], &answer.contents).await?;
@@ -71,8 +71,8 @@ pub(crate) async fn peek(
     body: Body,
 ) -> Result<Response, ApiError> {
     Query::of(&parts.uri, &[])?;
-    let body = extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?;
-    let request = PeekRequest::parse(path.kind, &body)?;
+    let request =
+        PeekRequest::parse(path.kind, &extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?)?;
     let partition = request.partition.as_deref().map(|id| path.part(Kind::Partition, id));
     let queue = partition.unwrap_or_else(|| path.queue())?;
     let scope = [&*path.environment.text, &queue, request.state.as_str()];
@@ -88,6 +88,7 @@ pub(crate) async fn peek(
         // The engine names the call.
         waiter: WaiterId(0),
     };
+    let _share = app.reads.reserve(&path.environment, Read::Page).await?;
     let (messages, next) = browse_messages(app, path, browse).await?;
     let token = next.map(|next| page::token(&scope, &position_of(next)));
     Ok(json(render_messages(&messages, token.as_deref())))

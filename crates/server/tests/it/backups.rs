@@ -14,7 +14,7 @@ use crate::harness::{HOME, Server, refused};
 
 async fn with_directory(directory: &std::path::Path) -> Server {
     let engine = Engine::start(EngineSettings::default(), Arc::new(MemoryDisk::new()));
-    Server::made(engine, CONNECTIONS, |app| app.with_backups(directory.to_owned())).await
+    Server::made(engine, CONNECTIONS, |app| app.with_backups(directory.to_owned(), None)).await
 }
 
 /// Asks until it is no longer made.
@@ -29,7 +29,9 @@ async fn ended(server: &Server, name: &str) -> Value {
 #[tokio::test]
 async fn a_backup_is_begun_looked_at_and_says_why_it_failed() {
     let directory = tempfile::tempdir().expect("a directory");
-    std::fs::create_dir(directory.path().join("old.part")).expect("it is made");
+    for name in ["20261201t032243091z.part", "another.part"] {
+        std::fs::create_dir(directory.path().join(name)).expect("it is made");
+    }
     let server = with_directory(directory.path()).await;
     let begun = server.post_nothing(&format!("/v1/backups?environments={HOME}")).await.ok();
     assert_eq!(begun["state"], "running");
@@ -38,7 +40,8 @@ async fn a_backup_is_begun_looked_at_and_says_why_it_failed() {
     assert_eq!((&shown["state"], &shown["directory"]), (&json!("failed"), &begun["directory"]));
     assert!(shown["error"].as_str().expect("why").contains("does not support backups"), "{shown}");
     let left = std::fs::read_dir(directory.path()).expect("it is read").count();
-    assert_eq!(left, 0, "what a server that was killed left is removed");
+    assert_eq!(left, 1, "what a server that was killed left is removed");
+    assert!(directory.path().join("another.part").exists());
     // One that has ended is in nobody's way.
     server.post("/v1/backups", json!({})).await.ok();
 }

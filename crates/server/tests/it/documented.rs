@@ -165,8 +165,9 @@ async fn the_document_is_served() {
 async fn every_documented_operation_is_routed() {
     let engine = Engine::start(EngineSettings::default(), Arc::new(new_store()));
     let directory = tempfile::tempdir().expect("a directory");
-    let whole =
-        |app: App| app.with_runtime_cache(RUNTIME_CACHE_BYTES_MIN).with_backups(directory.path().to_owned());
+    let whole = |app: App| {
+        app.with_runtime_cache(RUNTIME_CACHE_BYTES_MIN).with_backups(directory.path().to_owned(), None)
+    };
     let server = Server::made(engine, CONNECTIONS, whole).await;
     let paths = DOCUMENT.whole["paths"].as_object().expect("an object");
     for (template, item) in paths {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use millpond_core::ChangeSet;
 use millpond_core::id::CommitSequence;
+use millpond_core::record::Record;
 use millpond_store::{Opened, Resolution, Store, StoreError, StoreFactory, StoreReader, StoreStats};
 use millpond_test_stores::TestStore;
 use millpond_test_wait::eventually_async;
@@ -78,6 +79,10 @@ impl Store for GatedStore {
 
     fn reader(&mut self) -> Result<Box<dyn StoreReader>, StoreError> {
         self.store.reader()
+    }
+
+    fn records(&mut self) -> Result<Option<Vec<Record>>, StoreError> {
+        self.store.records()
     }
 
     fn stats(&mut self) -> Result<StoreStats, StoreError> {

@@ -30,6 +30,7 @@ mod metrics;
 mod ordinary_input;
 mod preconditions;
 mod queues;
+mod reads;
 mod released_routes;
 mod routes;
 mod sends;
