@@ -141,6 +141,38 @@ describe('an attached server', () => {
       assert.deepEqual(sockets(), [])
     })
 
+    const remove = async ({ database, dataDir }) =>
+      database ? query(database, 'drop schema millpond cascade') : rmSync(dataDir, { recursive: true })
+
+    for (const owner of ['this', 'another']) {
+      test(`on ${name} starts empty for a new client when the store of ${owner} process was removed`, async (t) => {
+        const store = { ...(await newStore()), onWarning() {} }
+        if (owner === 'another') await startHolder(t, store)
+        const { queue } = await leaseOne(await connect(t, store))
+        await queue.send('old')
+        await remove(store)
+        const [fresh] = await Promise.all([connect(t, store), connect(t, store)])
+        await fresh.queue('work').create()
+        await queue.send('new')
+        const leased = await fresh.queue('work').lease({ maxMessages: 10 })
+        assert.deepEqual(
+          leased.map(({ event }) => event.data),
+          ['new']
+        )
+      })
+    }
+
+    test(`on ${name} exits with a warning when its store is removed, and does not create it again`, async (t) => {
+      const warnings = []
+      const store = await newStore()
+      await connect(t, { ...store, onWarning: (text) => warnings.push(text) })
+      await remove(store)
+      await eventually('the removal is reported', () => warnings.length > 0)
+      assert.match(warnings[0], /schema or data directory was removed/)
+      await eventually('the server exits', () => serversOf(process).length === 0)
+      assert.deepEqual(sockets(), [])
+    })
+
     test(`on ${name} waits for a separate server to leave, and gives up after 30 s`, async (t) => {
       const { database } = await newStore()
       const separate = await startServer({ databaseUrl: database })

@@ -1,4 +1,7 @@
-/** One `millpond serve --attached` process. It reports its status in one line and exits when stdin closes. */
+/**
+ * One `millpond serve --attached` process. It reports its status in one line, and exits when stdin closes or its
+ * store is removed.
+ */
 
 import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import type { Socket } from 'node:net'
@@ -10,7 +13,8 @@ import { binaryPath } from '../binary.js'
 /** The server drains for at most 10 s and then closes its store. */
 const STOP_TIMEOUT_MS = 20_000
 /** Variables for a separate server, which conflict with an attached one. */
-const NOT_INHERITED = /^MILLPOND_(LISTEN|DATA_DIR|DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC)/
+const NOT_INHERITED =
+  /^MILLPOND_(LISTEN|DATA_DIR|DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC|MAX_CLIENT_|UNAUTHENTICATED_)/
 
 /** `served`: another process's server listens on the socket, and this one has exited. */
 export type Status = { status: 'listening' | 'served' } | { status: 'failed'; message: string }
@@ -19,8 +23,6 @@ export class Child {
   readonly status: Promise<Status>
   /** Resolves when the process has ended, with its exit status as text. */
   readonly exited: Promise<string>
-  /** Whether the process was asked to exit. */
-  stopping = false
   readonly #process: ChildProcessByStdio<Writable, Readable, null>
 
   constructor(settings: Record<string, string>) {
@@ -47,7 +49,6 @@ export class Child {
   }
 
   async stop(): Promise<void> {
-    this.stopping = true
     this.#process.stdin.destroy()
     const timer = setTimeout(() => this.#process.kill('SIGKILL'), STOP_TIMEOUT_MS)
     await this.exited

@@ -28,13 +28,13 @@ export async function attach(options: ConnectOptions): Promise<Attachment> {
   const directory = await socketDirectory()
   const store = await openStore(options, directory)
   // This also checks the credentials, which using a running server would not.
-  const otherNames = await store.otherNames()
+  const survey = await store.survey()
 
   const key = socketPath(directory, store.name)
   let entry = shared.get(key)
   if (!entry) {
     const users = new Set<Pick<ConnectOptions, 'onWarning'>>()
-    const supervisor = new Supervisor(store, directory, otherNames, (message, data) => {
+    const supervisor = new Supervisor(store, directory, (message, data) => {
       // Deferred, so that a listener that throws does not end the supervision.
       for (const { onWarning } of users)
         queueMicrotask(() => (onWarning ? onWarning(message, data) : process.emitWarning(message)))
@@ -51,7 +51,7 @@ export async function attach(options: ConnectOptions): Promise<Attachment> {
     await supervisor.stop()
   }
   try {
-    await supervisor.started
+    await supervisor.start(survey)
   } catch (error) {
     await release()
     throw error

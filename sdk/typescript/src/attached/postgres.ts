@@ -55,9 +55,12 @@ const FREE_CONNECTIONS = `
   where r.rolname = session_user and d.datname = current_database()
   order by free limit 1`
 
-const SERVERS = `
-  select distinct application_name from pg_catalog.pg_stat_activity
-  where datname = current_database() and usename = session_user and starts_with(application_name, $1)`
+/** Reads the catalogue, so that it needs no rights in the schema. */
+const SURVEY = `
+  select exists (select from pg_catalog.pg_tables where schemaname = $2 and tablename = 'migration'), array(
+    select distinct application_name from pg_catalog.pg_stat_activity
+    where datname = current_database() and usename = session_user and starts_with(application_name, $1)
+  ) as servers`
 
 /** The settings after node-postgres has applied the connection string, the environment and its defaults. */
 interface Resolved {
@@ -82,11 +85,10 @@ export function postgresStore(database: string | DatabaseConfig, schema: string,
   return {
     name: socketName(host, port, dbname ?? '', schema),
 
-    async otherNames() {
-      const rows = await query<{ application_name: string }>(config, SERVERS, prefix)
-      return rows
-        .map((row) => row.application_name.slice(prefix.length))
-        .filter((name) => SOCKET_NAME.test(name))
+    async survey() {
+      const [found] = await query<{ exists: boolean; servers: string[] }>(config, SURVEY, prefix, schema)
+      const names = (found?.servers ?? []).map((server) => server.slice(prefix.length))
+      return { exists: found?.exists ?? false, otherNames: names.filter((name) => SOCKET_NAME.test(name)) }
     },
 
     async checkCapacity() {
@@ -191,14 +193,14 @@ async function writeAuthorities({ ssl }: Resolved, directory: string, name: stri
 async function query<Row extends object>(
   config: pg.ClientConfig,
   text: string,
-  value: string
+  ...values: string[]
 ): Promise<Row[]> {
   const client = new pg.Client(config)
   // A lost connection also fails the query; without a listener it would end the process.
   client.on('error', () => {})
   try {
     await client.connect()
-    return (await client.query<Row>(text, [value])).rows
+    return (await client.query<Row>(text, values)).rows
   } finally {
     await client.end()
   }

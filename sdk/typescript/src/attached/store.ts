@@ -1,16 +1,24 @@
 /** The data that an attached server serves. */
 
+import { existsSync } from 'node:fs'
 import { mkdir, realpath } from 'node:fs/promises'
+import { join } from 'node:path'
 
 import { invalidField, messageOf } from '../errors.js'
 import { attachFailed } from './failure.js'
 import { socketName } from './host.js'
 
+export interface Survey {
+  /** Whether a server has created the schema or filled the directory, and it has not been removed since. */
+  exists: boolean
+  /** The socket names of servers that may serve this store under other settings. */
+  otherNames: string[]
+}
+
 export interface Store {
   /** The socket name that all processes with the same settings derive. */
   readonly name: string
-  /** Returns the socket names of servers that may serve this store under other settings. */
-  otherNames(): Promise<string[]>
+  survey(): Promise<Survey>
   /** Fails if a new server could not run. */
   checkCapacity(): Promise<void>
   /** Returns the settings of a server that listens under `name`. */
@@ -25,7 +33,7 @@ export async function directoryStore(dataDir: string): Promise<Store> {
   const path = await realpath(dataDir)
   return {
     name: socketName(path),
-    otherNames: () => Promise.resolve([]),
+    survey: () => Promise.resolve({ exists: existsSync(join(path, 'catalogue.sqlite')), otherNames: [] }),
     checkCapacity: () => Promise.resolve(),
     settings: () => Promise.resolve({ data_dir: path })
   }

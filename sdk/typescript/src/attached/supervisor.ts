@@ -10,7 +10,7 @@ import { messageOf } from '../errors.js'
 import { Child } from './child.js'
 import { attachFailed } from './failure.js'
 import { socketPath } from './host.js'
-import type { Store } from './store.js'
+import type { Store, Survey } from './store.js'
 
 /** How long the first start waits for a server elsewhere to release the store. */
 const HELD_WAIT_MS = 30_000
@@ -19,12 +19,11 @@ const HELD_POLL_MS = 500
 const RESTART_INTERVAL_MS = 1000
 /** How both stores report that another server holds them. */
 const HELD = /another (server|process)/
+const REMOVED = 'the schema or data directory was removed, and only a new client creates it again'
 
 export type WarningListener = (message: string, data: Record<string, unknown>) => void
 
 export class Supervisor {
-  /** Resolves when a server first accepts connections. */
-  readonly started: Promise<void>
   /** Why no server is running, if the latest restart failed. */
   failure: string | undefined
   readonly #store: Store
@@ -33,19 +32,24 @@ export class Supervisor {
   #name: string
   #child: Child | undefined
   #watch: Socket | undefined
+  #turn: Promise<unknown> = Promise.resolve()
+  #supervising = false
   #stopped = false
 
-  /** `otherNames` are the sockets that the store reported just before. */
-  constructor(store: Store, directory: string, otherNames: string[], warn: WarningListener) {
+  constructor(store: Store, directory: string, warn: WarningListener) {
     this.#store = store
     this.#directory = directory
     this.#warn = warn
     this.#name = store.name
-    this.started = this.#start(otherNames)
   }
 
   get socketPath(): string {
     return socketPath(this.#directory, this.#name)
+  }
+
+  /** Resolves when a server accepts a new client's connections. Creates the store if `survey` did not find it. */
+  start(survey: Survey): Promise<void> {
+    return this.#supervising && survey.exists ? Promise.resolve() : this.#inTurn(() => this.#start(survey))
   }
 
   /** Checks the socket again, because a request could not connect although the watched connection is open. */
@@ -59,31 +63,41 @@ export class Supervisor {
     await this.#child?.stop()
   }
 
-  async #start(otherNames: string[]): Promise<void> {
+  /** Runs one start or restart at a time, so that neither stops the server that another has just launched. */
+  #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const done = this.#turn.then(work)
+    this.#turn = done.catch(() => {})
+    return done
+  }
+
+  async #start(survey: Survey): Promise<void> {
+    // An earlier turn may have created the store since the survey.
+    if (this.#supervising && (survey.exists || (await this.#store.survey()).exists)) return
     const deadline = performance.now() + HELD_WAIT_MS
-    if (!(await this.#join([this.#name, ...otherNames]))) {
+    // A server that listens although its store does not exist is about to exit.
+    if (!survey.exists || !(await this.#join([this.#name, ...survey.otherNames]))) {
       await this.#store.checkCapacity()
       for (let failure; (failure = await this.#launch()) !== undefined; await sleep(HELD_POLL_MS)) {
-        if (!HELD.test(failure)) throw attachFailed(failure)
+        if (failure !== REMOVED && !HELD.test(failure)) throw attachFailed(failure)
         if (performance.now() >= deadline) {
-          throw attachFailed(
-            `processes on several hosts cannot share one, and after ${HELD_WAIT_MS / 1000} s: ${failure}`
-          )
+          const cause = failure === REMOVED ? 'its previous server still runs' : 'processes on several hosts cannot share one'
+          throw attachFailed(`${cause}, and after ${HELD_WAIT_MS / 1000} s: ${failure}`)
         }
       }
     }
-    void this.#supervise()
+    this.failure = undefined
+    if (!this.#supervising) void this.#supervise()
   }
 
   async #supervise(): Promise<void> {
+    this.#supervising = true
     let next = 0
     while (!this.#stopped) {
       const watch = this.#watch
       if (watch && !watch.closed) await new Promise((resolve) => watch.once('close', resolve))
       await sleep(Math.max(0, next - performance.now()), undefined, { ref: false })
       next = performance.now() + RESTART_INTERVAL_MS
-      // The server also closes connections that were idle for two minutes.
-      const failure = (await this.#join([this.#name])) ? undefined : await this.#launch().catch(messageOf)
+      const failure = await this.#inTurn(() => this.#restart()).catch(messageOf)
       if (failure !== undefined && this.failure === undefined && !this.#stopped) {
         this.#warn(`cannot restart the attached Millpond server, still trying: ${failure}`, {
           socket: this.socketPath
@@ -91,6 +105,13 @@ export class Supervisor {
       }
       this.failure = failure
     }
+  }
+
+  async #restart(): Promise<string | undefined> {
+    // The server also closes connections that were idle for two minutes.
+    if (this.#stopped || (await this.#join([this.#name]))) return undefined
+    // Creating the store here would undo a test suite's cleanup, or get in the way of a restore.
+    return (await this.#store.survey()).exists ? this.#launch() : REMOVED
   }
 
   /** Starts a server, or joins one that another process starts at the same time. Returns why neither worked. */
@@ -105,9 +126,10 @@ export class Supervisor {
       if (result.status === 'listening') this.#reportCrash(child)
       else await child.stop()
       if (result.status === 'failed') {
-        const joined = HELD.test(result.message) && (await this.#join(await this.#store.otherNames()))
+        const joined = HELD.test(result.message) && (await this.#join((await this.#store.survey()).otherNames))
         return joined ? undefined : result.message
       }
+      if (result.status === 'served' && !(await this.#store.survey()).exists) return REMOVED
       if (await this.#join([this.#name])) return undefined
       if (result.status === 'listening') return `it does not accept connections on ${this.socketPath}`
     }
@@ -115,7 +137,7 @@ export class Supervisor {
 
   #reportCrash(child: Child): void {
     void child.exited.then((status) => {
-      if (this.#stopped || (child.stopping && status === 'exit code 0')) return
+      if (this.#stopped || status === 'exit code 0') return
       this.#warn(`the attached Millpond server ended unexpectedly (${status}) and is restarting`, {
         pid: child.pid,
         status
@@ -132,6 +154,7 @@ export class Supervisor {
       })
       if (!connected) continue
       this.#name = name
+      this.#watch?.destroy()
       this.#watch = socket.unref().resume()
       if (this.#stopped) socket.destroy()
       return true
