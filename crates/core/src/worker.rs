@@ -119,14 +119,27 @@ pub enum WorkerOutcome {
     Workers(Vec<WorkerView>),
 }
 
+/// What is known about whether a worker is alive.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WorkerState {
+    /// It keeps renewing its watch.
+    Connected,
+    /// It has stopped renewing its watch.
+    Missing,
+    /// It fetches without a watch, so nothing is known.
+    Polling,
+}
+
 /// A worker as it is listed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct WorkerView {
     /// Its identity.
     pub worker: Arc<Worker>,
-    /// Whether it keeps renewing its watch.
-    pub is_connected: bool,
+    /// Whether it is alive.
+    pub state: WorkerState,
     /// When its last watch arrived or, if there was none since the environment opened, its last fetch.
     pub seen_at: Timestamp,
     /// The queues that it watches or holds jobs of, sorted by name.
@@ -164,6 +177,8 @@ pub struct FetchRow {
     pub part: u8,
     /// The queue.
     pub queue: QueueNumber,
+    /// Whether the worker was watching that queue, and is therefore expected to renew its watch.
+    pub is_watched: bool,
     /// When the jobs were leased, or the fetch was abandoned.
     pub at: Timestamp,
     /// Each job with its delivery and lease.

@@ -41,7 +41,10 @@ fn worker() -> Value {
         ("process_id", number()),
         (
             "state",
-            about(words(["connected", "missing"]), "A worker that stops renewing its watch is missing."),
+            about(
+                words(["connected", "missing", "polling"]),
+                "`missing`: it has stopped renewing its watch. `polling`: it fetches without a watch.",
+            ),
         ),
         ("seen_at", about(time(), "When its last watch arrived.")),
         ("queues", array(queue)),

@@ -17,6 +17,8 @@ words! {
         Connected "connected",
         /// It stopped renewing its watch without shutting down: it is blocked, unreachable or dead.
         Missing "missing",
+        /// It fetches without a watch, so the server cannot tell whether it is alive.
+        Polling "polling",
     }
 }
 

@@ -118,10 +118,11 @@ impl Core {
         if counters.dead > 0 { Why::AllDead } else { Why::Empty }
     }
 
-    /// Returns whether a consumer without an identity has asked for messages recently.
+    /// Returns whether a consumer without a watch has asked for messages recently.
     pub(super) fn was_polled(&self, queue: QueueNumber, now: Timestamp) -> bool {
         let polled_at = self.queues.get(&queue).and_then(|queue| queue.polled_at);
-        polled_at.is_some_and(|at| now.since(at) < CONSUMER_ABSENT_AFTER)
+        let fetched_at = self.jobs.roster.pollers.get(&queue).map(|(_, at)| *at);
+        polled_at.max(fetched_at).is_some_and(|at| now.since(at) < CONSUMER_ABSENT_AFTER)
     }
 
     /// Why the triggers of a group that has something ready push nothing, or that they do; `None`: it is no group, or nobody is to

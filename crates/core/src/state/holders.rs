@@ -110,6 +110,7 @@ impl Core {
                 number,
                 part,
                 queue: *queue,
+                is_watched: self.jobs.roster.watches(worker.id, *queue),
                 at: *at,
                 leases,
             });
@@ -125,6 +126,7 @@ impl Core {
                 number,
                 part: 0,
                 queue: QueueNumber::NONE,
+                is_watched: false,
                 at,
                 leases: Vec::new(),
             });

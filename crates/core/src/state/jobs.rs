@@ -238,6 +238,7 @@ impl Core {
                 own.take_while(|(_, row)| *row.queue == *name).map(|(id, _)| id.clone()).collect();
             own.into_iter().for_each(|id| self.write_schedule(id, None));
             self.jobs.held_back.remove(&queue);
+            self.jobs.roster.pollers.remove(&queue);
             self.forget_holders_in(queue);
         }
         self.jobs.stir(queue);

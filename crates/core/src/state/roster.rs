@@ -59,6 +59,8 @@ pub(crate) struct Roster {
     deadlines: BTreeSet<(Timestamp, WorkerId)>,
     /// The workers whose watch has a ready queue or has reached its deadline.
     ending: BTreeSet<WorkerId>,
+    /// The last worker that fetched from each queue without watching it, and when.
+    pub(crate) pollers: BTreeMap<QueueNumber, (WorkerId, Timestamp)>,
     /// By queue and by the time at which each ends.
     pub(crate) reservations: BTreeMap<(QueueNumber, Timestamp, WaiterId), Reservation>,
 }
@@ -75,8 +77,8 @@ impl Roster {
         self.members.get(&id)
     }
 
-    pub(crate) fn is_connected(&self, id: WorkerId, now: Timestamp) -> bool {
-        self.get(id).is_some_and(|member| now < member.missing_at)
+    pub(crate) fn watches(&self, id: WorkerId, queue: QueueNumber) -> bool {
+        self.by_queue.contains(&(queue, id))
     }
 
     /// Iterates over every pair of a queue and a worker that watches it, connected or recently missing.
@@ -137,6 +139,10 @@ impl Roster {
         self.deadlines.insert((deadline, id));
         for entry in &entries {
             self.by_queue.insert((entry.queue, id));
+            // A worker's first fetch can precede its first watch.
+            if self.pollers.get(&entry.queue).is_some_and(|(poller, _)| *poller == id) {
+                self.pollers.remove(&entry.queue);
+            }
             self.waiting.extend(entry.is_waiting.then_some(((entry.queue, call, entry.index), id)));
         }
         let member = Member {

@@ -55,7 +55,7 @@ pub(crate) fn worker(view: &WorkerView) -> Value {
         "name": view.worker.name(),
         "host": view.worker.host,
         "process_id": view.worker.process_id,
-        "state": if view.is_connected { "connected" } else { "missing" },
+        "state": view.state,
         "seen_at": at(view.seen_at),
         "queues": view.queues.iter().map(queue).collect::<Vec<_>>(),
     })

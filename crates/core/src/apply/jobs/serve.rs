@@ -24,9 +24,10 @@ impl Core {
         check_fetch(fetch)?;
         self.check_space()?;
         self.join_fetches(id, queue, fetch.wait, stamp)?;
-        // The roster shows whether a worker with an identity is still there.
-        if fetch.worker.is_none() {
-            self.polled(queue, stamp.now);
+        match &fetch.worker {
+            None => self.polled(queue, stamp.now),
+            Some((worker, _)) if self.jobs.roster.watches(worker.id, queue) => {}
+            Some((worker, _)) => _ = self.jobs.roster.pollers.insert(queue, (worker.id, stamp.now)),
         }
         if fetch.settled_by_sql {
             self.allow_settle(name, stamp.now);

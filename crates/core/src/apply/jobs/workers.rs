@@ -14,7 +14,7 @@ use crate::state::Core;
 use crate::time::Timestamp;
 use crate::worker::{
     ABANDONED_PER_CALL_MAX, LISTED_JOBS_MAX, RENEWAL_TIMEOUT, Worker, WorkerCommand, WorkerId, WorkerOutcome,
-    WorkerQueueView, WorkerView,
+    WorkerQueueView, WorkerState, WorkerView,
 };
 
 impl Core {
@@ -65,11 +65,11 @@ impl Core {
 
     fn worker_view(&self, id: WorkerId, only: Option<QueueNumber>, now: Timestamp) -> Option<WorkerView> {
         let mut queues = BTreeMap::<QueueNumber, WorkerQueueView>::new();
-        let is_connected = self.jobs.roster.is_connected(id, now);
+        let state = self.worker_state(id, now);
         for entry in self.jobs.roster.get(id).into_iter().flat_map(|member| &member.entries) {
             let view = queues.entry(entry.queue).or_default();
             view.slots += u64::from(entry.slots);
-            view.is_waiting |= entry.is_waiting && is_connected;
+            view.is_waiting |= entry.is_waiting && state == WorkerState::Connected;
         }
         for row in self.jobs.holders.of_worker(id) {
             let view = queues.entry(row.queue).or_default();
@@ -85,7 +85,16 @@ impl Core {
         let mut queues: Vec<_> = named.collect();
         queues.sort_by(|one, other| one.queue.cmp(&other.queue));
         let (worker, seen_at) = self.last_seen(id).filter(|_| !queues.is_empty())?;
-        Some(WorkerView { worker, is_connected, seen_at, queues })
+        Some(WorkerView { worker, state, seen_at, queues })
+    }
+
+    fn worker_state(&self, id: WorkerId, now: Timestamp) -> WorkerState {
+        match self.jobs.roster.get(id).filter(|member| !member.entries.is_empty()) {
+            Some(member) if now < member.missing_at => WorkerState::Connected,
+            Some(_) => WorkerState::Missing,
+            None if self.jobs.holders.of_worker(id).any(|row| row.is_watched) => WorkerState::Missing,
+            None => WorkerState::Polling,
+        }
     }
 
     fn last_seen(&self, id: WorkerId) -> Option<(Arc<Worker>, Timestamp)> {
@@ -135,7 +144,7 @@ impl Core {
         if now.since(self.jobs.resumed_at) < RENEWAL_TIMEOUT {
             return None;
         }
-        let missing = workers.filter(|(id, _)| !self.jobs.roster.is_connected(*id, now));
+        let missing = workers.filter(|(id, _)| self.worker_state(*id, now) == WorkerState::Missing);
         let seen = missing.filter_map(|(id, held)| Some((held, self.last_seen(id)?)));
         let (held, (worker, seen_at)) = seen.max_by_key(|(held, (_, seen_at))| (*held, *seen_at))?;
         Some(JobWhy::WorkerMissing(worker.name(), seen_at, held))

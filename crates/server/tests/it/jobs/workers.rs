@@ -155,9 +155,9 @@ async fn why_tells_apart_no_worker_busy_workers_and_a_missing_worker() {
     let jobs = Jobs::with(json!({ "retry_limit": 0, "heartbeat": "60s" })).await;
     let (first, second) = (jobs.send(json!({})).await, jobs.send(json!({})).await);
     assert_eq!(jobs.why().await, "no_consumer");
-    jobs.watch(7, 1, json!([q()])).await;
+    jobs.fetch_as(7, 1, 1).await.ok();
+    jobs.watch(7, 2, json!([q()])).await;
     assert_eq!(jobs.why().await, "delivering");
-    jobs.fetch_as(7, 2, 1).await.ok();
     jobs.watch(7, 3, json!([{ "queue": "q", "max_jobs": 0 }])).await;
     assert_eq!(jobs.why().await, "workers_busy");
     let listed = &jobs.workers().await[0];
@@ -177,6 +177,24 @@ async fn why_tells_apart_no_worker_busy_workers_and_a_missing_worker() {
     assert_eq!(jobs.get(&first).await["attempts"][0]["worker"], "web:7");
     jobs.pass(15 * 60).await;
     assert_eq!(jobs.workers().await, json!([]));
+}
+
+#[tokio::test]
+async fn only_a_worker_that_has_watched_can_be_missing_also_after_a_restart() {
+    let jobs = Jobs::with(json!({})).await;
+    jobs.call("send", json!({ "jobs": [{}, {}] })).await.ok();
+    jobs.fetch_as(1, 1, 1).await.ok();
+    jobs.pass(10).await;
+    assert_eq!(jobs.why().await, "delivering");
+    jobs.watch(2, 1, json!([q()])).await;
+    jobs.fetch_as(2, 2, 1).await.ok();
+    assert_eq!(field(&jobs.workers().await, "state"), json!(["polling", "connected"]));
+
+    let jobs = jobs.restart(1).await;
+    assert_eq!(field(&jobs.workers().await, "state"), json!(["polling", "missing"]));
+    assert_eq!(jobs.why().await, "all_leased", "workers have had no time to reconnect");
+    jobs.pass(5).await;
+    assert_eq!(jobs.why().await, "worker_missing");
 }
 
 #[tokio::test]
