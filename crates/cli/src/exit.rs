@@ -137,6 +137,9 @@ fn advice(error: &Error) -> Option<String> {
         Error::Unanswered { .. } => {
             Some("check whether the request took effect before retrying; see also the server log".to_owned())
         }
+        error if error.is_too_large_for_proxy() => {
+            Some("raise the proxy's limit on the size of a request, such as nginx's client_max_body_size".to_owned())
+        }
         Error::Unexpected { reason, .. } if reason.contains("serves TLS") => Some("use https:// in --server or MILLPOND_URL".to_owned()),
         Error::Unexpected { .. } => {
             Some("check that --server or MILLPOND_URL is the address of a Millpond server".to_owned())

@@ -127,6 +127,8 @@ export interface Job<Data = unknown, Output = unknown> extends StoredJobOptions 
   }
   /** The first job in a chain of dead letters and redrives. */
   rootId?: string
+  /** The job that replaced this failed one when its dead letter was redriven. It can then not be retried. */
+  redrivenAs?: { queue: string; id: string }
   /** The last 10 unsuccessful attempts, oldest first. Only `getJob` returns them, and only if there are any. */
   attempts?: FailedAttempt[]
 }
@@ -151,8 +153,11 @@ export interface WorkerInfo {
   name: string
   host: string
   processId: number
-  /** `missing` if it has stopped renewing its watch, because it is blocked, disconnected or gone. */
-  state: 'connected' | 'missing'
+  /**
+   * `missing` if it has stopped renewing its watch, because it is blocked, disconnected or gone. `polling` if it
+   * fetches without one.
+   */
+  state: 'connected' | 'missing' | 'polling'
   seenAt: Date
   queues: {
     queue: string
@@ -342,8 +347,13 @@ export interface Schedule<Data = unknown> {
   createTime: Date
   updateTime: Date
   nextTime?: Date
+  /** The last occurrence that sent a job. */
   lastTime?: Date
   lastJobId?: string
+  /** The number of occurrences that sent no job. */
+  skippedCount?: number
+  lastSkipTime?: Date
+  lastSkipReason?: 'missed' | 'policy' | 'throttled'
 }
 
 export interface StatisticsOptions {

@@ -83,11 +83,6 @@ pub(super) fn failed(what: &str, error: &Error) -> Failure {
 }
 
 fn failure_advice(error: &Error) -> Option<&'static str> {
-    if error.is_too_large_for_proxy() {
-        return Some(
-            "raise the proxy's limit on the size of a request, such as nginx's client_max_body_size",
-        );
-    }
     Some(match error.code()? {
         ErrorCode::InvalidField | ErrorCode::MissingField | ErrorCode::UnknownField => {
             "fix the field; see docs/reference/jobs.md"

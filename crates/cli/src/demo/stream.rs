@@ -137,7 +137,7 @@ impl Worker {
             let (id, lease) = match self.source {
                 Source::Queue(_) | Source::Group(..) => (&item["message_id"], item["lease"].clone()),
                 Source::Jobs(_) => {
-                    (&item["id"], json!({ "id": item["id"], "retry_count": item["retry_count"] }))
+                    (&item["id"], json!({ "id": item["id"], "lease_generation": item["lease_generation"] }))
                 }
                 Source::App(_) => (&item["batch"], item.clone()),
             };

@@ -156,14 +156,17 @@ impl Jobs {
         };
         // `fetch_all` parses pages as `Value`, which would round the numbers in payloads.
         let (mut schedules, mut token) = (Vec::new(), None);
-        loop {
-            let page: Page =
-                self.client.fetch(call.clone().query_option("page_token", token.as_deref())).await?;
-            schedules.extend(page.schedules);
-            if page.next_page_token.is_empty() {
-                return Ok(schedules);
+        let pages = async {
+            loop {
+                let page: Page =
+                    self.client.fetch(call.clone().query_option("page_token", token.as_deref())).await?;
+                schedules.extend(page.schedules);
+                if page.next_page_token.is_empty() {
+                    return Ok(schedules);
+                }
+                token = Some(page.next_page_token);
             }
-            token = Some(page.next_page_token);
-        }
+        };
+        self.client.bounded(pages).await
     }
 }

@@ -51,7 +51,7 @@ async fn a_fetch_that_is_in_flight_at_a_stop_returns_its_job() {
     let server = server(|_| {}).await;
     let (id, stop) = (send(&server, 1).await, never());
     let slow = |verb: &str, _: &str| {
-        if verb == "fetch" { Route::Delay(Duration::from_secs(600)) } else { Route::Forward }
+        if verb == "fetch" { Route::WithholdResponse } else { Route::Forward }
     };
     let proxy = Proxy::start(&server, slow).await;
     let running = tokio::spawn(worker(&proxy.client).run(stop.clone(), async |_| Handled::Ok(())));

@@ -12,8 +12,10 @@ use crate::server::{Server, read_request};
 /// What the proxy does with one request.
 pub(crate) enum Route {
     Forward,
-    /// Forwards it, and returns the response late.
+    /// Forwards it, and moves the test's clock forward by this much before it responds.
     Delay(Duration),
+    /// Forwards it, and never responds.
+    WithholdResponse,
     /// Like `Delay`, and changes the response without changing its length.
     Rewrite(Duration, fn(&str) -> String),
     /// Forwards it, and closes the connection instead of responding.
@@ -79,13 +81,17 @@ async fn serve(mut stream: TcpStream, route: Route, upstream: &str, request: &st
         Route::Forward => forward(upstream, request).await?,
         Route::Delay(delay) => {
             let response = forward(upstream, request).await?;
-            tokio::time::sleep(delay).await;
+            pass(delay).await;
             response
         }
         Route::Rewrite(delay, rewrite) => {
             let response = rewrite(&forward(upstream, request).await?);
-            tokio::time::sleep(delay).await;
+            pass(delay).await;
             response
+        }
+        Route::WithholdResponse => {
+            forward(upstream, request).await?;
+            std::future::pending().await
         }
         Route::LoseResponse => return forward(upstream, request).await.map(drop),
         Route::Page(status) => own(status, "<html>an error page</html>"),
@@ -97,6 +103,14 @@ async fn serve(mut stream: TcpStream, route: Route, upstream: &str, request: &st
         Route::Hang => std::future::pending().await,
     };
     stream.write_all(response.as_bytes()).await
+}
+
+async fn pass(time: Duration) {
+    if !time.is_zero() {
+        tokio::time::pause();
+        tokio::time::advance(time).await;
+        tokio::time::resume();
+    }
 }
 
 async fn forward(upstream: &str, request: &str) -> std::io::Result<String> {

@@ -62,11 +62,7 @@ impl From<Rejection> for ApiError {
             Rejection::QueueLimit { what, limit } => queue_limit(what, limit),
             Rejection::QueueNotFound { name } => invalid_or_not_found(&name),
             Rejection::RunLimit { limit } => run_limit(limit),
-            Rejection::StorageFull => Self::new(
-                ErrorCode::StorageFull,
-                "storage is too full to accept new data; finished jobs free no space until they are purged",
-            )
-            .retry_after_ms(RETRY_UNAVAILABLE_MS),
+            Rejection::StorageFull => storage_full(),
             Rejection::TriggerAlreadyExists { id } => {
                 Self::new(ErrorCode::TriggerAlreadyExists, format!("trigger {id} already exists"))
                     .about("trigger_id")
@@ -288,6 +284,11 @@ fn trigger_overlaps(id: &str, other: &str) -> ApiError {
 fn upload_limit(what: &str, limit: u64) -> ApiError {
     let detail = format!("too many {what} are being uploaded, limit {limit}");
     ApiError::quota(ErrorCode::UploadLimit, detail, limit)
+}
+
+fn storage_full() -> ApiError {
+    let detail = "storage is too full to accept new data; finished jobs free no space until they are purged";
+    ApiError::new(ErrorCode::StorageFull, detail).retry_after_ms(RETRY_UNAVAILABLE_MS)
 }
 
 fn upload_lost() -> ApiError {

@@ -46,7 +46,8 @@ async function selectDatabase(flags: Flags): Promise<Database> {
     return database
   }
 
-  const databaseUrl = url ?? (MILLPOND_DATABASE_URL || undefined)
+  const databaseUrl = url ?? MILLPOND_DATABASE_URL
+  if (databaseUrl === '') throw new UsageError('the database URL is empty: set it, or unset MILLPOND_DATABASE_URL')
   if (databaseUrl === undefined) {
     if (schema !== undefined) throw new UsageError('--database-schema needs --database-url')
     return { databaseUrl, databaseSchema: undefined }

@@ -29,6 +29,7 @@ class Sequence {
   /** Stable names for the IDs that the implementation generates. */
   aliases = new Map()
   count = 0
+  inFlows = new Set()
 
   constructor(boss, seed) {
     this.boss = boss
@@ -151,6 +152,7 @@ class Sequence {
       dependsOn: parents[index]
     }))
     if (!(await this.call('flow', [jobs]))) return
+    for (const job of jobs) this.inFlows.add(job.options.id)
     await this.call('getDependents', [this.queue, jobs[0].options.id])
     await this.call('getDependencies', [this.queue, jobs[2].options.id])
   }
@@ -193,7 +195,11 @@ class Sequence {
   async revive() {
     const finished = (await this.boss.findJobs(this.queue)).filter((job) => ['failed', 'cancelled'].includes(job.state))
     const id = this.recent(finished)?.id ?? this.ids[0]
-    await this.call(this.pick('retry', 'resume'), [this.queue, id], describeResponse)
+    // pg-boss can run a job twice, by a retry and by a redrive of its dead letter. The adapter allows only the first.
+    const copy = (await this.boss.findJobs(this.dead, { queued: true })).find((job) => job.sourceId === id)
+    const method = this.pick(copy ? 'retry' : 'resume', 'resume')
+    const response = await this.call(method, [this.queue, id], describeResponse)
+    if (method === 'retry' && response?.affected) await this.boss.deleteJob(this.dead, copy.id)
   }
 
   async edit() {
@@ -215,6 +221,9 @@ class Sequence {
   }
 
   async redrive() {
+    // A redriven job keeps its place in a flow, which it loses in pg-boss.
+    for (const job of await this.boss.findJobs(this.dead))
+      if (this.inFlows.has(job.sourceId)) await this.boss.deleteJob(this.dead, job.id)
     const filter = this.oneIn(3, { data: { color: 'red' } })
     await this.call('previewRedrive', [this.dead, filter])
     await this.call('redrive', [this.dead, { ...filter, limit: 1 }])
