@@ -10,7 +10,7 @@ import { now, setTimer } from './clock.js'
 import { isTransient, type Connection, type RequestOptions } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
 import { jobQueuePath } from './paths.js'
-import { pauseBeforeRetry, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
+import { isOutage, pauseBeforeRetry, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
 import type { FetchedJob, FetchRequest, WorkerIdentity } from './wire.js'
 
 /** How long a server without the worker protocol is not asked again. */
@@ -110,8 +110,7 @@ export class Fetcher {
         this.markUnsupported()
         return this.#send(queue, fields, false, options)
       }
-      const isRefusal = error instanceof MillpondError && error.effect === 'none' && (error.status ?? 0) < 500
-      if (!isRefusal) this.#abandon(number)
+      if (!isRefusal(error)) this.#abandon(number)
       throw error
     }
   }
@@ -130,7 +129,7 @@ export class Fetcher {
         await this.#connection.request('POST', '/workers:abandon', { body, deadline, retry: false })
       } catch (error) {
         // An older server or a closed client cannot take the report at all. The leases then expire.
-        if (error instanceof MillpondError && error.retryable) {
+        if (isOutage(error)) {
           // Only a worker or a stop keeps the process alive for this.
           await new Promise<void>((resolve) => setTimer(now() + RETRY_MS, resolve).unref())
           continue
@@ -140,4 +139,10 @@ export class Fetcher {
     }
     this.#abandoning = undefined
   }
+}
+
+/** Returns whether a fetch has certainly leased nothing. Abandoning is a write, which a full disk must be spared. */
+function isRefusal(error: unknown): boolean {
+  if (!(error instanceof MillpondError) || error.effect !== 'none') return false
+  return (error.status ?? 0) < 500 || error.code === 'storage_full'
 }

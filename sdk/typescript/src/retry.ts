@@ -20,7 +20,17 @@ export function pauseBeforeRetry(signal?: AbortSignal): Promise<void> {
   return sleep(RETRY_MS - (now() % RETRY_MS), signal)
 }
 
-/** Calls `request` until it succeeds or fails for good. `onFailure` sees each retryable error, and throws to stop. */
+/**
+ * Returns whether a request that is safe to repeat may succeed later. Beyond retryable errors, that includes internal
+ * errors and a proxy's error pages, because giving up would cost a job its attempt.
+ */
+export function isOutage(error: unknown): error is MillpondError {
+  if (!(error instanceof MillpondError)) return false
+  const { retryable, status = 0 } = error
+  return retryable || status >= 500 || status === 408 || status === 429
+}
+
+/** Calls `request` until it succeeds or fails for good. `onFailure` sees each outage, and throws to stop. */
 export async function persist<T>(
   request: () => Promise<T>,
   onFailure: (error: MillpondError) => void
@@ -29,7 +39,7 @@ export async function persist<T>(
     try {
       return await request()
     } catch (error) {
-      if (!(error instanceof MillpondError && error.retryable)) throw error
+      if (!isOutage(error)) throw error
       onFailure(error)
       await pauseBeforeRetry()
     }

@@ -141,8 +141,9 @@ impl Restore {
             format!("revoked {keys}:")
         } else {
             format!(
-                "warning: restored {keys} that may have been revoked since the backup; check them, or restore with \
-                 --revocations-from or --revoke-unchecked-keys:"
+                "warning: restored {keys} that may have been revoked since the backup; revoke them with \
+                 `millpond key revoke`, or restore into an empty directory with --revocations-from or \
+                 --revoke-unchecked-keys:"
             )
         });
         unchecked.iter().for_each(|key| tell(&format!("  {} {}", key.id, key.display_name)));

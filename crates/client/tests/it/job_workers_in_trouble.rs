@@ -199,6 +199,21 @@ async fn an_output_that_a_proxy_rejects_changes_neither_the_outcome_nor_the_erro
 }
 
 #[tokio::test]
+async fn a_full_disk_costs_no_output_and_causes_no_write() {
+    let server = server(|_| {}).await;
+    let id = send(&server, 1).await;
+    let full = || Route::Problem(507, "storage_full");
+    let (mut fetch, mut complete) = (once("fetch", full()), once("complete", full()));
+    let route =
+        move |verb: &str, body: &str| if verb == "fetch" { fetch(verb, body) } else { complete(verb, body) };
+    let proxy = Proxy::start(&server, route).await;
+    let handler = async |_| Ok::<_, JobFailure>("kept");
+    assert_eq!(counts(worker(&proxy.client).until_empty().run(never(), handler).await), [1, 0, 0, 0]);
+    assert_eq!(output(&get(&server, &id).await), json!("kept"));
+    assert!(proxy.bodies("abandon").is_empty());
+}
+
+#[tokio::test]
 async fn with_an_older_server_the_worker_long_polls() {
     let server = server(|_| {}).await;
     let route = |verb: &str, body: &str| match verb {

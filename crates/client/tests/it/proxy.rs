@@ -96,7 +96,7 @@ async fn serve(mut stream: TcpStream, route: Route, upstream: &str, request: &st
         Route::LoseResponse => return forward(upstream, request).await.map(drop),
         Route::Page(status) => own(status, "<html>an error page</html>"),
         Route::Problem(status, code) => {
-            let retryable = status == 503;
+            let retryable = matches!(status, 503 | 507);
             let problem = serde_json::json!({ "status": status, "code": code, "retryable": retryable, "effect": "none" });
             own(status, &problem.to_string())
         }

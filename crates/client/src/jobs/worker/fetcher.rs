@@ -172,8 +172,11 @@ impl<'a> Fetcher<'a> {
         self.outstanding = Some(numbered.fetch_number);
         let result = worker.jobs.fetch_once(&worker.queue, options, Some(numbered), timeout).await;
         self.latency = sent_at.elapsed();
-        let is_unknown =
-            |error: &Error| error.may_have_happened() || error.status().is_some_and(|status| status >= 500);
+        // Abandoning is a write, which a server that refuses the fetch for lack of space must be spared.
+        let is_unknown = |error: &Error| {
+            let is_full = error.code() == Some(&ErrorCode::StorageFull);
+            error.may_have_happened() || !is_full && error.status().is_some_and(|status| status >= 500)
+        };
         if !result.as_ref().is_err_and(is_unknown) {
             self.outstanding = None;
         }

@@ -136,9 +136,8 @@ impl Lease {
                 Ok(is_stored) => return Ok(is_stored),
                 Err(error) => error,
             };
-            // The work is done, so an output that is rejected, or has no room, must not make it run again.
-            let concerns_output = !is_outage(&error) || error.code() == Some(&ErrorCode::StorageFull);
-            if concerns_output && std::mem::take(&mut has_own_output) {
+            // The work is done, so an output that is rejected must not make it run again.
+            if !is_outage(&error) && std::mem::take(&mut has_own_output) {
                 target.output = Some(verdict.after_rejection(&error));
                 self.run.report(JobWorkerEvent::Trouble { error: &error });
                 continue;

@@ -123,6 +123,8 @@ impl Core {
     fn busy_workers(&self, queue: QueueNumber, now: Timestamp) -> Option<JobWhy> {
         let (mut workers, mut slots) = (0, 0);
         for member in self.jobs.roster.of_queue(queue, now).filter(|member| now < member.missing_at) {
+            // A worker that polls at intervals is not waiting either, but holds no job.
+            self.jobs.holders.of_worker(member.worker.id).find(|row| row.queue == queue)?;
             workers += 1;
             for entry in member.entries.iter().filter(|entry| entry.queue == queue) {
                 if entry.is_waiting {

@@ -166,6 +166,10 @@ async fn why_tells_apart_no_worker_busy_workers_and_a_missing_worker() {
     assert_eq!((&queue["slots"], &queue["waiting"]), (&json!(1), &json!(false)));
     assert_eq!(field(&queue["jobs"], "id"), json!([first]));
 
+    jobs.watch(8, 1, json!([{ "queue": "q", "max_jobs": 0 }])).await;
+    assert_eq!(jobs.why().await, "delivering", "a worker that holds no job is not busy");
+    jobs.watch(8, 2, json!([])).await;
+
     jobs.pass(5).await;
     assert_eq!(jobs.workers().await[0]["state"], "missing");
     assert_eq!(jobs.why().await, "worker_missing");
