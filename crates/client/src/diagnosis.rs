@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::call::Call;
 use crate::client::Client;
 use crate::error::Error;
+use crate::jobs::JobReference;
 use crate::queue::Why;
 use crate::source::Source;
 use crate::wire;
@@ -165,6 +166,9 @@ pub struct MessageDiagnosis {
     /// Where the message is now, if it is stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub queue: Option<String>,
+    /// The job that replaced this failed one when its dead letter was redriven.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redriven_as: Option<JobReference>,
     /// Its unsuccessful attempts, oldest first.
     #[serde(default)]
     pub attempts: Vec<Attempt>,

@@ -177,7 +177,7 @@ pub struct FetchRow {
     pub part: u8,
     /// The queue.
     pub queue: QueueNumber,
-    /// Whether the worker was watching that queue, and is therefore expected to renew its watch.
+    /// Whether the worker has watched that queue, and is therefore expected to renew its watch.
     pub is_watched: bool,
     /// When the jobs were leased, or the fetch was abandoned.
     pub at: Timestamp,

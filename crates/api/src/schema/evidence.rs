@@ -76,7 +76,18 @@ fn queue_why() -> Value {
 fn message_why() -> Value {
     answer_with(
         vec![("reason", words(MESSAGE_REASONS)), ("sentence", string()), ("attempts", attempts())],
-        vec![("message_id", string()), ("job_id", uuid()), ("queue", about(string(), "Where it is stored."))],
+        vec![
+            ("message_id", string()),
+            ("job_id", uuid()),
+            ("queue", about(string(), "Where it is stored.")),
+            (
+                "redriven_as",
+                about(
+                    answer(vec![("queue", string()), ("id", uuid())]),
+                    "The job that has replaced a failed one.",
+                ),
+            ),
+        ],
     )
 }
 

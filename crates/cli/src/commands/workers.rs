@@ -32,8 +32,9 @@ impl Workers {
             (failure, _) => failure,
         })?;
         let queue = self.queue.as_deref().unwrap_or("QUEUE");
-        let empty =
-            format!("no worker is connected; start one, such as `millpond job work {queue} -- COMMAND`");
+        let empty = format!(
+            "no job worker is connected; for a job queue, start one, such as `millpond job work {queue} -- COMMAND`"
+        );
         self.common.format.list(&workers, &slots(&workers), &empty)?;
         if !self.common.format.json
             && workers.iter().flat_map(|own| &own.queues).any(|own| own.active_count > 0)

@@ -146,6 +146,8 @@ fn a_published_job_is_dead_lettered_and_redriven() {
         server.run(&["job", "redrive", "dead", "--yes"]).done(),
         format!("moved 1 job; 1 to {QUEUE}\n")
     );
+    let why = server.json_one("why", &[QUEUE, sent["id"].as_str().unwrap()]);
+    assert!(why["advice"].as_str().unwrap().contains(why["redriven_as"]["id"].as_str().unwrap()), "{why}");
     server.json_one("job-queue-unsubscribe", &[QUEUE, "closed"]);
     assert!(server.json("job-publish", &["closed"]).is_empty());
 }

@@ -117,6 +117,15 @@ impl Core {
         }
     }
 
+    /// Records that a worker has started to watch a queue, which its first fetch can precede.
+    pub(crate) fn note_watched(&mut self, worker: WorkerId, queue: QueueNumber) {
+        for (key, row) in self.jobs.holders.rows.range_mut((worker, 0, 0)..=(worker, u64::MAX, u8::MAX)) {
+            if row.queue == queue && !std::mem::replace(&mut row.is_watched, true) {
+                self.batch.records.insert(RecordKey::Fetch(*key));
+            }
+        }
+    }
+
     /// Marks a fetch as abandoned, unless it is known.
     pub(crate) fn note_abandoned(&mut self, id: WorkerId, number: u64, at: Timestamp) {
         if self.jobs.holders.of_fetch(id, number).next().is_none() {

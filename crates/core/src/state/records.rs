@@ -33,6 +33,10 @@ impl Core {
                     if row.cancel_before.is_some() && !planted!(CancelAllForgotten) {
                         self.jobs.tasks.add(Task::Cancel(row.queue));
                     }
+                    // The consumer that was last seen may have been a worker, which has to show that it is still there.
+                    if let Some(queue) = self.queues.get_mut(&row.queue) {
+                        queue.polled_at = None;
+                    }
                     self.jobs.queues.insert(row.queue, row);
                 }
                 Record::SampleRetention(span) => self.jobs.statistics.retention = Some(span),

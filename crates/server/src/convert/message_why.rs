@@ -4,6 +4,7 @@ use millpond_core::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereab
 use millpond_core::id::MessageId;
 use millpond_core::job::JobId;
 use millpond_core::row::{DeadReason, DeliveryRow, DeliveryState};
+use serde_json::json;
 
 use super::evidence::{attempt, describe_loss, why};
 use super::job::{Object, at};
@@ -26,6 +27,9 @@ impl Located {
         let (object, (reason, sentence), attempts) = match &self.whereabouts {
             Whereabouts::Stored(row, trail) => {
                 let object = object.some("job_id", trail.job.map(|id| id.to_string()));
+                let redriven = trail.redriven_as.as_ref();
+                let object = object
+                    .some("redriven_as", redriven.map(|own| json!({ "queue": own.queue, "id": own.id })));
                 (
                     object.put("queue", &*self.health.view.queue.name),
                     self.stored(row, trail),

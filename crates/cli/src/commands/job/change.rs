@@ -56,7 +56,7 @@ impl Targets {
     }
 
     pub(super) async fn retry(&self) -> Outcome {
-        let wording = Wording { verb: "retry", done: "retried", states: "failed" };
+        let wording = Wording { verb: "retry", done: "retried", states: "failed and not yet redriven" };
         self.report(&wording, self.api()?.retry(&self.queue, &self.jobs).await)
     }
 

@@ -191,6 +191,9 @@ pub(super) fn on_evidence(reader: &Reader, diagnosis: &Diagnosis) -> Vec<String>
 pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: bool) -> String {
     let words = reader.words();
     let id = found.job_id.as_ref().or(found.message_id.as_ref()).map_or("ID", String::as_str);
+    if let Some(new) = &found.redriven_as {
+        return format!("follow the new job with `millpond why {} {}`", new.queue, new.id);
+    }
     match (&found.reason, found.job_id.is_some(), &found.queue) {
         (MessageReason::Ready, ..) => format!("if it is not delivered soon, run `millpond why {words}`"),
         (MessageReason::Dead, true, _) => {

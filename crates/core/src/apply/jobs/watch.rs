@@ -58,6 +58,11 @@ impl Core {
                 None => missing.extend(is_waiting.then_some(index)),
             }
         }
+        for entry in &entries {
+            if !self.jobs.roster.watches(id, entry.queue) {
+                self.note_watched(id, entry.queue);
+            }
+        }
         self.jobs.roster.open(call, watch, entries.clone(), stamp.now);
         missing.into_iter().for_each(|index| self.jobs.roster.wake(id, index));
         for entry in entries {

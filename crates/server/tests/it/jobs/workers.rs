@@ -186,17 +186,17 @@ async fn why_tells_apart_no_worker_busy_workers_and_a_missing_worker() {
 #[tokio::test]
 async fn only_a_worker_that_has_watched_can_be_missing_also_after_a_restart() {
     let jobs = Jobs::with(json!({})).await;
-    jobs.call("send", json!({ "jobs": [{}, {}] })).await.ok();
+    jobs.call("send", json!({ "jobs": [{}, {}, {}] })).await.ok();
     jobs.fetch_as(1, 1, 1).await.ok();
     jobs.pass(10).await;
     assert_eq!(jobs.why().await, "delivering");
-    jobs.watch(2, 1, json!([q()])).await;
-    jobs.fetch_as(2, 2, 1).await.ok();
+    jobs.fetch_as(2, 1, 1).await.ok();
+    jobs.watch(2, 2, json!([q()])).await;
     assert_eq!(field(&jobs.workers().await, "state"), json!(["polling", "connected"]));
 
     let jobs = jobs.restart(1).await;
     assert_eq!(field(&jobs.workers().await, "state"), json!(["polling", "missing"]));
-    assert_eq!(jobs.why().await, "all_leased", "workers have had no time to reconnect");
+    assert_eq!(jobs.why().await, "no_consumer", "workers have had no time to reconnect");
     jobs.pass(5).await;
     assert_eq!(jobs.why().await, "worker_missing");
 }
