@@ -49,3 +49,6 @@ pub const ABANDON: Shape = Object(&[&[
     required("worker_id", Uuid, "The worker."),
     required("fetch_numbers", List(&Counter, 1, LIST_MAX), "The fetches whose responses did not arrive."),
 ]]);
+
+/// Every body, by the name of its OpenAPI component.
+pub const BODIES: [(&str, Shape); 2] = [("WorkerAbandonInput", ABANDON), ("WorkerWatchInput", WATCH)];

@@ -5,21 +5,20 @@ use serde_json::Value;
 use super::jobs::{array, number, string};
 use super::queues::next_page_token;
 use super::{about, answer, boolean, component, time, uuid, words};
-use crate::worker::{ABANDON, WATCH};
+use crate::worker::BODIES;
 
 pub(super) fn all() -> Vec<(&'static str, Value)> {
     let ready = about(array(number()), "The positions in `queues` of the queues to fetch from.");
-    vec![
+    let responses = vec![
         ("FetchesAbandoned", answer(vec![("released_count", number())])),
         ("Worker", worker()),
-        ("WorkerAbandonInput", ABANDON.schema()),
         (
             "WorkerList",
             answer(vec![("workers", array(component("Worker"))), ("next_page_token", next_page_token())]),
         ),
-        ("WorkerWatchInput", WATCH.schema()),
         ("WorkerWatchResult", answer(vec![("ready", ready)])),
-    ]
+    ];
+    BODIES.iter().map(|(name, shape)| (*name, shape.schema())).chain(responses).collect()
 }
 
 fn worker() -> Value {

@@ -44,7 +44,9 @@ const VALID: &[&str] = &[
 fn parse_everything(bytes: &[u8]) {
     for form in [SendForm::Batch, SendForm::Binary, SendForm::Native, SendForm::Structured] {
         if let Ok(request) = SendRequest::parse(form, bytes) {
-            assert!((1..=limits::EVENTS_PER_CALL_MAX).contains(&request.events.len()));
+            // Only a CloudEvents batch may be empty.
+            let least = usize::from(!matches!(form, SendForm::Batch));
+            assert!((least..=limits::EVENTS_PER_CALL_MAX).contains(&request.events.len()));
             request.events.iter().for_each(reread);
         }
     }

@@ -62,6 +62,7 @@ fn bodies() -> impl Iterator<Item = (&'static str, Parser)> {
         .chain(app::BODIES)
         .chain(alert::BODIES)
         .chain(failures::BODIES)
+        .chain(millpond_api::worker::BODIES)
         .map(|(name, shape)| (name, Box::new(move |body: &[u8]| shape.parse(body).map(drop)) as Parser));
     BODIES.into_iter().map(|(name, parse)| (name, Box::new(parse) as Parser)).chain(tables)
 }

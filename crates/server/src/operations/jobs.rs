@@ -148,7 +148,7 @@ fn watching() -> Vec<Operation> {
         Operation::new(GET, Environment, "workers", "list_workers", Reads, handler!(workers::list))
             .named(WORKERS, "workers.list", "List workers and the jobs that they hold")
             .description("Sorted by id.")
-            .query("queue", job_queue_id(), "Only the workers of this queue.")
+            .query("queue", or_empty(job_queue_id()), "Only the workers of this queue.")
             .paged("1,000")
             .returns("WorkerList")
             .codes(&[QueueNotFound]),

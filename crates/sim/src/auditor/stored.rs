@@ -160,26 +160,17 @@ impl Auditor {
         );
         match row.state {
             DeliveryState::Dead => {
-                let keeps = |spec: &QueueSpec| match &spec.at_limit {
-                    AtLimit::Drop => false,
-                    AtLimit::DeadLetterSet => true,
-                    AtLimit::MoveTo { otherwise, .. } => *otherwise == Gone::DeadLetterSet,
-                };
-                let allowed = specs.iter().any(|spec| keeps(spec) && may_be_out(spec));
+                let allowed = specs.iter().any(|spec| keeps_dead_letters(spec) && may_be_out(spec));
                 demand!(allowed, "{id} is dead with attempts left");
             }
             DeliveryState::Ready | DeliveryState::Delayed => {
                 let purged = message.purged.is_some_and(|at| at < Timestamp::NEVER);
                 demand!(!purged || doubtful, "{id} was purged and is {:?}", row.state);
-                let has_attempt = |limit: AttemptLimit| match limit.counts {
-                    Counted::Deliveries => row.delivery_count < limit.max,
-                    Counted::Failures => row.failure_count < limit.max,
-                };
                 let allowed = if row.hold == Hold::Extended {
                     doubtful
                         || message.grants.get(&row.lease_generation).is_some_and(|grant| grant.rescheduled)
                 } else {
-                    specs.iter().any(|spec| spec.attempt_limit.is_none_or(has_attempt))
+                    specs.iter().any(|spec| has_attempt(spec, row))
                 };
                 demand!(allowed, "{id} has no attempt left or was never rescheduled, and is {row:?}");
             }
@@ -356,4 +347,19 @@ fn expires_as_it_should(message: &Message, row: &DeliveryRow, specs: &[Cow<'_, Q
         let range = (message.expires.0.max(least), message.expires.1.max(least));
         if message.moved { row.expires_at >= least } else { within(row.expires_at, range) }
     })
+}
+
+fn has_attempt(spec: &QueueSpec, row: &DeliveryRow) -> bool {
+    spec.attempt_limit.is_none_or(|limit: AttemptLimit| match limit.counts {
+        Counted::Deliveries => row.delivery_count < limit.max,
+        Counted::Failures => row.failure_count < limit.max,
+    })
+}
+
+fn keeps_dead_letters(spec: &QueueSpec) -> bool {
+    match &spec.at_limit {
+        AtLimit::Drop => false,
+        AtLimit::DeadLetterSet => true,
+        AtLimit::MoveTo { otherwise, .. } => *otherwise == Gone::DeadLetterSet,
+    }
 }
