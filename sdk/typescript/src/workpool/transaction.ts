@@ -8,7 +8,7 @@ import { isTransient, type Connection, type RequestOptions } from '../connection
 import { hasCode, MillpondError } from '../errors.js'
 import type { PoolTransaction } from '../pg-boss/pool.js'
 import type { Db } from '../pg-boss/types/index.js'
-import { persist, tryTimeoutMs } from '../retry.js'
+import { isOutage, persist, tryTimeoutMs } from '../retry.js'
 import { BYTES_PER_REQUEST, STEPS_PER_COMMIT, type CommitStep } from '../wire.js'
 import type { Database } from './database.js'
 import type { PoolSettings } from './options.js'
@@ -128,7 +128,8 @@ export class Transaction {
   #settle<T>(request: () => Promise<T>, signal: AbortSignal): Promise<T> {
     return this.watch(() =>
       persist(request, (error) => {
-        if (signal.aborted || !isTransient(error)) throw error
+        // A limit that may last for long, such as a quota, must not hold the slot.
+        if (signal.aborted || (error.retryable && !isTransient(error))) throw error
       })
     )
   }
@@ -186,7 +187,7 @@ export class Transaction {
 
 function interruptionOf(error: unknown): Interruption['reason'] | undefined {
   if (hasCode(error, 'lease_stale')) return 'lease_lost'
-  if (error instanceof MillpondError) return error.retryable ? 'disconnected' : undefined
+  if (error instanceof MillpondError) return isOutage(error) ? 'disconnected' : undefined
   const { code = '', message } = error as NodeJS.ErrnoException
   if (code === ATTEMPT_NOT_VISIBLE) return 'overdue'
   if (CONFLICT.test(code)) return 'conflict'

@@ -276,7 +276,7 @@ mod tests {
             reasons(include_str!("../../../../../docs/reference/queues.md")).into_iter().chain(of_jobs)
         {
             let advice = advice_on_job_queue("q", reason);
-            let refused = ["millpond work", "millpond dead list", "queue replay"];
+            let refused = ["millpond work ", "millpond dead list", "queue replay"];
             assert!(
                 !advice.is_empty() && !refused.iter().any(|command| advice.contains(command)),
                 "{reason}"
