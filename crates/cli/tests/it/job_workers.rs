@@ -140,7 +140,7 @@ fn a_command_that_ends_while_the_server_is_down_completes_its_job_after_the_rest
 #[test]
 fn a_busy_worker_is_listed_with_its_job_and_named_in_the_attempt() {
     let (directory, server) = server(&["--set", "retry_limit=0"]);
-    assert!(server.run(&["workers", QUEUE]).stderr.contains("no worker is connected"));
+    assert!(server.run(&["workers", QUEUE]).stderr.contains("no job worker is connected"));
     let (id, _waiting, done) = (send(&server, &[]), send(&server, &[]), directory.path().join("done"));
     let worker = start(
         &server,
@@ -148,7 +148,8 @@ fn a_busy_worker_is_listed_with_its_job_and_named_in_the_attempt() {
         &format!("until [ -e '{}' ]; do sleep 0.02; done; exit 1", done.display()),
     );
     let listed = eventually("the worker holds the job", || {
-        server.json("workers", &[QUEUE]).pop().filter(|listed| listed["queues"][0]["jobs"][0]["id"] == id)
+        let listed = server.json("workers", &[QUEUE]).pop();
+        listed.filter(|listed| listed["state"] == "connected" && listed["queues"][0]["jobs"][0]["id"] == id)
     });
     assert_eq!((&listed["process_id"], &listed["queues"][0]["slots"]), (&json!(worker.id()), &json!(1)));
     let (name, table) = (listed["name"].as_str().expect("a name"), server.run(&["workers"]).done());
