@@ -125,13 +125,13 @@ impl World {
     fn set_up(&mut self) -> Verdict {
         let topic = QueueSpec { retention: Some(Duration::from_secs(60)), ..QueueSpec::topic() };
         let attempt_limit = Some(AttemptLimit { max: 2, counts: Counted::Deliveries });
-        let reader = |at_limit| QueueSpec { at_limit, attempt_limit, ..topic.clone() };
+        let reader = QueueSpec { at_limit: AtLimit::DeadLetterSet, attempt_limit, ..topic.clone() };
         let specs = [
-            (QUEUE, reader(AtLimit::DeadLetterSet)),
+            (QUEUE, reader.clone()),
             (TOPIC, topic.clone()),
             (PARTITION, topic.clone()),
-            (GROUP, reader(AtLimit::DeadLetterSet)),
-            (DROPPING, reader(AtLimit::Drop)),
+            (GROUP, reader.clone()),
+            (DROPPING, QueueSpec { at_limit: AtLimit::Drop, ..reader }),
         ];
         for (name, spec) in specs {
             let (name, start, annotations) = (name.into(), Start::Earliest, "{}".into());
