@@ -373,10 +373,11 @@ impl Environment {
         applied && self.intake.nobody_waits()
     }
 
-    /// Returns whether the environment is quiet and has no uploads or chunked downloads in progress.
+    /// Returns whether the environment is quiet and has no uploads, chunked downloads or jobs in progress. Opening it
+    /// again would give those jobs a grace period without an outage.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.is_quiet() && !self.core.has_uploads_or_readers()
+        self.is_quiet() && !self.core.has_uploads_or_readers() && !self.core.has_active_jobs()
     }
 
     /// Returns whether no commands, I/O or responses are pending.

@@ -16,6 +16,16 @@ impl Core {
         self.jobs.resumed_at = self.jobs.resumed_at.max(now);
     }
 
+    /// Returns whether any job is leased.
+    #[must_use]
+    pub fn has_active_jobs(&self) -> bool {
+        self.jobs
+            .queues
+            .keys()
+            .filter_map(|number| self.queues.get(number))
+            .any(|queue| queue.counters.leased > 0)
+    }
+
     /// Returns the earliest time at which a job's lease can end.
     #[must_use]
     pub fn next_lease_check(&self) -> Option<Timestamp> {

@@ -86,6 +86,15 @@ async fn a_job_that_starts_after_the_outage_gets_no_grace() {
 }
 
 #[tokio::test]
+async fn an_environment_without_requests_gives_no_grace() {
+    let (jobs, id) = Jobs::with_active_job(json!({ "heartbeat": "800s" })).await;
+    for _ in 0..7 {
+        assert_eq!(jobs.state_after(100, &id).await, "active");
+    }
+    assert_eq!(jobs.state_after(100, &id).await, "failed");
+}
+
+#[tokio::test]
 async fn a_frozen_server_gives_grace_when_it_thaws() {
     let (store, clock) = (new_store(), Arc::<ManualClock>::default());
     let freezing = Arc::new(Freezing(clock.clone()));
