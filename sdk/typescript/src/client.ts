@@ -19,6 +19,7 @@ const OPTIONS = [
   'environment',
   'dataDir',
   'database',
+  'directDatabaseUrl',
   'databaseSchema',
   'requestTimeoutMs',
   'onWarning'

@@ -53,6 +53,11 @@ export interface ConnectOptions {
   dataDir?: string
   /** Runs an attached server on this PostgreSQL database. */
   database?: string | DatabaseConfig
+  /**
+   * A URL of the same database that bypasses a transaction pooler, for the attached server alone. Default:
+   * `MILLPOND_DIRECT_DATABASE_URL`.
+   */
+  directDatabaseUrl?: string
   /** PostgreSQL schema of the attached server. Default: `millpond`. */
   databaseSchema?: string
   /** How long a call may take, including its retries. A long poll's wait is added. Default: 30 s. */
@@ -124,6 +129,10 @@ export async function connect(options: ConnectOptions = {}, ca?: string): Promis
   const url = options.url ?? (process.env.MILLPOND_URL || undefined)
   if (options.databaseSchema !== undefined && options.database === undefined) {
     throw invalidField('databaseSchema', options.databaseSchema, 'database to be set too')
+  }
+  if (options.directDatabaseUrl !== undefined && options.database === undefined) {
+    const message = "directDatabaseUrl needs the application's own database settings too, and no dataDir"
+    throw new MillpondError('invalid_field', message, { field: 'directDatabaseUrl' })
   }
   warnIfOverridden(options, 'dataDir')
   const settings = { environment, apiKey, requestTimeoutMs }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict'
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import {
   chmodSync,
@@ -15,8 +16,11 @@ import { join } from 'node:path'
 import { after, before, beforeEach, describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Millpond } from 'millpond'
+import { PgBoss } from 'millpond/pg-boss'
+import { Workpool } from 'millpond/workpool'
 
-import { freePort, query, startPostgres, unprivileged } from './support/postgres.mjs'
+import { POOLER_TIME_ZONE, query, startPooler, startPostgres, unprivileged } from './support/postgres.mjs'
+import { commandLine, serversOf } from './support/processes.mjs'
 import { binary, startServer, temporaryDirectory } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
@@ -39,24 +43,6 @@ async function startHolder(t, options) {
   return holder
 }
 
-/** Returns the process IDs of the attached servers that are children of a process. */
-function serversOf({ pid }) {
-  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8')
-    .split(' ')
-    .filter(Boolean)
-    .map(Number)
-  return children.filter((child) => commandLine(child) === `${binary} serve --attached`)
-}
-
-/** Returns the empty string for a process that has ended. */
-function commandLine(pid) {
-  try {
-    return readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ').trim()
-  } catch {
-    return ''
-  }
-}
-
 function sockets() {
   const directory = process.env.MILLPOND_SOCKET_DIR
   return readdirSync(directory)
@@ -70,11 +56,12 @@ function setVariable(t, name, value) {
   process.env[name] = value
 }
 
-async function assertRefused(options, reason) {
+/** `millpond serve` must be recommended exactly if it `helps`. */
+async function assertRefused(options, reason, { helps = true } = {}) {
   await assert.rejects(Millpond.connect(options), (error) => {
     assert.equal(error.code, 'attach_failed', error.message)
     assert.match(error.message, reason)
-    assert.match(error.message, REMEDY)
+    assert.equal(REMEDY.test(error.message), helps, error.message)
     return true
   })
 }
@@ -85,6 +72,22 @@ async function leaseOne(millpond) {
   await queue.create({ visibilityTimeoutMs: 3_600_000 })
   await queue.send('payload')
   return { queue, leased: await queue.lease() }
+}
+
+/** Renews an ownership lease as the previous release and the offline commands do, which take no relayed requests. */
+async function holdWithoutRelay(database) {
+  await (await Millpond.connect({ database })).close()
+  await query(database, 'delete from millpond.server')
+  const renew = `insert into millpond.server (id, name, process, started_at, seen_at) values ($1, 'old', '', now(), now())
+    on conflict (id) do update set seen_at = now()`
+  const id = randomUUID()
+  await query(database, renew, [id])
+  let isHolding = true
+  const holding = (async () => {
+    for (; isHolding; await sleep(100)) await query(database, renew, [id])
+    await query(database, "update millpond.server set process = 'stopped' where id = $1", [id])
+  })()
+  return { stop: () => ((isHolding = false), holding) }
 }
 
 describe('an attached server', () => {
@@ -173,14 +176,14 @@ describe('an attached server', () => {
       assert.deepEqual(sockets(), [])
     })
 
-    test(`on ${name} waits for a separate server to leave, and gives up after 30 s`, async (t) => {
+    test(`on ${name} waits for a server that cannot share, and gives up after 30 s`, async (t) => {
       const { database } = await newStore()
-      const separate = await startServer({ databaseUrl: database })
+      const separate = await (database ? holdWithoutRelay(database) : startServer())
       t.after(() => separate.stop())
       const store = database ? { database } : { dataDir: separate.dataDir }
       let now = performance.now()
       const clock = t.mock.method(performance, 'now', () => (now += 31_000))
-      await assertRefused(store, /after 30 s: .*another (server|process)/)
+      await assertRefused(store, /after 30 s: .*another (server|process)/, { helps: !database })
       // With the clock stopped, the deadline is read once at the start and again after each failed attempt.
       clock.mock.resetCalls()
       clock.mock.mockImplementation(() => now)
@@ -310,24 +313,59 @@ describe('an attached server', () => {
       const identity = `sslcert=${file('cert')}&sslkey=${file('key')}`
       await (await connect(t, { database: url(`app:${encodeURIComponent(password)}`, bound) })).close()
       await (await connect(t, { database: url('localhost', identity) })).close()
-      await assertRefused({ database: url('postgres', bound) }, /did not use channel binding/)
+      await assertRefused({ database: url('postgres', bound) }, /did not use channel binding/, { helps: false })
     } finally {
       await secure.stop()
     }
   })
 
-  test('is refused behind a transaction pooler', async (t) => {
-    const account = unprivileged()
-    const port = await freePort()
-    const settings = `listen_addr = 127.0.0.1\nlisten_port = ${port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction`
-    const databases = `* = host=127.0.0.1 port=${postgres.port} user=postgres`
-    writeFileSync(join(account.cwd, 'pgbouncer.ini'), `[databases]\n${databases}\n[pgbouncer]\n${settings}\n`)
-    const env = { PATH: `${process.env.PATH}:/usr/sbin` }
-    const pooler = spawn('pgbouncer', ['pgbouncer.ini'], { ...account, env, stdio: 'ignore' })
-    t.after(() => pooler.kill('SIGKILL'))
-    const database = `postgres://postgres@127.0.0.1:${port}/postgres`
-    await eventually('PgBouncer accepts connections', () => query(database, 'select 1').catch(() => false))
-    await assertRefused({ database }, /use pool_mode = session/)
+  test('is refused behind a transaction pooler, with the option that helps', async () => {
+    const database = await startPooler(await postgres.createDatabase())
+    await assertRefused({ database }, /pooler.*`directDatabaseUrl` or MILLPOND_DIRECT_DATABASE_URL/, {
+      helps: false
+    })
+  })
+
+  test('uses the direct address, while transactions go through the pooler', async (t) => {
+    const directDatabaseUrl = await postgres.createDatabase()
+    const connectionString = await startPooler(directDatabaseUrl)
+    const boss = new PgBoss({ connectionString, directDatabaseUrl })
+    t.after(() => boss.stop())
+    await boss.start()
+    await boss.createQueue('q')
+    await query(directDatabaseUrl, 'create table worked (id uuid, zone text)')
+    const transaction = await boss.getDb().beginTransaction()
+    const id = await boss.send('q', {}, { db: transaction.db })
+    await transaction.commit()
+    await boss.work('q', { transactional: true }, ([job], db) =>
+      db.executeSql("insert into worked values ($1, current_setting('timezone'))", [job.id])
+    )
+    await eventually('the job completes', async () => (await boss.getJobById('q', id))?.state === 'completed')
+    assert.deepEqual(await query(directDatabaseUrl, 'select * from worked'), [{ id, zone: POOLER_TIME_ZONE }])
+  })
+
+  test('takes the direct address in every client, and from its variable', async (t) => {
+    const directDatabaseUrl = await postgres.createDatabase()
+    const database = await startPooler(directDatabaseUrl)
+    await (await Workpool.connect({ databaseUrl: database, directDatabaseUrl })).stop()
+    const withFunction = { connectionString: database, password: () => 'x' }
+    await (await connect(t, { database: withFunction, directDatabaseUrl })).close()
+    setVariable(t, 'MILLPOND_DIRECT_DATABASE_URL', directDatabaseUrl)
+    for (const store of [{ database }, { dataDir: temporaryDirectory() }])
+      assert.equal((await leaseOne(await connect(t, store))).leased.length, 1)
+  })
+
+  test('refuses a direct address that is invalid or leads to another database', async (t) => {
+    const [database, other] = [await postgres.createDatabase(), await postgres.createDatabase()]
+    const refused = (options, message) =>
+      assert.rejects(Millpond.connect(options), { code: 'invalid_field', field: 'directDatabaseUrl', message })
+    await refused({ database, directDatabaseUrl: other }, /^directDatabaseUrl must lead to the same database/)
+    for (const directDatabaseUrl of ['', 5, 'password=secret'])
+      await refused({ database, directDatabaseUrl }, /^directDatabaseUrl must be a postgres:\S+ or \S+ URL$/)
+    await refused({ dataDir: temporaryDirectory(), directDatabaseUrl: database }, /database settings too/)
+    setVariable(t, 'MILLPOND_DIRECT_DATABASE_URL', other)
+    await refused({ database }, /^MILLPOND_DIRECT_DATABASE_URL must lead to the same database/)
+    assert.deepEqual(await query(other, "select from pg_namespace where nspname = 'millpond'"), [])
   })
 
   test('is refused with too few connections or a password function', async () => {
@@ -335,7 +373,8 @@ describe('an attached server', () => {
     const database = postgres.url.replace('postgres@', 'limited@')
     await assertRefused(
       { database },
-      /needs 12 database connections and 5 are free: raise the connection limit of the role/
+      /needs 14 database connections and 5 are free: raise the connection limit of the role/,
+      { helps: false }
     )
     await assertRefused(
       { database: { host: '127.0.0.1', port: postgres.port, password: () => 'x' } },

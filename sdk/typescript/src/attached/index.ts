@@ -3,6 +3,7 @@
 import { binaryPath } from '../binary.js'
 import type { ConnectOptions } from '../connection.js'
 import { invalidField, messageOf, MillpondError } from '../errors.js'
+import { serverConfig } from './database.js'
 import { attachFailed } from './failure.js'
 import { checkPlatform, socketDirectory, socketPath } from './host.js'
 import { postgresStore } from './postgres.js'
@@ -60,7 +61,7 @@ export async function attach(options: ConnectOptions): Promise<Attachment> {
 }
 
 async function openStore(options: ConnectOptions, directory: string): Promise<Store> {
-  const { database, dataDir, databaseSchema = 'millpond' } = options
+  const { database, directDatabaseUrl, dataDir, databaseSchema = 'millpond' } = options
   if (database === undefined) return directoryStore(dataDir as string)
   if (dataDir !== undefined) {
     throw new MillpondError('invalid_field', 'dataDir and database are both set: pass only one', {
@@ -69,5 +70,5 @@ async function openStore(options: ConnectOptions, directory: string): Promise<St
   }
   if (typeof databaseSchema !== 'string')
     throw invalidField('databaseSchema', databaseSchema, 'a schema name')
-  return postgresStore(database, databaseSchema, directory)
+  return postgresStore(await serverConfig(database, directDatabaseUrl), databaseSchema, directory)
 }

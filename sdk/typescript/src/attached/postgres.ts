@@ -9,14 +9,13 @@ import { join } from 'node:path'
 import { rootCertificates, type ConnectionOptions } from 'node:tls'
 import pg from 'pg'
 
-import type { DatabaseConfig } from '../connection.js'
-import { invalidField } from '../errors.js'
-import { attachFailed } from './failure.js'
+import { query } from './database.js'
+import { attachFailed, storeRefused } from './failure.js'
 import { SOCKET_NAME, socketName } from './host.js'
 import type { Store } from './store.js'
 
-const CONNECTIONS_NEEDED = 12
-const CONNECT_TIMEOUT_MS = 10_000
+/** A server that takes over needs no check: it gets the connections of the previous owner. */
+const CONNECTIONS_NEEDED = { owner: 14, forwarder: 3 }
 
 /** libpq keywords of a URL that are not among node-postgres's resolved settings. The server honours or rejects each. */
 const FORWARDED = [
@@ -37,7 +36,7 @@ const FORWARDED = [
   'target_session_attrs'
 ]
 
-/** Free connections under each limit, not counting this session or a server that is starting on this schema. */
+/** Free connections under each limit, not counting this session or those whose name starts with `$1`. */
 const FREE_CONNECTIONS = `
   with used as (
     select datid, usesysid from pg_catalog.pg_stat_activity
@@ -73,8 +72,7 @@ interface Resolved {
   ssl: boolean | string | ConnectionOptions
 }
 
-export function postgresStore(database: string | DatabaseConfig, schema: string, directory: string): Store {
-  const config = clientConfig(database)
+export function postgresStore(config: pg.ClientConfig, schema: string, directory: string): Store {
   const resolved = (new pg.Client(config) as unknown as { connectionParameters: Resolved })
     .connectionParameters
   const forwarded = forwardedParameters(config.connectionString)
@@ -82,8 +80,9 @@ export function postgresStore(database: string | DatabaseConfig, schema: string,
   const { host, port, user, database: dbname, password, options } = resolved
   // Two addresses can lead to one database, so a server also announces its socket in its application_name.
   const prefix = `millpond ${createHash('sha256').update(schema).digest('hex').slice(0, 16)} `
+  const ownName = socketName(host, port, dbname ?? '', schema)
   return {
-    name: socketName(host, port, dbname ?? '', schema),
+    name: ownName,
 
     async survey() {
       const [found] = await query<{ exists: boolean; servers: string[] }>(config, SURVEY, prefix, schema)
@@ -92,14 +91,19 @@ export function postgresStore(database: string | DatabaseConfig, schema: string,
     },
 
     async checkCapacity() {
-      const [tightest] = await query<{ setting: string; free: number }>(config, FREE_CONNECTIONS, prefix)
-      if (tightest && tightest.free < CONNECTIONS_NEEDED) {
+      // Processes that start together must not count the server that one of them has already launched.
+      const [needed, starting] = (await hasOwner(config, schema))
+        ? [CONNECTIONS_NEEDED.forwarder, prefix + ownName]
+        : [CONNECTIONS_NEEDED.owner, prefix]
+      const [tightest] = await query<{ setting: string; free: number }>(config, FREE_CONNECTIONS, starting)
+      if (tightest && tightest.free < needed) {
         const { setting, free } = tightest
-        throw attachFailed(
-          `it needs ${CONNECTIONS_NEEDED} database connections and ${free} are free: raise ${setting}`
-        )
+        throw storeRefused(`it needs ${needed} database connections and ${free} are free: raise ${setting}`)
       }
     },
+
+    held: (reason) =>
+      storeRefused(`an earlier version of Millpond or an offline command must stop first, and ${reason}`),
 
     async settings(name) {
       const sslrootcert = sslmode.startsWith('verify')
@@ -125,32 +129,17 @@ export function postgresStore(database: string | DatabaseConfig, schema: string,
   }
 }
 
-function clientConfig(database: string | DatabaseConfig): pg.ClientConfig {
-  const given = typeof database === 'string' ? { connectionString: database } : database
-  if (!database || typeof given !== 'object') {
-    throw invalidField('database', database, 'a connection string or node-postgres settings')
-  }
-  const { connectionString, host, port, user, password, ssl, options } = given
-  if (typeof password === 'function') {
-    throw attachFailed('password is a function, which the server process cannot call: pass a string')
-  }
-  const connectionTimeoutMillis = given.connectionTimeoutMillis ?? CONNECT_TIMEOUT_MS
-  return {
-    connectionString,
-    host,
-    port,
-    user,
-    password,
-    database: given.database,
-    ssl,
-    options,
-    connectionTimeoutMillis
-  }
+/** Returns whether a server holds the ownership lease, so that a new one would only forward. */
+async function hasOwner(config: pg.ClientConfig, schema: string): Promise<boolean> {
+  const owners = `select from ${pg.escapeIdentifier(schema)}.server
+    where process <> 'stopped' and seen_at > now() - interval '5 seconds'`
+  // The schema may be missing or belong to another role. The server creates it, or reports that.
+  return (await query(config, owners).catch(() => [])).length > 0
 }
 
 function forwardedParameters(connectionString = ''): Record<string, string> {
-  const query = new URLSearchParams(/\?([^#]*)/.exec(connectionString)?.[1])
-  return Object.fromEntries([...query].filter(([keyword]) => FORWARDED.includes(keyword)))
+  const parameters = new URLSearchParams(/\?([^#]*)/.exec(connectionString)?.[1])
+  return Object.fromEntries([...parameters].filter(([keyword]) => FORWARDED.includes(keyword)))
 }
 
 function sslMode({ ssl, host }: Resolved, config: pg.ClientConfig, forwarded: Record<string, string>): string {
@@ -187,21 +176,4 @@ async function writeAuthorities({ ssl }: Resolved, directory: string, name: stri
   await writeFile(draft, authorities.join('\n'))
   await rename(draft, path)
   return path
-}
-
-/** Runs one query on its own connection. Errors are those of node-postgres, such as a wrong password. */
-async function query<Row extends object>(
-  config: pg.ClientConfig,
-  text: string,
-  ...values: string[]
-): Promise<Row[]> {
-  const client = new pg.Client(config)
-  // A lost connection also fails the query; without a listener it would end the process.
-  client.on('error', () => {})
-  try {
-    await client.connect()
-    return (await client.query<Row>(text, values)).rows
-  } finally {
-    await client.end()
-  }
 }

@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 
-import { invalidField, messageOf } from '../errors.js'
+import { invalidField, messageOf, type MillpondError } from '../errors.js'
 import { attachFailed } from './failure.js'
 import { socketName } from './host.js'
 
@@ -21,6 +21,8 @@ export interface Store {
   survey(): Promise<Survey>
   /** Fails if a new server could not run. */
   checkCapacity(): Promise<void>
+  /** Returns the error for a store that stays with a process which cannot share it. */
+  held(reason: string): MillpondError
   /** Returns the settings of a server that listens under `name`. */
   settings(name: string): Promise<Record<string, string>>
 }
@@ -35,6 +37,7 @@ export async function directoryStore(dataDir: string): Promise<Store> {
     name: socketName(path),
     survey: () => Promise.resolve({ exists: existsSync(join(path, 'catalogue.sqlite')), otherNames: [] }),
     checkCapacity: () => Promise.resolve(),
+    held: (reason) => attachFailed(`only one server can use a data directory, and ${reason}`),
     settings: () => Promise.resolve({ data_dir: path })
   }
 }

@@ -1,6 +1,7 @@
 /**
- * Keeps a server running for one store. Every process that uses the store holds an idle connection to the server's
- * socket and starts a server when that closes. The servers elect one of them with a file lock.
+ * Keeps a server running on this host for one store. Every process that uses the store holds an idle connection to the
+ * server's socket and starts a server when that closes. The servers of a host elect one of them with a file lock.
+ * Whether that one owns the store or forwards to another host makes no difference here.
  */
 
 import { createConnection, type Socket } from 'node:net'
@@ -8,17 +9,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 
 import { messageOf } from '../errors.js'
 import { Child } from './child.js'
-import { attachFailed } from './failure.js'
+import { attachFailed, storeRefused } from './failure.js'
 import { socketPath } from './host.js'
 import type { Store, Survey } from './store.js'
 
-/** How long the first start waits for a server elsewhere to release the store. */
+/** How long the first start waits for a process that cannot share the store to release it. */
 const HELD_WAIT_MS = 30_000
 const HELD_POLL_MS = 500
 /** The minimum time between restarts. */
 const RESTART_INTERVAL_MS = 1000
 /** How both stores report that another server holds them. */
 const HELD = /another (server|process)/
+/** How `Child` reports a binary that cannot run. */
+const NOT_STARTED = / did not start \(/
 const REMOVED = 'the schema or data directory was removed, and only a new client creates it again'
 
 export type WarningListener = (message: string, data: Record<string, unknown>) => void
@@ -78,10 +81,13 @@ export class Supervisor {
     if (!survey.exists || !(await this.#join([this.#name, ...survey.otherNames]))) {
       await this.#store.checkCapacity()
       for (let failure; (failure = await this.#launch()) !== undefined; await sleep(HELD_POLL_MS)) {
-        if (failure !== REMOVED && !HELD.test(failure)) throw attachFailed(failure)
+        if (NOT_STARTED.test(failure)) throw attachFailed(failure)
+        if (failure !== REMOVED && !HELD.test(failure)) throw storeRefused(failure)
         if (performance.now() >= deadline) {
-          const cause = failure === REMOVED ? 'its previous server still runs' : 'processes on several hosts cannot share one'
-          throw attachFailed(`${cause}, and after ${HELD_WAIT_MS / 1000} s: ${failure}`)
+          const reason = `after ${HELD_WAIT_MS / 1000} s: ${failure}`
+          throw failure === REMOVED
+            ? storeRefused(`its previous server still runs ${reason}`)
+            : this.#store.held(reason)
         }
       }
     }

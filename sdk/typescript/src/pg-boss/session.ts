@@ -39,6 +39,7 @@ export class Session extends ClientSession {
     }
     const connection = await connect({
       ...{ url, apiKey, dataDir, database, requestTimeoutMs },
+      directDatabaseUrl: host.config.directDatabaseUrl,
       databaseSchema: database && databaseSchema,
       environment: host.config.environment ?? environmentOf(schema),
       onWarning: (message, data) => alert(host, message, data)

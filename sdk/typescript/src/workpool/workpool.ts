@@ -28,6 +28,7 @@ const SERVER_OPTIONS = [
   'environment',
   'dataDir',
   'database',
+  'directDatabaseUrl',
   'requestTimeoutMs',
   'onWarning'
 ]
@@ -66,7 +67,7 @@ export class Workpool {
   /** Connects as `Millpond.connect` does. Fails if `databaseUrl` is not the server's database. */
   static async connect(options: WorkpoolOptions = {}): Promise<Workpool> {
     checkOptions(options)
-    const { url, apiKey, environment, dataDir, requestTimeoutMs, onWarning } = options
+    const { url, apiKey, environment, dataDir, directDatabaseUrl, requestTimeoutMs, onWarning } = options
     const database = options.database ?? (dataDir === undefined ? options.databaseUrl : undefined)
     const databaseSchema = database === undefined ? undefined : options.databaseSchema
     const server = {
@@ -75,6 +76,7 @@ export class Workpool {
       environment,
       dataDir,
       database,
+      directDatabaseUrl,
       databaseSchema,
       requestTimeoutMs,
       onWarning

@@ -2,7 +2,7 @@
 
 import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chownSync, existsSync, readdirSync, readFileSync } from 'node:fs'
+import { chownSync, existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -13,6 +13,8 @@ import { temporaryDirectory } from './server.mjs'
 import { eventually } from './wait.mjs'
 
 const DEBIAN = '/usr/lib/postgresql'
+/** The time zone of sessions that go through `startPooler`, which tells them from direct ones. */
+export const POOLER_TIME_ZONE = 'Etc/GMT-3'
 
 export function program(name) {
   const [newest] = existsSync(DEBIAN) ? readdirSync(DEBIAN).sort((a, b) => b - a) : []
@@ -109,4 +111,30 @@ export async function startPostgres(settings = {}) {
       await exited
     }
   }
+}
+
+/** Starts PgBouncer in transaction mode, and returns its URL for the database at `url`. */
+export async function startPooler(url) {
+  const account = unprivileged()
+  const pooled = new URL(url)
+  const target = `host=127.0.0.1 port=${pooled.port} user=postgres timezone=${POOLER_TIME_ZONE}`
+  pooled.port = await freePort()
+  const settings = [
+    '[databases]',
+    `* = ${target}`,
+    '[pgbouncer]',
+    'listen_addr = 127.0.0.1',
+    `listen_port = ${pooled.port}`,
+    'unix_socket_dir =',
+    'auth_type = any',
+    'pool_mode = transaction'
+  ]
+  writeFileSync(join(account.cwd, 'pgbouncer.ini'), `${settings.join('\n')}\n`)
+  const env = { PATH: `${process.env.PATH}:/usr/sbin` }
+  const pooler = spawn('pgbouncer', ['pgbouncer.ini'], { ...account, env, stdio: 'ignore' })
+  // It outlives the test, whose clients close in its `after` hooks.
+  pooler.unref()
+  process.prependOnceListener('exit', () => pooler.kill('SIGKILL'))
+  await eventually('PgBouncer accepts connections', () => query(pooled.href, 'select 1').catch(() => false))
+  return pooled.href
 }

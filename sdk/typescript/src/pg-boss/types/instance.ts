@@ -12,6 +12,8 @@ export interface MillpondOptions {
   apiKey?: string
   /** Runs the attached server on SQLite in this directory, in place of PostgreSQL. */
   dataDir?: string
+  /** An address without a transaction pooler, for the attached server. Default: `MILLPOND_DIRECT_DATABASE_URL`. */
+  directDatabaseUrl?: string
   /** How long a call may take, including its retries. Default: 30 s. */
   requestTimeoutMs?: number
   /** The full name of the environment to use. Default: one that is named after `schema`. */
@@ -26,7 +28,7 @@ export interface DatabaseOptions {
   port?: number
   database?: string
   user?: string
-  /** A function works only together with `url`. */
+  /** A function works only together with `url` or `directDatabaseUrl`. */
   password?: string | (() => string | Promise<string>)
   // eslint-disable-next-line @typescript-eslint/no-explicit-any -- passed to `pg` as it is
   ssl?: any

@@ -1,0 +1,85 @@
+/** Chooses the address on which an attached server reaches the application's database, and queries it. */
+
+import pg from 'pg'
+
+import type { DatabaseConfig } from '../connection.js'
+import { invalidField, MillpondError } from '../errors.js'
+import { attachFailed } from './failure.js'
+
+const CONNECT_TIMEOUT_MS = 10_000
+
+const DATABASE = `
+  select datname || ' ' || oid as name, has_function_privilege('pg_catalog.pg_control_system()', 'execute') as more
+  from pg_catalog.pg_database where datname = current_database()`
+const CLUSTER = 'select system_identifier::text as cluster from pg_catalog.pg_control_system()'
+
+/** Returns the settings of the server's connections: those of the direct address if there is one. */
+export async function serverConfig(
+  database: string | DatabaseConfig,
+  directDatabaseUrl: string | undefined
+): Promise<pg.ClientConfig> {
+  const application = clientConfig(database)
+  const connectionString = directDatabaseUrl ?? (process.env.MILLPOND_DIRECT_DATABASE_URL || undefined)
+  if (connectionString === undefined) {
+    if (typeof application.password !== 'function') return application
+    throw attachFailed('password is a function, which the server process cannot call: pass a string')
+  }
+  const source = directDatabaseUrl === undefined ? 'MILLPOND_DIRECT_DATABASE_URL' : 'directDatabaseUrl'
+  // The value is left out because it contains a password.
+  const invalid = (problem: string) =>
+    new MillpondError('invalid_field', `${source} ${problem}`, { field: 'directDatabaseUrl' })
+  if (typeof connectionString !== 'string' || !/^postgres(ql)?:\/\//.test(connectionString))
+    throw invalid('must be a postgres:// or postgresql:// URL')
+  // Without `ssl`, an application that asked for TLS would send its jobs in the clear.
+  const { ssl, connectionTimeoutMillis } = application
+  const direct = { connectionString, ssl, connectionTimeoutMillis }
+  // Otherwise a variable that is left over from production would make a test write there.
+  const [own, other] = await Promise.all([identify(application), identify(direct)])
+  if (own.name !== other.name || (own.cluster && other.cluster && own.cluster !== other.cluster))
+    throw invalid("must lead to the same database as the application's connection settings, and does not")
+  return direct
+}
+
+/** Runs one query on its own connection. Errors are those of node-postgres, such as a wrong password. */
+export async function query<Row extends object>(
+  config: pg.ClientConfig,
+  text: string,
+  ...values: string[]
+): Promise<Row[]> {
+  const client = new pg.Client(config)
+  // A lost connection also fails the query; without a listener it would end the process.
+  client.on('error', () => {})
+  try {
+    await client.connect()
+    return (await client.query<Row>(text, values)).rows
+  } finally {
+    await client.end()
+  }
+}
+
+function clientConfig(database: string | DatabaseConfig): pg.ClientConfig {
+  const given = typeof database === 'string' ? { connectionString: database } : database
+  if (!database || typeof given !== 'object') {
+    throw invalidField('database', database, 'a connection string or node-postgres settings')
+  }
+  const { connectionString, host, port, user, password, ssl, options } = given
+  const connectionTimeoutMillis = given.connectionTimeoutMillis ?? CONNECT_TIMEOUT_MS
+  return {
+    connectionString,
+    host,
+    port,
+    user,
+    password,
+    database: given.database,
+    ssl,
+    options,
+    connectionTimeoutMillis
+  }
+}
+
+/** Returns a database's name and OID, and its cluster's identifier unless the provider hides that. */
+async function identify(config: pg.ClientConfig): Promise<{ name?: string; cluster?: string }> {
+  const [database] = await query<{ name: string; more: boolean }>(config, DATABASE)
+  const [control] = database?.more ? await query<{ cluster: string }>(config, CLUSTER) : []
+  return { name: database?.name, cluster: control?.cluster }
+}
