@@ -6,6 +6,7 @@
 #[path = "../src/access_arguments.rs"]
 mod access_arguments;
 #[path = "../src/attached.rs"]
+#[expect(dead_code, reason = "this build has no dashboard command")]
 mod attached;
 #[path = "../src/descriptors.rs"]
 mod descriptors;
@@ -38,6 +39,16 @@ mod serve_shared {
 
     use millpond_server::config::Database;
     use millpond_server::{Settings, StopSignals};
+
+    use crate::attached::Attachment;
+
+    pub(crate) fn serve_attached(
+        _: &Settings,
+        _: &Database,
+        _: &Attachment,
+    ) -> impl Future<Output = anyhow::Result<()>> {
+        std::future::ready(Err(anyhow::anyhow!("this build supports only SQLite")))
+    }
 
     pub(crate) fn serve_shared(
         _: &Settings,

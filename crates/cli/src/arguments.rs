@@ -39,6 +39,7 @@ use crate::commands::trigger::TriggerCommand;
 use crate::commands::why::Why;
 use crate::commands::work::Work;
 use crate::commands::workers::Workers;
+use crate::dashboard::Dashboard;
 use crate::demo::Demo;
 use crate::serve::Serve;
 
@@ -71,6 +72,8 @@ pub(crate) enum Command {
     /// Inspect the configuration
     #[command(subcommand)]
     Config(ConfigCommand),
+    /// Serve the dashboard, API and metrics of an application's attached server on loopback
+    Dashboard(Dashboard),
     /// List dead letters, group them by error, and retry or delete them
     #[command(subcommand)]
     Dead(DeadCommand),

@@ -3,10 +3,12 @@
 //! Several processes may start one for the same socket at once. A lock file beside the socket elects one of
 //! them, and only the holder of the lock creates or removes the socket.
 
+use std::ffi::OsString;
 use std::fmt::{self, Display};
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::mem::ManuallyDrop;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -19,8 +21,8 @@ use serde::{Deserialize, Serialize};
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 
-use crate::wiring::IsRemoved;
-
+/// The file in a data directory that holds the path of its attached server's socket.
+const SOCKET_FILE: &str = "attached-socket";
 /// The maximum length of the line of settings.
 const SETTINGS_BYTES_MAX: u64 = 64 << 10;
 /// How long to wait for the holder of the lock to listen or to exit.
@@ -125,9 +127,18 @@ impl Attachment {
         bind().with_context(|| format!("cannot listen on {}", self.socket.display()))
     }
 
+    /// Writes the socket's path into a data directory, for [`socket_of`]. The file lasts as long as the result.
+    pub(crate) fn record_in(&self, directory: &Path) -> SocketRecord {
+        let path = directory.join(SOCKET_FILE);
+        if let Err(error) = fs::write(&path, self.socket.as_os_str().as_bytes()) {
+            tracing::warn!(%error, path = %path.display(), "cannot record the socket for `millpond dashboard`");
+        }
+        SocketRecord(path)
+    }
+
     /// Waits until stdin closes or the store is removed. A server without a store has to leave the socket to one that
     /// creates it again.
-    pub(crate) async fn detached(&self, is_removed: &IsRemoved) {
+    pub(crate) async fn detached(&self, is_removed: &dyn Fn() -> bool) {
         let mut parent = self.parent.clone();
         // Nothing is ever sent, so `changed` returns only when the sender is dropped.
         while tokio::time::timeout(STORE_POLL, parent.changed()).await.is_err() && !is_removed() {}
@@ -146,6 +157,21 @@ impl Drop for Attachment {
             tracing::warn!(%error, socket = %self.socket.display(), "cannot remove the socket");
         }
     }
+}
+
+/// The file that names a socket. Dropping it removes the file.
+pub(crate) struct SocketRecord(PathBuf);
+
+impl Drop for SocketRecord {
+    fn drop(&mut self) {
+        // The directory may be gone, and the next server overwrites a file that stays.
+        let _ = fs::remove_file(&self.0);
+    }
+}
+
+/// Returns the socket of the attached server that last ran on a data directory.
+pub(crate) fn socket_of(directory: &Path) -> io::Result<PathBuf> {
+    Ok(OsString::from_vec(fs::read(directory.join(SOCKET_FILE))?).into())
 }
 
 /// Applies the line on stdin to `settings` and returns the socket's path.

@@ -20,10 +20,10 @@ use millpond_server::{RawSettings, StopSignals};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use crate::log;
 use crate::output::tell;
 use crate::serve::{Listening, announce, runtime, serve_until};
 use crate::serve_arguments::LogFormat;
+use crate::{log, value};
 use clock::{DemoClock, HISTORY};
 use workload::Workload;
 
@@ -42,17 +42,8 @@ Press Ctrl-C to stop the demo and delete its data.";
 #[derive(Debug, Args)]
 pub(crate) struct Demo {
     /// Loopback address to listen on; port 0 picks a free port
-    #[arg(long, default_value = "127.0.0.1:0", value_name = "ADDRESS:PORT", value_parser = loopback)]
+    #[arg(long, default_value = "127.0.0.1:0", value_name = "ADDRESS:PORT", value_parser = value::loopback)]
     listen: SocketAddr,
-}
-
-fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
-    let text =
-        text.strip_prefix("localhost:").map_or_else(|| text.to_owned(), |port| format!("127.0.0.1:{port}"));
-    let address = text.parse().ok().filter(|address: &SocketAddr| address.ip().is_loopback());
-    address.ok_or(
-        "expected a loopback address and a port like 127.0.0.1:8401, because the demo has no access keys",
-    )
 }
 
 impl Demo {

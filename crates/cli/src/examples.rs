@@ -28,6 +28,8 @@ millpond bench --own --seconds 5 --rounds 3 sends latency
 millpond check --data-dir ./backup
 millpond completions bash
 millpond config print --listen 127.0.0.1:9000
+millpond dashboard --database-url postgres://app@127.0.0.1/shop
+millpond dashboard --data-dir ./data --listen 127.0.0.1:8401
 millpond dead list mail --since 2h
 millpond dead list --topic orders --group billing
 millpond dead errors mail

@@ -7,6 +7,7 @@ mod bench;
 mod commands;
 mod confirm;
 mod connection;
+mod dashboard;
 mod demo;
 mod descriptors;
 mod examples;
@@ -16,8 +17,10 @@ mod name_service;
 mod output;
 mod progress;
 mod records;
+mod relaying;
 mod serve;
 mod serve_arguments;
+mod serve_candidate;
 mod serve_shared;
 mod services;
 mod unused_options;
@@ -48,6 +51,7 @@ fn main() -> ExitCode {
     unused_options::warn(&matches);
     let outcome = match arguments.command {
         Command::Bench(arguments) => return finish(bench::run(&arguments)),
+        Command::Dashboard(command) => return finish(command.run(&matches)),
         Command::Demo(command) => return finish(command.run()),
         Command::Serve(command) => return finish(command.run(&matches)),
         Command::Ack(command) => run(command.run()),

@@ -54,7 +54,7 @@ impl Serve {
         // Before anything else: until then a signal to stop ends the process as if it had failed.
         let (runtime, signals) = runtime()?;
         matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check(own))?;
-        log::start(arguments.log_filter()?, arguments.log_format);
+        log::start(arguments.logging.filter()?, arguments.logging.log_format);
         let mut settings = arguments.settings();
         if !attached {
             let settings = settings.resolve()?;
@@ -66,7 +66,13 @@ impl Serve {
         let Some(attachment) = Attachment::acquire(&mut settings)? else {
             return Ok(Status::Served.report()?);
         };
-        runtime.block_on(serve_until_stopped(settings.resolve()?, signals, Some(&attachment)))
+        let settings = settings.resolve()?;
+        match &settings.database {
+            Some(database) => {
+                runtime.block_on(serve_shared::serve_attached(&settings, database, &attachment))
+            }
+            None => runtime.block_on(serve_until_stopped(settings, signals, Some(&attachment))),
+        }
     }
 }
 
@@ -84,17 +90,16 @@ async fn serve_until_stopped(
     mut signals: StopSignals,
     attachment: Option<&Attachment>,
 ) -> anyhow::Result<()> {
+    let directory = settings.data_dir.clone();
     let until = async |server: &Listening| {
-        let announced = if attachment.is_some() {
-            Status::Listening.report()
-        } else {
-            announce(&server.url, &server.location)
+        let Some(attachment) = attachment else {
+            announce(&server.url, &server.location).context(CANNOT_ANNOUNCE)?;
+            signals.received().await;
+            return Ok(());
         };
-        announced.context(CANNOT_ANNOUNCE)?;
-        match attachment {
-            Some(attachment) => attachment.detached(&server.is_removed).await,
-            None => signals.received().await,
-        }
+        let _record = attachment.record_in(&directory);
+        Status::Listening.report().context(CANNOT_ANNOUNCE)?;
+        attachment.detached(&*server.is_removed).await;
         Ok(())
     };
     serve_until(settings, None, attachment, until).await

@@ -59,13 +59,8 @@ pub(crate) struct ServeArguments {
     #[arg(long, env = "MILLPOND_ASSUME_RESTART")]
     assume_restart: bool,
 
-    /// Log level, or a filter such as millpond_server=debug; logs go to stderr [default: RUST_LOG, else warn]
-    #[arg(long, env = "MILLPOND_LOG", value_name = "FILTER")]
-    log: Option<String>,
-
-    /// Log format
-    #[arg(long, env = "MILLPOND_LOG_FORMAT", default_value = "text", value_name = "FORMAT")]
-    pub(crate) log_format: LogFormat,
+    #[command(flatten)]
+    pub(crate) logging: LogArguments,
 
     /// Maximum concurrent connections; further connections are refused
     #[arg(long, env = "MILLPOND_MAX_CONNECTIONS", default_value_t = CONNECTIONS, value_name = "COUNT")]
@@ -158,6 +153,42 @@ impl DatabaseArguments {
     }
 }
 
+/// The level and format of a server's log.
+#[derive(Debug, Args)]
+pub(crate) struct LogArguments {
+    /// Log level, or a filter such as millpond_server=debug; logs go to stderr [default: RUST_LOG, else warn]
+    #[arg(long, env = "MILLPOND_LOG", value_name = "FILTER")]
+    log: Option<String>,
+
+    /// Log format
+    #[arg(long, env = "MILLPOND_LOG_FORMAT", default_value = "text", value_name = "FORMAT")]
+    pub(crate) log_format: LogFormat,
+}
+
+impl LogArguments {
+    pub(crate) fn filter(&self) -> Result<EnvFilter, ArgumentError> {
+        let (name, filter) = self.in_force();
+        let refuse =
+            |error| ArgumentError(format!("{name} is {filter:?}, expected a level or a filter: {error}"));
+        let parsed = EnvFilter::try_new(&filter).map_err(refuse)?;
+        // Administrative actions are logged at any level, unless the filter names their target.
+        if filter.contains(AUDIT_TARGET) {
+            return Ok(parsed);
+        }
+        Ok(parsed.add_directive(format!("{AUDIT_TARGET}=info").parse().map_err(refuse)?))
+    }
+
+    /// The filter that counts, and what it is called where it comes from.
+    pub(crate) fn in_force(&self) -> (&'static str, String) {
+        let common = std::env::var(RUST_LOG).ok().filter(|filter| !filter.is_empty());
+        match (self.log.as_ref().filter(|filter| !filter.is_empty()), common) {
+            (Some(own), _) => ("log", own.clone()),
+            (None, Some(common)) => (RUST_LOG, common),
+            (None, None) => ("log", LOG_DEFAULT.to_owned()),
+        }
+    }
+}
+
 /// How lines of the log look.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum LogFormat {
@@ -169,7 +200,7 @@ pub(crate) enum LogFormat {
 
 /// Arguments that cannot be used, of which the server's settings know nothing.
 #[derive(Debug)]
-pub(crate) struct ArgumentError(String);
+pub(crate) struct ArgumentError(pub(crate) String);
 
 impl std::fmt::Display for ArgumentError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -225,28 +256,6 @@ impl ServeArguments {
                  `unset MILLPOND_DATABASE_URL` to serve the directory, or omit --data-dir to serve the database"
             )
         }))
-    }
-
-    pub(crate) fn log_filter(&self) -> Result<EnvFilter, ArgumentError> {
-        let (name, filter) = self.log_in_force();
-        let refuse =
-            |error| ArgumentError(format!("{name} is {filter:?}, expected a level or a filter: {error}"));
-        let parsed = EnvFilter::try_new(&filter).map_err(refuse)?;
-        // Administrative actions are logged at any level, unless the filter names their target.
-        if filter.contains(AUDIT_TARGET) {
-            return Ok(parsed);
-        }
-        Ok(parsed.add_directive(format!("{AUDIT_TARGET}=info").parse().map_err(refuse)?))
-    }
-
-    /// The filter that counts, and what it is called where it comes from.
-    pub(crate) fn log_in_force(&self) -> (&'static str, String) {
-        let common = std::env::var(RUST_LOG).ok().filter(|filter| !filter.is_empty());
-        match (self.log.as_ref().filter(|filter| !filter.is_empty()), common) {
-            (Some(own), _) => ("log", own.clone()),
-            (None, Some(common)) => (RUST_LOG, common),
-            (None, None) => ("log", LOG_DEFAULT.to_owned()),
-        }
     }
 
     pub(crate) fn settings(self) -> RawSettings {

@@ -1,19 +1,24 @@
 //! `millpond serve` on PostgreSQL, where any number of servers share a schema. A server that cannot join them yet
-//! listens all the same, and starts its engine once it has joined.
+//! listens all the same, and starts its engine once it has joined. It also serves what attached servers forward through the
+//! relay, and they yield the schema to it.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use millpond_server::config::Database;
-use millpond_server::{Front, Settings, Shutdown, StopSignals, app, serve};
+use millpond_server::{Front, Listener, Settings, Shutdown, StopSignals, Transport, app, serve};
 use millpond_store::{Outage, Servers as _, Standing, StoreErrorKind};
 use tokio::time::sleep;
 
+use crate::attached::{Attachment, Status};
 use crate::descriptors;
+use crate::relaying::Relaying;
 use crate::serve::{CANNOT_ANNOUNCE, announce, listen, load_tls};
+use crate::serve_candidate::serve_candidate;
 use crate::services::{Prepared, Services, cannot_serve};
-use crate::wiring::{Opened, SharedDatabase};
+use crate::wiring::{Opened, Relay, Role, SharedDatabase};
 
 const POLL_EVERY: Duration = Duration::from_millis(50);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -22,7 +27,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(crate) async fn serve_shared(
     settings: &Settings,
     database: &Database,
-    mut signals: StopSignals,
+    signals: StopSignals,
 ) -> anyhow::Result<()> {
     let tls = load_tls(settings)?;
     let failed = |error| cannot_serve(settings, error);
@@ -34,65 +39,105 @@ pub(crate) async fn serve_shared(
     let front = Front::new(
         database.member.clone(),
         &settings.default_environment,
-        &settings.access.trust,
+        Transport::Network(&settings.access.trust),
         settings.access.admin_key.is_some() || settings.access.oidc.is_some() || !address.ip().is_loopback(),
         shutdown.watch(),
     );
-    let server =
-        Server { settings, database: &database, advertised: &advertised, front: &front, shutdown: &shutdown };
-    let mut services = match database.join(&advertised).map_err(failed)? {
-        Some(store) => Some(server.start(store).await?),
-        None => None,
+    let store = database.join(&advertised).map_err(failed)?;
+    // Only now, so that no attached server yields to one that cannot use the database.
+    let relay = database.member.start_relay().map_err(failed)?;
+    let server = Server {
+        settings,
+        database: &database,
+        relay,
+        advertised: &advertised,
+        front: &front,
+        shutdown: &shutdown,
     };
-    let role = if services.is_some() { "" } else { server.explain_wait() };
-    announce(&url, &format!("{}{role}", database.location)).context(CANNOT_ANNOUNCE)?;
-
-    let mut result = Ok(());
-    let stop = async {
-        let run = async {
-            if services.is_none() {
-                services = Some(server.join_when_possible().await?);
-            }
-            std::future::pending().await
-        };
-        tokio::select! {
-            failure = run => result = failure,
-            () = signals.received() => {}
-        }
-        if let Some(services) = &services {
-            services.stop_pushing().await;
-        }
-    };
-    let connections = front.connections(descriptors::connections_that_fit(settings.max_connections));
-    let connections = connections.per_client(settings.clients.connections);
-    serve(listener, front.router(), &connections, &shutdown, stop).await;
-    if let Some(services) = &services {
-        services.engine.shut_down().await;
-    }
+    let result = server.serve(store, (listener, &url), signals).await;
     database.release().await;
+    server.relay.leave().await;
     result
+}
+
+/// Serves an attached server's socket until its parent ends or the schema is dropped.
+pub(crate) async fn serve_attached(
+    settings: &Settings,
+    database: &Database,
+    attachment: &Attachment,
+) -> anyhow::Result<()> {
+    let listen = |_: &str| {
+        let listener = attachment.listen()?;
+        Status::Listening.report().context(CANNOT_ANNOUNCE)?;
+        Ok(listener.into())
+    };
+    serve_candidate(settings, (database, Role::Attached), listen, attachment.detached(&|| false))
+        .await
+        .map(drop)
 }
 
 struct Server<'a> {
     settings: &'a Settings,
     database: &'a SharedDatabase,
+    relay: Relay,
     advertised: &'a str,
-    front: &'a Front,
+    front: &'a Arc<Front>,
     shutdown: &'a Shutdown,
 }
 
 impl Server<'_> {
-    async fn start(&self, store: Opened) -> anyhow::Result<Services> {
+    /// Without a `store`, the server has not joined yet.
+    async fn serve(
+        &self,
+        store: Option<Opened>,
+        (listener, url): (Listener, &str),
+        mut signals: StopSignals,
+    ) -> anyhow::Result<()> {
+        let mut running = match store {
+            Some(store) => Some(self.start(store).await?),
+            None => None,
+        };
+        let role = if running.is_some() { "" } else { self.explain_wait().await };
+        announce(url, &format!("{}{role}", self.database.location)).context(CANNOT_ANNOUNCE)?;
+
+        let mut result = Ok(());
+        let stop = async {
+            let run = async {
+                if running.is_none() {
+                    running = Some(self.join_when_possible().await?);
+                }
+                std::future::pending().await
+            };
+            tokio::select! {
+                failure = run => result = failure,
+                () = signals.received() => {}
+            }
+            if let Some((services, _)) = &running {
+                services.stop_pushing().await;
+            }
+        };
+        let connections =
+            self.front.connections(descriptors::connections_that_fit(self.settings.max_connections));
+        let connections = connections.per_client(self.settings.clients.connections);
+        serve(listener, self.front.router(), &connections, self.shutdown, stop).await;
+        if let Some((services, relaying)) = running {
+            relaying.drained().await;
+            services.engine.shut_down().await;
+        }
+        result
+    }
+
+    async fn start(&self, store: Opened) -> anyhow::Result<(Services, Relaying)> {
         let prepared = Prepared::new(self.settings, store, None).await?;
         let requires_keys = prepared.access.is_enforced();
         let (services, served) = prepared.start(self.settings, self.shutdown)?;
         let served = served.behind(self.front, self.settings.sharing.require_sync);
         self.front.activate(millpond_dashboard::mount(app(served)), requires_keys);
-        Ok(services)
+        Ok((services, Relaying::start(&self.relay, self.front.router(), self.shutdown.watch())))
     }
 
     /// Fails only if this server can never serve, as after a later version's migration.
-    async fn join_when_possible(&self) -> anyhow::Result<Services> {
+    async fn join_when_possible(&self) -> anyhow::Result<(Services, Relaying)> {
         let (begun, mut outage) = (Instant::now(), Outage::default());
         loop {
             sleep(POLL_EVERY).await;
@@ -117,8 +162,13 @@ impl Server<'_> {
     }
 
     /// Logs why the server has not joined, and returns that for the announcement.
-    fn explain_wait(&self) -> &'static str {
+    async fn explain_wait(&self) -> &'static str {
         if let Standing::Excluded(holder) = self.database.member.standing() {
+            self.relay.refresh().await;
+            if !self.relay.is_excluded() {
+                tracing::info!(holder, "waiting for an attached server to hand over the schema");
+                return "";
+            }
             tracing::warn!(
                 holder,
                 "the schema's holder accepts no forwarded requests; waiting for it to stop"

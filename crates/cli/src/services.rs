@@ -24,8 +24,7 @@ pub(crate) struct Prepared {
 /// The engine and the tasks that deliver its pushes and alerts.
 pub(crate) struct Services {
     pub(crate) engine: Engine,
-    pusher: Pusher,
-    _alerter: Alerter,
+    deliveries: Option<(Pusher, Alerter)>,
 }
 
 impl Prepared {
@@ -52,16 +51,25 @@ impl Prepared {
 
     /// Starts pushes and alerts, and returns the state of the HTTP service.
     pub(crate) fn start(self, settings: &Settings, shutdown: &Shutdown) -> anyhow::Result<(Services, App)> {
-        let Self { engine, access } = self;
         let push = push_settings(settings)?;
+        let (Services { engine, .. }, served) = self.start_without_deliveries(settings, shutdown);
         let alerter = Alerter::start(engine.clone(), push.call.clone(), settings.mailer.clone());
-        let hosts = AllowedHosts::new(settings.listen, settings.allow_hosts.clone());
         let pusher = Pusher::start(engine.clone(), push);
+        let served = served.with_pushes(Arc::new(pusher.clone())).with_mail(settings.mailer.is_some());
+        Ok((Services { engine, deliveries: Some((pusher, alerter)) }, served))
+    }
+
+    /// Leaves pushes and alerts waiting, for a process that is not where their targets can be reached.
+    pub(crate) fn start_without_deliveries(
+        self,
+        settings: &Settings,
+        shutdown: &Shutdown,
+    ) -> (Services, App) {
+        let Self { engine, access } = self;
+        let hosts = AllowedHosts::new(settings.listen, settings.allow_hosts.clone());
         let mut served =
             App::new(engine.clone(), hosts, settings.default_environment.clone(), shutdown.watch())
                 .with_access(access)
-                .with_pushes(Arc::new(pusher.clone()))
-                .with_mail(settings.mailer.is_some())
                 .with_backups(settings.backup_dir.clone(), settings.backup_retention.clone())
                 .with_metrics_queues(settings.metrics_queues)
                 .with_data_bytes(settings.max_data_bytes)
@@ -69,14 +77,16 @@ impl Prepared {
         if let Some(bytes) = settings.runtime_cache {
             served = served.with_runtime_cache(bytes);
         }
-        Ok((Services { engine, pusher, _alerter: alerter }, served))
+        (Services { engine, deliveries: None }, served)
     }
 }
 
 impl Services {
     /// Starts no more pushes and waits for those in progress, whose handlers may still need the server to settle.
     pub(crate) async fn stop_pushing(&self) {
-        self.pusher.stop(DRAIN_MAX).await;
+        if let Some((pusher, _)) = &self.deliveries {
+            pusher.stop(DRAIN_MAX).await;
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Parsers for argument values: durations, timestamps, leases and assignments.
 
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 use millpond_client::Lease;
@@ -12,6 +13,16 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     }
     humantime::parse_duration(text)
         .map_err(|error| format!("{error}; expected a duration like 30s, 5m or 1h"))
+}
+
+/// Parses the address of a server that has no access keys of its own.
+pub(crate) fn loopback(text: &str) -> Result<SocketAddr, &'static str> {
+    let text =
+        text.strip_prefix("localhost:").map_or_else(|| text.to_owned(), |port| format!("127.0.0.1:{port}"));
+    let address = text.parse().ok().filter(|address: &SocketAddr| address.ip().is_loopback());
+    address.ok_or(
+        "expected a loopback address and a port like 127.0.0.1:8401, because this command has no access keys",
+    )
 }
 
 /// Parses an RFC 3339 time. Without an offset it is in UTC.

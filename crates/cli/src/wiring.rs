@@ -10,8 +10,9 @@ use millpond_server::Settings;
 use millpond_server::config::Database;
 use millpond_store::{Backup, Snapshots, StoreError, StoreErrorKind, StoreFactory};
 use millpond_store_postgres::{
-    Member, PostgresFactory, PostgresSettings, PostgresSnapshots, database_of, with_password,
+    Candidate, Member, PostgresFactory, PostgresSettings, PostgresSnapshots, database_of, with_password,
 };
+pub(crate) use millpond_store_postgres::{Relay, RelayListener, Role};
 use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
 
 /// A store, and the clock by which its environments live.
@@ -70,6 +71,33 @@ impl SharedDatabase {
     }
 }
 
+/// A PostgreSQL schema that this server either holds exclusively or reaches through the relay.
+#[derive(Clone)]
+pub(crate) struct RelayedDatabase {
+    pub(crate) candidate: Arc<Candidate>,
+    pub(crate) location: String,
+}
+
+impl RelayedDatabase {
+    pub(crate) fn new(database: &Database, settings: &Settings, role: Role) -> Result<Self, StoreError> {
+        let candidate =
+            Candidate::new(&address(database)?, postgres_settings(database, settings.assume_restart), role)?;
+        Ok(Self { candidate: Arc::new(candidate), location: location(database)? })
+    }
+
+    /// Acquires the ownership lease and opens the store. Blocks.
+    pub(crate) fn take(&self) -> Result<Opened, StoreError> {
+        Ok(Opened::of_database(self.candidate.take()?, self.location.clone()))
+    }
+
+    /// Gives up the ownership lease, if this server has it.
+    pub(crate) async fn release(&self) {
+        let candidate = Arc::clone(&self.candidate);
+        // A panic has been reported already.
+        drop(tokio::task::spawn_blocking(move || candidate.release()).await);
+    }
+}
+
 fn location(database: &Database) -> Result<String, StoreError> {
     Ok(format!("schema {} of database {}", database.schema, database_of(&database.url)?))
 }
@@ -78,16 +106,14 @@ fn postgres_settings(database: &Database, assume_restart: bool) -> PostgresSetti
     PostgresSettings { schema: database.schema.clone(), assume_restart, ..PostgresSettings::default() }
 }
 
+/// Opens the data directory.
 pub(crate) fn open_store(settings: &Settings) -> Result<Opened, StoreError> {
-    if let Some(database) = &settings.database {
-        return database_store(database, settings.assume_restart);
-    }
     let sqlite = SqliteSettings { assume_restart: settings.assume_restart, ..SqliteSettings::default() };
     Ok(Opened::of_directory(SqliteFactory::open(&settings.data_dir, sqlite)?, &settings.data_dir))
 }
 
-pub(crate) fn database_store(database: &Database, assume_restart: bool) -> Result<Opened, StoreError> {
-    Ok(Opened::of_database(open_database(database, assume_restart)?, location(database)?))
+pub(crate) fn database_store(database: &Database) -> Result<Opened, StoreError> {
+    Ok(Opened::of_database(open_database(database)?, location(database)?))
 }
 
 /// Watches a file that the store keeps open, so that no new file can get its inode.
@@ -101,11 +127,8 @@ fn is_replaced(file: PathBuf) -> IsRemoved {
 }
 
 /// Takes a schema of a database, making it if there is none.
-pub(crate) fn open_database(
-    database: &Database,
-    assume_restart: bool,
-) -> Result<PostgresFactory, StoreError> {
-    PostgresFactory::open(&address(database)?, postgres_settings(database, assume_restart))
+pub(crate) fn open_database(database: &Database) -> Result<PostgresFactory, StoreError> {
+    PostgresFactory::open(&address(database)?, postgres_settings(database, false))
 }
 
 /// How to connect, with the password that libpq's users keep out of connection strings: in `PGPASSWORD`, or in the password file.

@@ -8,7 +8,7 @@
 //! | `operations`, `router`, [`openapi`] | the table of operations, and what derives from it |
 //! | `envelope`, `guard`, `request` | the request pipeline, host and origin checks, request ids and logs |
 //! | `access` | authentication, authorization, rate limits and the audit log |
-//! | `front`, `peers` | forwarding among the servers that share a store |
+//! | `front`, `peers`, `relayed` | forwarding among the servers that share a store |
 //! | `app` | state shared by handlers |
 //! | `handlers`, `vercel`, `sylphx` | handlers of the native and Vercel APIs, and the Sylphx adapter |
 //! | `extract`, `convert`, `idempotency` | request parsing, conversion to core types, idempotency keys |
@@ -51,6 +51,7 @@ mod pieces;
 mod preconditions;
 mod pushes;
 mod reads;
+mod relayed;
 mod request;
 mod router;
 mod runtime_cache;
@@ -73,7 +74,9 @@ pub use error::ApiError;
 pub use front::Front;
 pub use guard::AllowedHosts;
 pub use metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
+pub use peers::{ByteStream, Dialer, Transport};
 pub use pushes::{Changed, PushOutcome, PushRecord, PushStatistics, Pushes, TargetRefusal, Verified};
+pub use relayed::serve_relayed;
 pub use runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
 pub use serve::{DRAIN_MAX, Listener, bind, serve};
 pub use shutdown::{Shutdown, ShutdownWatch, StopSignals};

@@ -6,6 +6,7 @@
 //! - a request is sent again only if no connection was made, so it never takes effect twice.
 
 mod forwarder;
+mod transport;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +25,8 @@ use crate::extract::Target;
 use crate::request::Observer;
 use crate::router::ROUTER;
 use crate::shutdown::ShutdownWatch;
-use crate::tls::Trust;
 use forwarder::{Failure, Forwarder};
+pub use transport::{ByteStream, Dialer, Transport};
 
 /// The ID of the server that a forwarded request is meant for.
 pub(crate) const FORWARDED_TO: HeaderName = HeaderName::from_static("millpond-forwarded-to");
@@ -50,6 +51,7 @@ pub(crate) struct Peers {
     pub(crate) observer: Arc<Observer>,
     pub(crate) shutdown: ShutdownWatch,
     forwarder: Forwarder,
+    unreachable: &'static str,
 }
 
 /// Where a request is served.
@@ -59,9 +61,10 @@ pub(crate) enum Served {
 }
 
 impl Peers {
-    pub(crate) fn new(servers: Arc<dyn Servers>, trust: &Trust, shutdown: ShutdownWatch) -> Self {
+    pub(crate) fn new(servers: Arc<dyn Servers>, transport: Transport<'_>, shutdown: ShutdownWatch) -> Self {
         let observer = Arc::new(Observer::new(Arc::default()));
-        Self { servers, observer, shutdown, forwarder: Forwarder::new(trust) }
+        let unreachable = transport.unreachable();
+        Self { servers, observer, shutdown, forwarder: Forwarder::new(transport), unreachable }
     }
 
     /// Checks that a request that may have been forwarded has reached the right server.
@@ -123,9 +126,10 @@ impl Peers {
                 Owner::Other { id, url, is_overdue: false } if hops < HOPS_MAX => {
                     let head = envelope::head_of(&request);
                     let mut marks = vec![(HOPS, HeaderValue::from(hops + 1))];
-                    marks.extend(HeaderValue::from_str(id).map(|id| (FORWARDED_TO, id)));
+                    let id_header = HeaderValue::from_str(id).ok().filter(|_| self.forwarder.uses_network());
+                    marks.extend(id_header.map(|id| (FORWARDED_TO, id)));
                     marks.extend(needs_key.then_some((NEEDS_KEY, HeaderValue::from_static("true"))));
-                    match self.forwarder.forward(request, url, marks, self.gives_up_on(id)).await {
+                    match self.forwarder.forward(request, (id, url), marks, self.gives_up_on(id)).await {
                         Ok(response) => return Served::Elsewhere(response),
                         Err(Failure::Unsent(unsent, why)) => (request, cause) = (*unsent, Some(why)),
                         Err(Failure::Unanswered(why)) => {
@@ -181,7 +185,7 @@ impl Peers {
                 return ApiError::new(ErrorCode::ShuttingDown, "the server is shutting down");
             }
             (Owner::Other { url, .. }, _) => (
-                "the environment's owner cannot be reached: check --advertise and --ca-file, and see the log",
+                self.unreachable,
                 format!(
                     "{url}: {}",
                     cause.unwrap_or("its renewal is overdue, or the servers disagree on the owner")

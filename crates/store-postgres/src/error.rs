@@ -40,6 +40,11 @@ pub(crate) fn is_restricted(error: &Error) -> bool {
     error.code().is_some_and(|state| ["42501", "42883", "0A000", "55000"].contains(&state.code()))
 }
 
+/// Returns whether a statement names a table that does not exist.
+pub(crate) fn is_undefined_table(error: &Error) -> bool {
+    error.code().is_some_and(|state| state.code() == "42P01")
+}
+
 /// Returns whether a read failed because PostgreSQL found its data corrupted.
 pub(crate) fn is_damage(error: &StoreError) -> bool {
     error.source.as_ref().is_some_and(|source| source.to_string().ends_with("(SQLSTATE XX001)"))

@@ -315,6 +315,10 @@ impl FactoryState {
         (count, unowned.is_empty())
     }
 
+    pub(crate) fn open_count(&self) -> usize {
+        self.open().len()
+    }
+
     pub(crate) fn note_full(&self) {
         *lock(&self.full_at) = Some(Instant::now());
     }

@@ -7,6 +7,7 @@
 //! | `session`, `pool`, `pooling` | Connections, the pool, and rejecting transaction-mode poolers |
 //! | `presence`, `lineage` | The ownership lease; distinguishing a restart from a restore |
 //! | `member` | The list of servers, standing by, and the state of replication |
+//! | `relay` | Connections through the database, for servers without an address |
 //! | `store`, `write` | Commits |
 //! | `reader`, `scan`, `row`, `snapshot` | Reads, index scans, row decoding and export |
 //! | `watcher`, `external`, `sweep` | Commands sent from SQL, lease claims and their cleanup |
@@ -39,6 +40,7 @@ mod pooling;
 mod presence;
 mod process;
 mod reader;
+mod relay;
 mod row;
 mod scan;
 mod schema;
@@ -56,5 +58,6 @@ pub use connection::database_of;
 pub use factory::PostgresFactory;
 pub use member::Member;
 pub use password::with_password;
+pub use relay::{Candidate, Relay, RelayListener, Role};
 pub use settings::PostgresSettings;
 pub use snapshot::PostgresSnapshots;

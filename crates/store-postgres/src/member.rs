@@ -20,6 +20,7 @@ use crate::connection::Target;
 use crate::factory::{FactoryState, PostgresFactory};
 use crate::pool::Pool;
 use crate::presence::{self, ANSWER_WITHIN};
+use crate::relay::{Relay, Role};
 use crate::settings::PostgresSettings;
 pub(crate) use roster::SharedRoster;
 
@@ -90,6 +91,15 @@ impl Member {
         let roster = self.shared.roster.read();
         let peers = roster.peers.iter().map(|peer| &peer.row).filter(|_| *lock(&self.shared.needs_migration));
         roster.is_current() && !roster.exclusive.iter().chain(peers).any(|row| row.is_alive())
+    }
+
+    /// Registers this server with the relay, on the current runtime. Attached servers then yield the schema to it.
+    ///
+    /// # Errors
+    /// No key can be generated.
+    pub fn start_relay(&self) -> Result<Relay, StoreError> {
+        let Shared { pool, database_url, .. } = &*self.shared;
+        Relay::start(database_url, pool.settings().clone(), pool.server_id(), Role::Serve)
     }
 
     /// Gives up the ownership lease for good. Blocks.

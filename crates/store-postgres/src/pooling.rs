@@ -34,7 +34,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
         // Behind the transaction: there may be room for one only.
         if other == own || process_of(&one)? != own {
             let what = "the database is behind a pooler that shares connections between transactions, as PgBouncer does with \
-                        pool_mode = transaction: use pool_mode = session for Millpond, or connect to the database itself";
+                        pool_mode = transaction: use the database's direct address for the server, or use pool_mode = session";
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }
     }

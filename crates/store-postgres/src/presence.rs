@@ -37,7 +37,7 @@ use crate::presence::acquire::Asked;
 pub(crate) use crate::presence::acquire::Busy;
 use crate::presence::clock::{CLOCK_SAMPLES_FIRST, ClockSamples};
 use crate::presence::memory::Memory;
-pub(crate) use crate::presence::rows::ServerRow;
+pub(crate) use crate::presence::rows::{ServerRow, has_ended};
 use crate::row::get;
 use crate::schema;
 use crate::session::Session;
@@ -47,6 +47,10 @@ pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How long the lease counts as held after a renewal is sent: one second less than its takeover age.
 pub(crate) const HELD_FOR: Duration = Duration::from_secs(4);
+/// A row that stays unchanged for this long is free.
+pub(crate) const FREE_AFTER: Duration = Duration::from_secs(5);
+/// A row of this age has missed a renewal.
+pub(crate) const OVERDUE_AFTER: Duration = Duration::from_millis(1_800);
 /// A renewal that is not answered within this time is sent again, on a new connection: an old one may be dead and not know it.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
 /// How long a server that starts waits for a row to get old.

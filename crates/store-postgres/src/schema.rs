@@ -22,6 +22,7 @@ const STEPS: &[Step] = &[
     Step { name: "work_pools", sql: include_str!("../migrations/0007_work_pools.sql") },
     Step { name: "checksums", sql: include_str!("../migrations/0008_checksums.sql") },
     Step { name: "sharing", sql: include_str!("../migrations/0009_sharing.sql") },
+    Step { name: "relay", sql: include_str!("../migrations/0010_relay.sql") },
 ];
 
 /// The oldest PostgreSQL that will do, and the newest that tests run on: numbers as `server_version_num` has them.
@@ -86,7 +87,7 @@ pub(crate) fn check_current(session: &Session, schema: &str) -> Result<(), Store
 }
 
 /// How many steps this version knows.
-fn known() -> i32 {
+pub(crate) fn known() -> i32 {
     i32::try_from(STEPS.len()).unwrap_or(i32::MAX)
 }
 
@@ -106,6 +107,7 @@ fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), Store
     session.batch("begin", context)?;
     let exists = session.query("select 1 from pg_namespace where nspname = $1", &[&schema], context)?;
     if exists.is_empty() {
+        check_may_create(session, schema)?;
         session.batch(&format!("create schema {}", quoted(schema)), context)?;
     }
     check_owner(session, schema)?;
@@ -129,6 +131,20 @@ fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), Store
         }
     }
     session.batch("commit", context)
+}
+
+/// Names the remedies, which PostgreSQL's own "permission denied for database" does not.
+fn check_may_create(session: &Session, schema: &str) -> Result<(), StoreError> {
+    let sql = "select quote_ident(current_user), quote_ident(current_database()), quote_ident($1) \
+               where not has_database_privilege(current_database(), 'create')";
+    let rows = session.query(sql, &[&schema], "checking the role's privileges")?;
+    let Some(row) = rows.first() else { return Ok(()) };
+    let (role, database, name): (&str, &str, &str) = (get(row, 0)?, get(row, 1)?, get(row, 2)?);
+    let what = format!(
+        "permission denied to create the schema {name}: as an administrator, run \
+         `create schema {name} authorization {role}` or `grant create on database {database} to {role}`"
+    );
+    Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
 /// What bodies of functions stand between: nothing that the schema's name has.

@@ -40,7 +40,7 @@ pub enum Standing {
     CutOff,
     /// It can read the store but has not renewed its ownership lease.
     Lapsed,
-    /// The store is held by a process without an address, such as an import, an embedded engine or a server of
+    /// The store is held by a process without an address or a relay, such as an import, an embedded engine or a server of
     /// release 0.1.0. The text is its host and process ID.
     Excluded(String),
 }
@@ -64,7 +64,7 @@ pub enum Owner {
 }
 
 /// A running server.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerEntry {
     /// Unique to one run of the server.
     pub id: String,
@@ -76,6 +76,8 @@ pub struct ServerEntry {
     pub version: String,
     /// It is waiting for other servers to hand over its environments.
     pub is_joining: bool,
+    /// It has no ownership lease, and passes requests on through the store.
+    pub is_forwarding: bool,
     /// It has missed a renewal.
     pub is_overdue: bool,
     /// The number of environments that it has in memory.

@@ -45,7 +45,7 @@ impl ConfigCommand {
         let own = matches.subcommand().and_then(|(_, config)| config.subcommand()).map(|(_, own)| own);
         let mut settings = own.map(settings).unwrap_or_default();
         if let Some(log) = settings.iter_mut().find(|setting| setting.name == "log") {
-            let (name, filter) = command.serve.log_in_force();
+            let (name, filter) = command.serve.logging.in_force();
             log.value = Some(filter);
             if name == RUST_LOG {
                 (log.source, log.variable) = ("environment", RUST_LOG.to_owned());
@@ -55,7 +55,7 @@ impl ConfigCommand {
             |error: &dyn std::fmt::Display| Failure::usage("cannot use these settings", error.to_string());
         command.connection.client(&Trust::default())?;
         own.map_or(Ok(()), |own| command.serve.check(own)).map_err(|error| refuse(&error))?;
-        command.serve.log_filter().map_err(|error| refuse(&error))?;
+        command.serve.logging.filter().map_err(|error| refuse(&error))?;
         let tls = command.serve.settings().resolve().map_err(|error| refuse(&error))?.access.tls;
         tls.map(Tls::load).transpose().map_err(|error| refuse(&error))?;
         settings.extend([

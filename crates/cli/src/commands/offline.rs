@@ -67,7 +67,7 @@ impl DataLocation {
     /// Opens the location for exclusive writing, creating it if missing.
     pub(crate) fn make(&self) -> Result<Box<dyn StoreFactory>, StoreError> {
         Ok(match self {
-            Self::Database(database) => Box::new(wiring::open_database(database, false)?),
+            Self::Database(database) => Box::new(wiring::open_database(database)?),
             Self::Directory(path) => Box::new(wiring::make_directory(path)?),
         })
     }
@@ -75,7 +75,7 @@ impl DataLocation {
     /// Opens the location for exclusive writing, with the clock that a server would use.
     pub(crate) fn open(&self) -> Result<wiring::Opened, StoreError> {
         match self {
-            Self::Database(database) => wiring::database_store(database, false),
+            Self::Database(database) => wiring::database_store(database),
             Self::Directory(path) => Ok(wiring::Opened::of_directory(wiring::open_directory(path)?, path)),
         }
     }

@@ -15,7 +15,7 @@ pub(crate) async fn list(common: &Common) -> Outcome {
 
 fn describe(list: &ServerList) -> String {
     if list.servers.is_empty() {
-        return "this server runs alone; only `millpond serve --database-url` shares its store".to_owned();
+        return "this server runs alone; only servers on PostgreSQL share a store".to_owned();
     }
     let mut table = Table::new(&["URL", "STATE", "OPEN ENVIRONMENTS", "VERSION", "PROCESS", "HEARTBEAT"]);
     for server in &list.servers {

@@ -6,8 +6,8 @@ use std::path::Path;
 use crate::process::{Ran, millpond, run};
 use crate::schema;
 
-/// Commands that print no JSON: two servers and a script.
-const WITHOUT_JSON: [&str; 3] = ["completions", "demo", "serve"];
+/// Commands that print no JSON: three servers and a script.
+const WITHOUT_JSON: [&str; 4] = ["completions", "dashboard", "demo", "serve"];
 
 /// Every command that can be run, its words joined by spaces, with its help.
 fn commands() -> Vec<(String, String)> {

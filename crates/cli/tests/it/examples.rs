@@ -20,7 +20,7 @@ fn the_examples_of_the_document_work() {
     for section in page.split("\n### millpond ").skip(1) {
         let (name, text) = section.split_once('\n').expect("a heading");
         // These run until they are stopped, or take long; they have tests of their own.
-        if !matches!(name, "bench" | "demo" | "serve") {
+        if !matches!(name, "bench" | "dashboard" | "demo" | "serve") {
             run += shell_lines(text).map(|line| stage.run(line)).count();
         }
     }

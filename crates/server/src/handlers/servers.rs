@@ -39,6 +39,7 @@ fn show(entry: &ServerEntry) -> Value {
     let state = match entry {
         ServerEntry { is_overdue: true, .. } => "overdue",
         ServerEntry { is_joining: true, .. } => "joining",
+        ServerEntry { is_forwarding: true, .. } => "forwarding",
         _ => "active",
     };
     json!({

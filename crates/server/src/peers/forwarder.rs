@@ -1,6 +1,6 @@
 //! Sends a request to another server and streams the response back.
 //!
-//! Dropping the call closes its connection, so the other server sees a client's disconnect and revokes any leases.
+//! Dropping the call closes its connection or resets its HTTP/2 stream, so the other server sees a client's disconnect and revokes any leases.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -12,24 +12,31 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, EXPECT, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Version};
 use axum::response::Response;
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
+use super::transport::{Connector, Transport};
 use crate::connection::HEAD_READ_MAX;
+use crate::relayed;
 use crate::tls::Trust;
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// Detects a machine that was lost in the middle of a response.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) struct Forwarder {
-    client: Client<HttpsConnector<HttpConnector>, LentBody>,
+/// A body up to this size is read before a relayed request is sent, so that both fit into one round trip.
+const PREFETCH_BYTES_MAX: u64 = 64 << 10;
+
+pub(super) enum Forwarder {
+    Network(Client<HttpsConnector<HttpConnector>, LentBody>),
+    Dialed(Client<Connector, LentBody>),
 }
 
 pub(super) enum Failure {
@@ -40,35 +47,63 @@ pub(super) enum Failure {
 }
 
 impl Forwarder {
-    pub(super) fn new(trust: &Trust) -> Self {
+    pub(super) fn new(transport: Transport<'_>) -> Self {
+        // Idle connections close here first, so that a request never meets one that the other server is closing.
+        let mut client = Client::builder(TokioExecutor::new());
+        client.timer(TokioTimer::new()).pool_timer(TokioTimer::new()).pool_idle_timeout(HEAD_READ_MAX / 2);
+        match transport {
+            Transport::Network(trust) => Self::Network(client.build(Self::network(trust))),
+            Transport::Relay(dialer) => Self::Dialed(
+                client
+                    .http2_only(true)
+                    .http2_initial_stream_window_size(relayed::STREAM_WINDOW)
+                    .http2_initial_connection_window_size(relayed::CONNECTION_WINDOW)
+                    .http2_max_header_list_size(relayed::HEAD_BYTES_MAX)
+                    .build(Connector(dialer)),
+            ),
+            Transport::Socket(dialer) => Self::Dialed(client.build(Connector(dialer))),
+        }
+    }
+
+    fn network(trust: &Trust) -> HttpsConnector<HttpConnector> {
         let mut tcp = HttpConnector::new();
         tcp.enforce_http(false);
         tcp.set_nodelay(true);
         tcp.set_keepalive(Some(KEEPALIVE_AFTER));
         tcp.set_connect_timeout(Some(CONNECT_MAX));
         let connector = HttpsConnectorBuilder::new().with_tls_config(trust.client_config()).https_or_http();
-        // Idle connections close here first, so that a request never meets one that the other server is closing.
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(HEAD_READ_MAX / 2)
-            .build(connector.enable_http1().wrap_connector(tcp));
-        Self { client }
+        connector.enable_http1().wrap_connector(tcp)
     }
 
-    /// Forwards `request` to the server at `url` with the headers `marks`, unless `give_up` ends before the response begins.
+    /// Returns whether servers are reached at their URLs, where another may answer instead.
+    pub(super) fn uses_network(&self) -> bool {
+        matches!(self, Self::Network(_))
+    }
+
+    /// Forwards `request` to the server `id` at `url` with the headers `marks`, unless `give_up` ends before the response begins.
     pub(super) async fn forward(
         &self,
         request: Request,
-        url: &str,
+        (id, url): (&str, &str),
         marks: Vec<(HeaderName, HeaderValue)>,
         give_up: impl Future<Output = &'static str>,
     ) -> Result<Response, Failure> {
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
+        if !self.uses_network() && body.size_hint().exact().is_some_and(|bytes| bytes <= PREFETCH_BYTES_MAX) {
+            body = Body::from(
+                body.collect().await.map_err(|error| Failure::Unanswered(causes(&error)))?.to_bytes(),
+            );
+        }
         let (lent, slot) = LentBody::new(body);
-        let result = match outgoing(&parts, url, marks, lent) {
+        let url = if self.uses_network() { url.to_owned() } else { format!("http://{id}") };
+        let send = |outgoing| match self {
+            Self::Network(client) => client.request(outgoing),
+            Self::Dialed(client) => client.request(outgoing),
+        };
+        let result = match outgoing(&parts, &url, marks, lent) {
             Ok(outgoing) => tokio::select! {
                 biased;
-                result = self.client.request(outgoing) => result.map_err(|error| (error.is_connect(), causes(&error))),
+                result = send(outgoing) => result.map_err(|error| (error.is_connect(), causes(&error))),
                 why = give_up => Err((false, why.to_owned())),
             },
             Err(error) => Err((true, causes(&error))),
@@ -76,6 +111,7 @@ impl Forwarder {
         match result {
             Ok(mut response) => {
                 remove_hop_by_hop(response.headers_mut());
+                *response.version_mut() = Version::HTTP_11;
                 Ok(response.map(Body::new))
             }
             Err((is_unsent, cause)) => Err(match take(&slot).filter(|_| is_unsent) {
@@ -129,7 +165,7 @@ fn take(slot: &Slot) -> Option<Body> {
 }
 
 /// A request body that stays in its slot until it is first read, so that an unsent request can be restored.
-struct LentBody {
+pub(super) struct LentBody {
     slot: Slot,
     taken: Option<Body>,
     size: SizeHint,

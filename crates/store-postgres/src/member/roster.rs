@@ -115,6 +115,7 @@ impl Roster {
             url: url.clone(),
             version: row.version.clone(),
             is_joining: self.peers.iter().take(index).any(|older| !older.row.yielded_to.contains(&row.term)),
+            is_forwarding: false,
             is_overdue: row.is_overdue || !self.is_current(),
             open_environments: row.open_environments.unsigned_abs(),
             started_at_ms: row.started_at_ms,

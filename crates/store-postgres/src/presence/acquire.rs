@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use millpond_store::{StoreError, StoreErrorKind};
 
 use super::rows::has_ended;
-use super::{LATELY_MICROS, Presence, lock};
+use super::{FREE_AFTER, LATELY_MICROS, Presence, lock};
 use crate::lineage::Identity;
 use crate::pool::Pool;
 use crate::row::get;
@@ -15,9 +15,6 @@ use crate::session::Session;
 use crate::{process, schema};
 
 const CONTEXT: &str = "acquiring the ownership lease";
-
-/// A row that stays unchanged for this long is free.
-const FREE_AFTER: Duration = Duration::from_secs(5);
 
 /// The lock blocks every renewal, so a server that freezes while it has it is disconnected in good time.
 const LOCK: &str =

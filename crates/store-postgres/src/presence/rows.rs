@@ -3,12 +3,12 @@
 use millpond_store::StoreError;
 use tokio_postgres::Row;
 
-use super::STOPPED;
+use super::{OVERDUE_AFTER, STOPPED};
 use crate::process;
 use crate::row::get;
 use crate::session::Session;
 
-const ALL: &str = "select id::text, name, process, abs(extract(epoch from clock_timestamp() - seen_at)) > 1.8, \
+const ALL: &str = "select id::text, name, process, abs(extract(epoch from clock_timestamp() - seen_at))::float8, \
      (extract(epoch from started_at) * 1000)::bigint, (extract(epoch from seen_at) * 1000)::bigint, \
      j ->> 'url', coalesce(j ->> 'version', ''), coalesce((j ->> 'term')::bigint, 0), \
      array(select jsonb_array_elements_text(j -> 'yielded_to')::bigint), \
@@ -47,7 +47,7 @@ impl ServerRow {
             id: get(row, 0)?,
             name: get(row, 1)?,
             has_ended: has_ended(get(row, 2)?),
-            is_overdue: get(row, 3)?,
+            is_overdue: get::<f64>(row, 3)? > OVERDUE_AFTER.as_secs_f64(),
             started_at_ms: get(row, 4)?,
             seen_at_ms: get(row, 5)?,
             url: get(row, 6)?,
@@ -59,6 +59,6 @@ impl ServerRow {
     }
 }
 
-pub(super) fn has_ended(process: &str) -> bool {
+pub(crate) fn has_ended(process: &str) -> bool {
     process == STOPPED || process::is_gone(process)
 }

@@ -1,0 +1,80 @@
+//! Forwards to the attached server of a data directory. It never opens the directory itself, because the application
+//! could then not start.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::ensure;
+use millpond_server::{Dialer, Front, Listener, Settings, Shutdown, Transport, serve};
+use millpond_store::{Owner, ServerEntry, Servers, Standing};
+use tokio::net::UnixStream;
+
+use crate::attached::socket_of;
+use crate::descriptors;
+
+/// Serves until `stop` ends. The attached server must be running at first, and may restart later.
+pub(super) async fn serve_directory(
+    settings: &Settings,
+    directory: PathBuf,
+    listen: impl FnOnce(&str) -> anyhow::Result<Listener>,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<()> {
+    let location = directory.display().to_string();
+    let connect = move |_| {
+        let socket = socket_of(&directory);
+        async move { UnixStream::connect(socket?).await }
+    };
+    ensure!(
+        connect(String::new()).await.is_ok(),
+        "no attached server of this user is running on {location}: start the application first, or serve the \
+         directory alone with `millpond serve --data-dir`"
+    );
+    let (shutdown, transport) = (Shutdown::default(), Transport::Socket(Dialer::new(connect)));
+    let servers = Arc::new(Attached(location.clone()));
+    let front = Front::new(servers, &settings.default_environment, transport, false, shutdown.watch());
+    let connections = front.connections(descriptors::connections_that_fit(settings.max_connections));
+    serve(listen(&location)?, front.router(), &connections, &shutdown, stop).await;
+    Ok(())
+}
+
+/// The one server of the directory at this location, which owns every environment.
+struct Attached(String);
+
+impl Servers for Attached {
+    fn own_id(&self) -> &str {
+        "dashboard"
+    }
+
+    fn standing(&self) -> Standing {
+        Standing::Ready
+    }
+
+    fn owner(&self, _: &str) -> Owner {
+        Owner::Other { id: "attached".to_owned(), url: self.0.clone(), is_overdue: false }
+    }
+
+    fn is_alone(&self) -> bool {
+        false
+    }
+
+    fn generation(&self) -> Option<u64> {
+        None
+    }
+
+    fn has_changed_lately(&self) -> bool {
+        false
+    }
+
+    /// The socket closes when the server ends, so no response is waited for in vain.
+    fn is_running(&self, _: &str) -> Option<bool> {
+        Some(true)
+    }
+
+    fn list(&self) -> Vec<ServerEntry> {
+        Vec::new()
+    }
+
+    fn synchronous_standbys(&self) -> Option<u32> {
+        None
+    }
+}

@@ -1,0 +1,166 @@
+//! An attached server or a dashboard on PostgreSQL. It forwards requests through the database, and runs an engine
+//! only while it holds the ownership lease. Its listener stays open as that changes.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use millpond_server::config::Database;
+use millpond_server::{DRAIN_MAX, Dialer, Front, Listener, Settings, Shutdown, Transport, app, serve};
+use millpond_store::Outage;
+use tokio::time::{sleep, timeout};
+
+use crate::descriptors;
+use crate::relaying::Relaying;
+use crate::services::{Prepared, Services, cannot_serve};
+use crate::wiring::{IsRemoved, RelayedDatabase, Role};
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long a dashboard leaves a free lease to an application that may be restarting.
+const DASHBOARD_WAIT: Duration = Duration::from_secs(3);
+
+/// Why a server stopped.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Stopped {
+    AsRequested,
+    SchemaDropped,
+}
+
+/// Serves until `stop` ends or the schema is dropped. `listen` is called once requests can be served, and gets the
+/// location of the data.
+pub(crate) async fn serve_candidate(
+    settings: &Settings,
+    (database, role): (&Database, Role),
+    listen: impl FnOnce(&str) -> anyhow::Result<Listener>,
+    stop: impl Future<Output = ()>,
+) -> anyhow::Result<Stopped> {
+    let database =
+        RelayedDatabase::new(database, settings, role).map_err(|error| cannot_serve(settings, error))?;
+    let shutdown = Shutdown::default();
+    let relay = database.candidate.relay().clone();
+    let dialer = Dialer::new(move |id| {
+        let relay = relay.clone();
+        async move { relay.connect(&id).await }
+    });
+    let (servers, environment) = (database.candidate.clone(), &settings.default_environment);
+    let front = Front::new(servers, environment, Transport::Relay(dialer), false, shutdown.watch());
+    let mut server = Server { settings, role, database, front: Arc::clone(&front), owner: None };
+
+    let mut stopped = Stopped::AsRequested;
+    let result = match server.start().await.and_then(|()| listen(&server.database.location)) {
+        Ok(listener) => {
+            let connections = front.connections(descriptors::connections_that_fit(settings.max_connections));
+            let run = async {
+                stopped = server.run(stop).await;
+                server.step_down().await;
+            };
+            serve(listener, front.router(), &connections, &shutdown, run).await;
+            Ok(stopped)
+        }
+        Err(error) => {
+            server.step_down().await;
+            Err(error)
+        }
+    };
+    server.database.candidate.relay().leave().await;
+    result
+}
+
+struct Server<'a> {
+    settings: &'a Settings,
+    role: Role,
+    database: RelayedDatabase,
+    front: Arc<Front>,
+    owner: Option<Owner>,
+}
+
+/// What runs while this server holds the lease.
+struct Owner {
+    services: Services,
+    relaying: Relaying,
+    shutdown: Shutdown,
+    is_removed: IsRemoved,
+}
+
+impl Server<'_> {
+    /// Succeeds if this server can either forward or serve.
+    async fn start(&mut self) -> anyhow::Result<()> {
+        self.database.candidate.relay().refresh().await;
+        if self.database.candidate.can_forward() { Ok(()) } else { self.compete().await }
+    }
+
+    /// Takes and yields the lease until it is time to stop. Neither step is interrupted.
+    async fn run(&mut self, stop: impl Future<Output = ()>) -> Stopped {
+        let (candidate, mut stop) = (Arc::clone(&self.database.candidate), pin!(stop));
+        let wait = if self.role == Role::Dashboard { DASHBOARD_WAIT } else { Duration::ZERO };
+        let (begun, mut outage, mut free_since) = (Instant::now(), Outage::default(), None);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut stop => return Stopped::AsRequested,
+                () = candidate.changed() => {}
+            }
+            if candidate.is_dropped() || self.owner.as_ref().is_some_and(|owner| (owner.is_removed)()) {
+                return Stopped::SchemaDropped;
+            }
+            if self.owner.is_some() && candidate.should_yield() {
+                tracing::info!("yielding the schema to another server");
+                self.step_down().await;
+            }
+            let is_free = self.owner.is_none() && candidate.should_take();
+            free_since = is_free.then(|| free_since.unwrap_or_else(Instant::now));
+            if free_since.is_none_or(|since| since.elapsed() < wait) {
+                continue;
+            }
+            match self.compete().await {
+                Ok(()) => drop(outage.over(begun.elapsed())),
+                Err(error) => {
+                    if let Some(lasted) = outage.failed(begun.elapsed()) {
+                        tracing::warn!(error = format!("{error:#}"), ?lasted, "cannot take over the schema");
+                    }
+                    sleep(RETRY_AFTER).await;
+                }
+            }
+        }
+    }
+
+    /// Tries to become the owner. Losing to a server that this one can forward to is no failure.
+    async fn compete(&mut self) -> anyhow::Result<()> {
+        let Err(error) = self.take_over().await else { return Ok(()) };
+        self.database.release().await;
+        self.database.candidate.relay().refresh().await;
+        if self.database.candidate.can_forward() { Ok(()) } else { Err(error) }
+    }
+
+    async fn take_over(&mut self) -> anyhow::Result<()> {
+        let (settings, database) = (self.settings, self.database.clone());
+        let store = tokio::task::spawn_blocking(move || database.take()).await?;
+        let store = store.map_err(|error| cannot_serve(settings, error))?;
+        let is_removed = Arc::clone(&store.is_removed);
+        let prepared = Prepared::new(settings, store, None).await?;
+        let (requires_keys, shutdown) = (prepared.access.is_enforced(), Shutdown::default());
+        let (services, served) = match self.role {
+            Role::Dashboard => prepared.start_without_deliveries(settings, &shutdown),
+            Role::Attached | Role::Serve => prepared.start(settings, &shutdown)?,
+        };
+        let router = millpond_dashboard::mount(app(served.behind(&self.front, 0)));
+        // Not through the front: a relayed request must not wait here for the next owner.
+        let relaying = Relaying::start(self.database.candidate.relay(), router.clone(), shutdown.watch());
+        self.front.activate(router, requires_keys);
+        self.owner = Some(Owner { services, relaying, shutdown, is_removed });
+        tracing::info!("serving the schema");
+        Ok(())
+    }
+
+    /// Finishes the requests in flight and gives up the lease. New requests wait for the next owner.
+    async fn step_down(&mut self) {
+        let Some(Owner { services, relaying, shutdown, is_removed }) = self.owner.take() else { return };
+        services.stop_pushing().await;
+        let local = self.front.deactivate();
+        shutdown.drain();
+        let _ = tokio::join!(timeout(DRAIN_MAX, local), relaying.drained());
+        services.engine.shut_down().await;
+        drop((services, is_removed));
+        self.database.release().await;
+    }
+}

@@ -1,0 +1,90 @@
+//! Writes, reads and vacuums the table `relay_frame`.
+//!
+//! A read starts at each connection's next number, so it does not walk over the index entries of deleted frames.
+
+use millpond_store::StoreError;
+use tokio_postgres::{Client, Statement};
+
+use crate::error::before_commit;
+use crate::row::get;
+
+/// A server listens on this prefix followed by its term.
+pub(super) const CHANNEL: &str = "millpond_relay_";
+
+/// One notification for each recipient, in the same commit.
+const WRITE: &str = "with written as (insert into relay_frame (recipient, sender, connection, number, opens, data) \
+     select peer, $1, connection, number, number = 0, data \
+     from unnest($2::bigint[], $3::bigint[], $4::bigint[], $5::bytea[]) f(peer, connection, number, data) \
+     returning recipient) select pg_notify($6::text || recipient, '') from (select distinct recipient from written) r";
+
+const READ: &str = "delete from relay_frame where ctid = any (array(\
+     select ctid from relay_frame where recipient = $1 and opens union all \
+     select f.ctid from unnest($2::bigint[], $3::bigint[]) c(connection, next), lateral (select ctid from relay_frame \
+     where recipient = $1 and not opens and connection = c.connection and number >= c.next offset 0) f)) \
+     returning sender, connection, number, data";
+
+/// A running server reads its frames within seconds, so older ones belong to connections that have ended.
+const SWEEP: &str = "delete from relay_frame where written_at < clock_timestamp() - interval '1 minute'; \
+     delete from relay_server where seen_at < clock_timestamp() - interval '1 minute'";
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Frame {
+    /// The term of the other server.
+    pub(super) peer: i64,
+    pub(super) connection: i64,
+    pub(super) number: i64,
+    /// `None` closes the connection.
+    pub(super) data: Option<Vec<u8>>,
+}
+
+/// The statements of one database connection.
+pub(super) struct Frames {
+    write: Statement,
+    read: Statement,
+}
+
+impl Frames {
+    pub(super) async fn prepare(client: &Client) -> Result<Self, tokio_postgres::Error> {
+        Ok(Self { write: client.prepare(WRITE).await?, read: client.prepare(READ).await? })
+    }
+
+    pub(super) async fn write(&self, client: &Client, term: i64, frames: &[Frame]) -> Result<(), StoreError> {
+        if frames.is_empty() {
+            return Ok(());
+        }
+        let column = |of: fn(&Frame) -> i64| frames.iter().map(of).collect::<Vec<_>>();
+        let (peers, connections) = (column(|frame| frame.peer), column(|frame| frame.connection));
+        let numbers = column(|frame| frame.number);
+        let data: Vec<_> = frames.iter().map(|frame| frame.data.as_deref()).collect();
+        let written =
+            client.execute(&self.write, &[&term, &peers, &connections, &numbers, &data, &CHANNEL]).await;
+        written.map(drop).map_err(before_commit("writing to the relay"))
+    }
+
+    /// Removes and returns the frames that open a connection, and those from each connection's next number on.
+    pub(super) async fn read(
+        &self,
+        client: &Client,
+        term: i64,
+        (connections, next): (Vec<i64>, Vec<i64>),
+    ) -> Result<Vec<Frame>, StoreError> {
+        let rows = client.query(&self.read, &[&term, &connections, &next]).await;
+        let mut frames = Vec::new();
+        for row in &rows.map_err(before_commit("reading from the relay"))? {
+            frames.push(Frame {
+                peer: get(row, 0)?,
+                connection: get(row, 1)?,
+                number: get(row, 2)?,
+                data: get(row, 3)?,
+            });
+        }
+        frames.sort_unstable_by_key(|frame| frame.number);
+        Ok(frames)
+    }
+}
+
+/// Removes what stopped servers left, and reclaims the space of deleted frames. Truncating the file would lock it.
+pub(super) async fn vacuum(client: &Client) -> Result<(), tokio_postgres::Error> {
+    client.batch_execute(SWEEP).await?;
+    client.batch_execute("vacuum (skip_locked, truncate false, parallel 0) relay_frame").await
+}

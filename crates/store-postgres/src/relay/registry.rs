@@ -1,0 +1,299 @@
+//! A snapshot of the running servers and the ownership leases, and the rules for who takes the lease next.
+//!
+//! The rules only express a preference. That a schema has one owner is ensured by `presence`.
+
+use std::time::Instant;
+
+use millpond_store::{Owner, ServerEntry, Standing, StoreError};
+use tokio_postgres::Row;
+
+use crate::presence::{FREE_AFTER, HELD_FOR, OVERDUE_AFTER, has_ended};
+use crate::row::get;
+
+/// Renews this server's registration, and reads the schema's version, the leases and the other registrations.
+pub(super) const RENEW: &str = "with renewed as (insert into relay_server \
+     (id, name, process, version, migrations, role, public_key, term, is_serving) \
+     values ($1::text::uuid, $2, $3, $4, $5, $6, $7, $8, $9) on conflict (id) do update \
+     set term = excluded.term, is_serving = excluded.is_serving, seen_at = clock_timestamp() returning *), \
+     registered as (select * from renewed union all select * from relay_server where id <> $1::text::uuid) \
+     select (select max(number) from migration), id::text, name, process, \
+     abs(extract(epoch from clock_timestamp() - seen_at))::float8, (extract(epoch from started_at) * 1000)::bigint, \
+     (extract(epoch from seen_at) * 1000)::bigint, term, version, migrations, role, public_key, is_serving from (\
+     select id, name, process, started_at, seen_at, term, version, migrations, role, public_key, is_serving from registered \
+     union all select id, name, process, started_at, seen_at, null, null, null, null, null, null from server) s";
+
+/// What a server is for. Later variants take precedence for the ownership lease.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Role {
+    /// `millpond dashboard`, which holds the lease only while nothing else runs, and never migrates the schema.
+    Dashboard,
+    /// The child process of an application.
+    Attached,
+    /// `millpond serve`.
+    Serve,
+}
+
+impl Role {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Dashboard => "dashboard",
+            Self::Attached => "attached",
+            Self::Serve => "serve",
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Registry {
+    /// The last migration that was applied to the schema.
+    applied: i32,
+    /// The leases that have not been given up, oldest first.
+    leases: Vec<Lease>,
+    /// The running servers, oldest first.
+    servers: Vec<Registration>,
+    /// When the rows were requested. `None` without a database connection.
+    read_at: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Lease {
+    id: String,
+    name: String,
+    /// Seconds since its renewal.
+    age: f64,
+}
+
+#[derive(Debug)]
+pub(super) struct Registration {
+    entry: ServerEntry,
+    role: Role,
+    /// The last migration that it knows.
+    migrations: i32,
+    pub(super) term: i64,
+    pub(super) public_key: Vec<u8>,
+}
+
+impl Registry {
+    /// Decodes the result of [`RENEW`].
+    pub(super) fn read(rows: &[Row], read_at: Instant) -> Result<Self, StoreError> {
+        let mut registry = Self { read_at: Some(read_at), ..Self::default() };
+        let mut rows: Vec<_> = rows.iter().collect();
+        rows.sort_by_key(|row| get::<i64>(row, 5).unwrap_or_default());
+        for row in rows {
+            registry.applied = get(row, 0)?;
+            let (id, name, age): (String, String, f64) = (get(row, 1)?, get(row, 2)?, get(row, 4)?);
+            match get::<Option<i64>>(row, 7)? {
+                _ if has_ended(get(row, 3)?) => {}
+                None => registry.leases.push(Lease { id, name, age }),
+                Some(_) if age > FREE_AFTER.as_secs_f64() => {}
+                Some(term) => {
+                    let entry = ServerEntry {
+                        url: format!("relay:{id}"),
+                        id,
+                        name,
+                        version: get(row, 8)?,
+                        is_joining: false,
+                        is_forwarding: !get::<bool>(row, 12)?,
+                        is_overdue: age > OVERDUE_AFTER.as_secs_f64(),
+                        open_environments: 0,
+                        started_at_ms: get(row, 5)?,
+                        seen_at_ms: get(row, 6)?,
+                    };
+                    let role: &str = get(row, 10)?;
+                    // A role of a later version takes no precedence.
+                    let role = [Role::Serve, Role::Attached].into_iter().find(|known| known.name() == role);
+                    let (role, migrations) = (role.unwrap_or(Role::Dashboard), get(row, 9)?);
+                    registry.servers.push(Registration {
+                        entry,
+                        role,
+                        migrations,
+                        term,
+                        public_key: get(row, 11)?,
+                    });
+                }
+            }
+        }
+        Ok(registry)
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.read_at.is_some_and(|read_at| read_at.elapsed() < HELD_FOR)
+    }
+
+    pub(super) fn find(&self, id: &str) -> Option<&Registration> {
+        self.servers.iter().find(|server| server.entry.id == id)
+    }
+
+    pub(super) fn has_term(&self, term: i64) -> bool {
+        self.servers.iter().any(|server| server.term == term)
+    }
+
+    pub(super) fn entries(&self) -> Vec<ServerEntry> {
+        self.servers.iter().map(|server| server.entry.clone()).collect()
+    }
+
+    /// Returns whether some server, possibly this one, accepts requests and renews its lease on time.
+    pub(super) fn is_served(&self) -> bool {
+        self.serving().any(|(lease, _)| !lease.is_overdue())
+    }
+
+    /// Returns the server to forward to. Several servers that share the schema pass requests on among themselves.
+    pub(super) fn owner(&self, own_id: &str) -> Owner {
+        let others = self.serving().filter(|(lease, _)| lease.id != own_id && self.is_current());
+        others.min_by_key(|(lease, _)| lease.is_overdue()).map_or(Owner::Pending, |(lease, server)| {
+            Owner::Other {
+                id: lease.id.clone(),
+                url: server.entry.url.clone(),
+                is_overdue: lease.is_overdue(),
+            }
+        })
+    }
+
+    pub(super) fn standing(&self, own_id: &str) -> Standing {
+        match self.holders(own_id).next() {
+            _ if !self.is_current() => Standing::CutOff,
+            Some(holder) if !self.holder_has_relay(own_id) => Standing::Excluded(holder.name.clone()),
+            _ => Standing::Ready,
+        }
+    }
+
+    pub(super) fn holder_has_relay(&self, own_id: &str) -> bool {
+        self.holders(own_id).any(|lease| self.find(&lease.id).is_some())
+    }
+
+    /// Returns whether the lease is free, and it is this server's turn.
+    pub(super) fn should_take(&self, own_id: &str) -> bool {
+        self.is_current()
+            && self.holders(own_id).next().is_none()
+            && self.find(own_id).is_some_and(|own| self.can_serve(own) && !self.has_rival(own))
+    }
+
+    /// Returns whether another server is going to take the lease once it is free.
+    pub(super) fn expects_other_holder(&self, own_id: &str) -> bool {
+        let is_out = |own| !self.can_serve(own) || self.has_rival(own);
+        self.find(own_id).is_some_and(is_out)
+            && self.servers.iter().any(|server| server.entry.id != own_id && self.can_serve(server))
+    }
+
+    /// Returns whether this server, which took the lease, should give it up.
+    pub(super) fn should_yield(&self, own_id: &str, is_held: bool) -> bool {
+        let is_outranked = |own: &Registration| {
+            self.servers.iter().any(|other| other.role > own.role && other.migrations >= own.migrations)
+        };
+        let is_replaced = !is_held && self.holders(own_id).next().is_some();
+        self.is_current() && (is_replaced || self.find(own_id).is_some_and(is_outranked))
+    }
+
+    fn can_serve(&self, server: &Registration) -> bool {
+        server.migrations == self.applied
+            || server.migrations > self.applied && server.role != Role::Dashboard
+    }
+
+    /// A migration locks out the earlier version, so it waits until that has stopped. A deploy that is called off
+    /// therefore leaves the schema as it was.
+    fn has_rival(&self, own: &Registration) -> bool {
+        let would_lock_out =
+            |other: &Registration| own.migrations > self.applied && other.migrations == self.applied;
+        let mut others = self.servers.iter().filter(|other| self.can_serve(other));
+        others.any(|other| other.role > own.role || other.role == own.role && would_lock_out(other))
+    }
+
+    /// Returns the leases of other servers that have not expired.
+    fn holders(&self, own_id: &str) -> impl Iterator<Item = &Lease> {
+        self.leases.iter().filter(move |lease| lease.id != own_id && lease.age <= FREE_AFTER.as_secs_f64())
+    }
+
+    fn serving(&self) -> impl Iterator<Item = (&Lease, &Registration)> {
+        let registered = self.leases.iter().filter_map(|lease| Some((lease, self.find(&lease.id)?)));
+        registered.filter(|(_, server)| !server.entry.is_forwarding)
+    }
+}
+
+impl Lease {
+    fn is_overdue(&self) -> bool {
+        self.age > OVERDUE_AFTER.as_secs_f64()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Role::{Attached, Dashboard, Serve};
+    use super::*;
+
+    const APPLIED: i32 = 10;
+
+    /// Servers are named by their position. `lease` is the holder and the age of its lease.
+    fn registry(servers: &[(Role, i32)], lease: Option<(usize, f64)>) -> Registry {
+        let register = |(index, &(role, migrations)): (usize, &(Role, i32))| {
+            let entry = ServerEntry {
+                id: index.to_string(),
+                is_forwarding: lease.is_none_or(|(holder, _)| holder != index),
+                ..ServerEntry::default()
+            };
+            Registration { entry, role, migrations, term: 0, public_key: Vec::new() }
+        };
+        let lease =
+            lease.map(|(holder, age)| Lease { id: holder.to_string(), name: "holder".to_owned(), age });
+        Registry {
+            applied: APPLIED,
+            leases: lease.into_iter().collect(),
+            servers: servers.iter().enumerate().map(register).collect(),
+            read_at: Some(Instant::now() + HELD_FOR * 1_000),
+        }
+    }
+
+    fn takers(servers: &[(Role, i32)], lease: Option<(usize, f64)>) -> Vec<usize> {
+        let registry = registry(servers, lease);
+        (0..servers.len()).filter(|index| registry.should_take(&index.to_string())).collect()
+    }
+
+    #[test]
+    fn a_free_lease_goes_to_the_highest_role() {
+        assert_eq!(takers(&[(Dashboard, 10), (Attached, 10), (Serve, 10)], None), [2]);
+        assert_eq!(takers(&[(Dashboard, 10), (Attached, 10), (Attached, 10)], None), [1, 2]);
+        assert_eq!(takers(&[(Dashboard, 10)], None), [0]);
+    }
+
+    #[test]
+    fn a_lease_is_free_only_once_it_has_expired() {
+        assert_eq!(takers(&[(Attached, 10)], Some((9, 4.9))), [0; 0]);
+        assert_eq!(takers(&[(Attached, 10)], Some((9, 5.1))), [0]);
+    }
+
+    #[test]
+    fn a_later_version_migrates_only_when_the_earlier_one_has_stopped() {
+        assert_eq!(takers(&[(Attached, 11), (Attached, 10)], None), [1]);
+        assert!(registry(&[(Attached, 11), (Attached, 10)], None).expects_other_holder("0"));
+        assert_eq!(takers(&[(Attached, 11), (Dashboard, 10)], None), [0]);
+        assert_eq!(takers(&[(Dashboard, 11)], None), [0; 0]);
+    }
+
+    #[test]
+    fn a_server_that_is_too_old_neither_takes_the_lease_nor_displaces_its_holder() {
+        let servers = [(Attached, 9), (Dashboard, 10)];
+        assert_eq!(takers(&servers, None), [1]);
+        assert!(!registry(&servers, Some((1, 0.0))).should_yield("1", true));
+        assert!(!registry(&[(Attached, 9)], None).expects_other_holder("0"));
+    }
+
+    #[test]
+    fn the_holder_yields_to_a_higher_role_or_once_it_is_replaced() {
+        let yields = |servers: &[_], holder, is_held| {
+            registry(servers, Some((holder, 0.0))).should_yield("0", is_held)
+        };
+        assert!(yields(&[(Attached, 10), (Serve, 10)], 0, true));
+        assert!(yields(&[(Dashboard, 10), (Attached, 11)], 0, true));
+        assert!(!yields(&[(Attached, 10), (Attached, 11), (Dashboard, 10)], 0, true));
+        assert!(!yields(&[(Attached, 10), (Attached, 10)], 0, false));
+        assert!(yields(&[(Attached, 10), (Attached, 10)], 1, false));
+    }
+
+    #[test]
+    fn a_holder_without_a_relay_is_not_forwarded_to() {
+        let registry = registry(&[(Attached, 10)], Some((9, 0.0)));
+        assert_eq!(
+            (registry.owner("0"), registry.standing("0")),
+            (Owner::Pending, Standing::Excluded("holder".to_owned()))
+        );
+    }
+}
