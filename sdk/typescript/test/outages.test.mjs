@@ -85,6 +85,9 @@ describe('behind a proxy', () => {
 
       // The proxy keeps its watch open, as it does for a frozen process.
       proxy.refuse = () => 503
+      await eventually('no earlier fetch is in flight', () =>
+        proxy.requests.every(({ url, isPending }) => !isPending || !url.endsWith(':fetch'))
+      )
       const { id } = await queue.send({})
       assert.deepEqual(
         (await queue.fetch()).map((job) => job.id),

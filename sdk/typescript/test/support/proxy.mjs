@@ -8,6 +8,8 @@ import { buffer } from 'node:stream/consumers'
  *
  * - `refuse({ url, body })` returns the status of an error page to send instead of forwarding.
  * - `drop({ url, body }, responseBody)` returns true to close the connection instead of responding.
+ *
+ * `requests` lists what arrived. One that was forwarded is `isPending` until the server has responded.
  */
 export async function startProxy(t, target) {
   const proxy = { requests: [], refuse() {}, drop() {} }
@@ -19,10 +21,12 @@ export async function startProxy(t, target) {
     proxy.requests.push(seen)
     const status = proxy.refuse(seen)
     if (status) return response.writeHead(status).end('<html>')
+    seen.isPending = true
     const upstream = request(target + url, { method, headers })
     upstreams.add(upstream.on('error', () => {}).on('close', () => upstreams.delete(upstream)))
     const [answer] = await once(upstream.end(body), 'response')
     const content = await buffer(answer)
+    seen.isPending = false
     if (proxy.drop(seen, content.toString())) response.destroy()
     else response.writeHead(answer.statusCode).end(content)
   }
