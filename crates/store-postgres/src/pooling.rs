@@ -22,7 +22,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
     let one = pool.connect()?;
     let two = pool.connect_for(pool.settings().connect_timeout).map_err(|error| {
         let what =
-            "cannot open a second connection: the server needs about 12 (check the pooler's pool_size)";
+            "cannot open a second connection: the server needs about 14 (check the pooler's pool_size)";
         StoreError::new(error.kind, what).with_source(error)
     })?;
     let context = "comparing connections";

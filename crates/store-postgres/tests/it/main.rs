@@ -12,6 +12,7 @@ mod intake_pages;
 mod lineages;
 mod pooler;
 mod provoked;
+mod relay;
 mod restricted;
 mod rights;
 mod schema;
