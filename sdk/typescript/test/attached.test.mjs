@@ -74,7 +74,7 @@ async function leaseOne(millpond) {
   return { queue, leased: await queue.lease() }
 }
 
-/** Renews an ownership lease as the previous release and the offline commands do, which take no relayed requests. */
+/** Renews an ownership lease as the previous release and the offline commands do, which have no relay. */
 async function holdWithoutRelay(database) {
   await (await Millpond.connect({ database })).close()
   await query(database, 'delete from millpond.server')
