@@ -7,32 +7,7 @@ import { PgBoss as Reference } from 'pg-boss'
 import { PgBoss as Ours } from '../dist/pg-boss/index.js'
 import { startPostgres } from '../test/support/postgres.mjs'
 import { median, rounds, spread } from './measure.mjs'
-
-const SECONDS = Number(process.env.SECONDS_EACH ?? 3)
-const data = { text: 'x'.repeat(100) }
-const batch = (size) => Array.from({ length: size }, () => ({ data }))
-
-/** Returns the jobs per second of `loops` loops. `step` returns how many jobs it handled, and 0 ends its loop. */
-async function rate(loops, step) {
-  const start = performance.now()
-  let jobs = 0
-  const loop = async () => {
-    for (let count = 1; count > 0 && performance.now() - start < SECONDS * 1000; jobs += count) count = await step()
-  }
-  await Promise.all(Array.from({ length: loops }, loop))
-  return (jobs * 1000) / (performance.now() - start)
-}
-
-const sends = (loops) => (boss, queue) => rate(loops, () => boss.send(queue, data).then(() => 1))
-
-const works = (loops, batchSize, backlog) => async (boss, queue) => {
-  for (let sent = 0; sent < backlog; sent += 1000) await boss.insert(queue, batch(1000))
-  return rate(loops, async () => {
-    const jobs = await boss.fetch(queue, { batchSize })
-    if (jobs.length > 0) await boss.complete(queue, jobs)
-    return jobs.length
-  })
-}
+import { batch, data, rate, sends, works } from './workloads.mjs'
 
 /** Returns the median time from calling `send` to the start of an idle worker's handler. */
 async function latency(boss, queue) {
