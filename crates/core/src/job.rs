@@ -8,6 +8,7 @@
 //! `default()`, then set the public fields.
 
 mod command;
+mod edit;
 mod entry;
 mod id;
 pub mod limits;
@@ -21,6 +22,7 @@ pub use command::{
     Matching, NewJob, NewSchedule, Redrive, Relation, Selection, SettleJobs, StartTime, Supervise,
     UpdateJobs,
 };
+pub use edit::{EditAction, JobEdit, SkippedEdit};
 pub use entry::{JobEntry, JobKey, JobRange, JobRef, JobValue};
 pub use id::JobId;
 pub use millpond_recurrence::Kind as ScheduleKind;

@@ -138,6 +138,8 @@ mod faults {
         WakeNotPassedOn,
         /// A job with unfinished parents can be fetched.
         ChildNotBlocked,
+        /// An edit from SQL is applied to a job that has since started.
+        EditIgnoresStart,
         /// A fetch ignores its limit on a group's active jobs.
         GroupLimitIgnored,
         /// A job that waits for a retry no longer holds its FIFO key.
@@ -198,8 +200,9 @@ mod faults {
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
         /// Those that only show in the simulation of jobs. They are not in [`Self::ALL`].
-        pub const JOBS: [Self; 5] = [
+        pub const JOBS: [Self; 6] = [
             Self::ChildNotBlocked,
+            Self::EditIgnoresStart,
             Self::GroupLimitIgnored,
             Self::RetryFreesKey,
             Self::ScheduleProgressLost,

@@ -308,6 +308,12 @@ impl Engine {
         self.shared.metrics()
     }
 
+    /// Returns the number of SQL writes to jobs that were skipped because the job had changed since the statement.
+    #[must_use]
+    pub fn external_skipped(&self) -> u64 {
+        self.shared.external_skipped()
+    }
+
     /// Returns the current wall-clock time.
     #[must_use]
     pub fn now(&self) -> Timestamp {

@@ -74,6 +74,7 @@ impl Metrics {
                 text.sample(&names::BUILD_INFO, &[("version", env!("CARGO_PKG_VERSION"))], 1);
                 http.write(&mut text);
                 write_engine(&engine.metrics(), &mut text);
+                text.only(&names::EXTERNAL_SKIPPED, engine.external_skipped());
                 write_cache(&cache, &mut text);
                 process::write(&mut text);
             }

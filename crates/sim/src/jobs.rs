@@ -8,6 +8,7 @@
 //! It runs on the memory store, or without SQL commands on SQLite with power cuts.
 
 mod commands;
+mod edits;
 mod entries;
 mod full_disk;
 mod history;

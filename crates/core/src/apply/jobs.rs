@@ -11,6 +11,7 @@ mod check;
 mod commit;
 mod dead_letters;
 mod due;
+mod edit;
 mod evidence;
 mod fetch;
 mod find;

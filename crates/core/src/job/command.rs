@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{JobGroup, JobId, JobOptions, JobState, Policy, Span};
+use super::{JobEdit, JobGroup, JobId, JobOptions, JobState, Policy, Span};
 use crate::alert::AlertCommand;
 use crate::app::{AppCommand, LeaseBatch};
 use crate::evidence::EvidenceCommand;
@@ -103,10 +103,13 @@ impl JobCommand {
 pub enum ExternalJob {
     /// As [`JobStep::CancelAll`].
     CancelAll(Box<str>),
+    /// Changes a job that a statement selected.
+    Edit(Box<str>, JobEdit),
     /// As [`JobCommand::Flow`].
     Flow(Vec<FlowJob>),
-    /// As [`JobCommand::Publish`].
-    Publish(Box<str>, Box<NewJob>),
+    /// As [`JobCommand::Publish`], with the job's ID in each queue that subscribed when it was written, so that SQL can
+    /// refer to those jobs before they are stored.
+    Publish(Box<str>, Box<NewJob>, #[serde(default)] BTreeMap<Box<str>, JobId>),
     /// As [`JobCommand::Send`].
     Send(Box<str>, Vec<NewJob>),
     /// As [`JobCommand::Settle`].

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::change::RowKey;
 use crate::command::{LeaseRef, WaiterId};
 use crate::id::{QueueNumber, Sequence};
-use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobWhy, ScheduleRow, Skipped};
+use crate::job::{JobCommand, JobOutcome, JobQueueRow, JobWhy, ScheduleRow, Skipped, SkippedEdit};
 use crate::record::RecordKey;
 use crate::row::{DeliveryRow, DeliveryState};
 use crate::state::holders::Holders;
@@ -56,6 +56,8 @@ pub(crate) struct Jobs {
     pub(crate) schedule_bytes: u64,
     /// The result of [`Core::take_skipped_occurrences`].
     pub(crate) skips: Vec<(Box<str>, Box<str>, Skipped)>,
+    /// The result of [`Core::take_skipped_edits`].
+    pub(crate) skipped_edits: Vec<SkippedEdit>,
     pub(crate) statistics: Statistics,
 }
 

@@ -134,6 +134,7 @@ pub(crate) struct Counters {
     external_deduplicated: AtomicU64,
     external_queue_deleted: AtomicU64,
     external_refused: AtomicU64,
+    external_skipped: AtomicU64,
 }
 
 impl Default for Counters {
@@ -158,6 +159,7 @@ impl Default for Counters {
             external_deduplicated: AtomicU64::new(0),
             external_queue_deleted: AtomicU64::new(0),
             external_refused: AtomicU64::new(0),
+            external_skipped: AtomicU64::new(0),
         }
     }
 }
@@ -211,6 +213,13 @@ impl Counters {
         .fetch_add(1, Ordering::Relaxed);
     }
 
+    /// Counts edits from SQL that were skipped.
+    pub(crate) fn skipped(&self, edits: usize) {
+        if edits > 0 {
+            self.external_skipped.fetch_add(edits as u64, Ordering::Relaxed);
+        }
+    }
+
     pub(crate) fn not_opened(&self) {
         self.failed_opens.fetch_add(1, Ordering::Relaxed);
     }
@@ -232,6 +241,10 @@ impl Shared {
             environments_open: u64::try_from(open).unwrap_or(u64::MAX),
             reopened: self.counters.reopened.load(Ordering::Acquire),
         }
+    }
+
+    pub(crate) fn external_skipped(&self) -> u64 {
+        self.counters.external_skipped.load(Ordering::Relaxed)
     }
 
     pub(crate) fn metrics(&self) -> EngineMetrics {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use millpond_core::app::AppCommand;
 use millpond_core::command::WaiterId;
-use millpond_core::job::{JobAction, JobStep, JobTarget, NewJob, Span};
+use millpond_core::job::{JobAction, JobState, JobStep, JobTarget, NewJob, SkippedEdit, Span};
 use millpond_core::worker::{WorkerCommand, WorkerOutcome};
 use millpond_core::{JobCommand, JobOutcome, RowKey, Stamp};
 
@@ -32,6 +32,17 @@ impl Environment {
             let (count, reason) = (skipped.count, skipped.reason.map(|reason| reason.word()));
             tracing::warn!(%environment, %queue, %key, count, reason, "a schedule skipped occurrences");
         }
+    }
+
+    /// Logs the edits from SQL that were skipped since the last call, and returns their number.
+    pub(crate) fn log_skipped_edits(&mut self, environment: &str) -> usize {
+        let skipped = self.core.take_skipped_edits();
+        for SkippedEdit { queue, edit, found, .. } in &skipped {
+            let (job, action, seen) = (edit.id, edit.action.word(), edit.state.word());
+            let found = found.map_or("deleted", JobState::word);
+            tracing::warn!(%environment, %queue, %job, action, seen, found, "skipped a SQL write to a job");
+        }
+        skipped.len()
     }
 
     /// Iterates over the fetches and watches that have not been answered.

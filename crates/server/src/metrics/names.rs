@@ -99,6 +99,11 @@ pub(super) const EXTERNAL_REFUSED: Family = family(
     Counter,
     "Messages sent from SQL that were refused at intake, by reason.",
 );
+pub(super) const EXTERNAL_SKIPPED: Family = family(
+    "millpond_external_skipped_total",
+    Counter,
+    "SQL writes to jobs that were skipped because the job had changed since the statement.",
+);
 
 // Environments and queues.
 pub(super) const ENVIRONMENT_SPACE_LOW: Family = family(

@@ -45,6 +45,13 @@ fn key_of(lease: &LeaseRef) -> LeaseKey {
     LeaseKey { delivery: lease.delivery, generation: lease.generation }
 }
 
+fn has_expired(old: &Job, commit: &Commit<'_>) -> bool {
+    // A heartbeat moves the end of a lease that a transaction had prolonged back to its expiry.
+    let expiry = old.delivery.leased_at.plus(old.row.settings.expire_in.duration());
+    let expiry = if old.row.settings.heartbeat.is_some() { expiry } else { old.delivery.due_at };
+    old.delivery.due_at.min(expiry) <= commit.after.now()
+}
+
 impl Ledger {
     pub(super) fn delivered(&mut self, leases: &[LeaseRef]) {
         self.delivered.extend(leases.iter().map(key_of));
@@ -77,6 +84,7 @@ impl Ledger {
         let is_sent = |job: &Job| !before.jobs.contains_key(&job.order()) && !causes.has_redrive();
         changed().try_for_each(|job| self.note_job(job, is_sent(job)))?;
         self.check_occurrences(after)?;
+        commit.check_edits(|job| self.is_held(job, commit), coverage)?;
         after.jobs.values().for_each(|job| self.note_heirs(job, after));
         after.jobs.values().try_for_each(|job| self.check_parents(job, commit))
     }
@@ -152,6 +160,13 @@ impl Ledger {
         Ok(())
     }
 
+    /// Returns whether a job's lease is with a worker, and only a request can have ended it.
+    fn is_held(&self, job: &Job, commit: &Commit<'_>) -> bool {
+        let void_below = commit.before.dump.environment.leases_void_below;
+        job.lease().is_some_and(|lease| self.delivered.contains(&lease) && lease.generation >= void_below)
+            && !has_expired(job, commit)
+    }
+
     /// Checks that a worker lost its lease only by request, by expiry or in a restore.
     fn check_lease_end(
         &self,
@@ -161,10 +176,7 @@ impl Ledger {
         coverage: &mut EventCounts,
     ) -> Verdict {
         let Some(lease) = old.lease().filter(|lease| self.delivered.contains(lease)) else { return Ok(()) };
-        // A heartbeat moves the end of a lease that a transaction had prolonged back to its expiry.
-        let expiry = old.delivery.leased_at.plus(old.row.settings.expire_in.duration());
-        let expiry = if old.row.settings.heartbeat.is_some() { expiry } else { old.delivery.due_at };
-        let has_expired = old.delivery.due_at.min(expiry) <= commit.after.now();
+        let has_expired = has_expired(old, commit);
         *coverage.entry("expired leases").or_default() += u64::from(has_expired);
         let is_void = lease.generation < commit.before.dump.environment.leases_void_below;
         let endings = [JobAction::Cancel, JobAction::Fail, JobAction::FailTerminal, JobAction::Release];

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use millpond_core::external::ExternalCommand;
 use millpond_core::id::CommitSequence;
-use millpond_core::job::{ExternalJob, Fetch, JobAction, JobId, JobTarget};
+use millpond_core::job::{EditAction, ExternalJob, Fetch, JobAction, JobId, JobTarget};
 use millpond_core::{Command, JobCommand};
 
 use super::stored::{Job, Stored};
@@ -92,9 +92,9 @@ impl<'a> Causes<'a> {
             .filter(|(_, target)| target.id == job.row.id)
     }
 
-    /// Returns whether one of these actions was requested for a job's latest attempt.
-    pub(super) fn settles(&self, job: &Job, actions: &[JobAction]) -> bool {
-        let by_message = self.taken.iter().filter_map(|command| match command {
+    /// Iterates over the actions of message-level SQL commands that name a job's message.
+    pub(super) fn settles_message(&self, job: &Job) -> impl Iterator<Item = JobAction> {
+        self.taken.iter().filter_map(|command| match command {
             ExternalCommand::Cancel(own) if own.message == job.delivery.message_id() => {
                 Some(JobAction::Cancel)
             }
@@ -102,13 +102,19 @@ impl<'a> Causes<'a> {
                 Some(JobAction::Complete)
             }
             _ => None,
-        });
+        })
+    }
+
+    /// Returns whether one of these actions was requested for a job's latest attempt.
+    pub(super) fn settles(&self, job: &Job, actions: &[JobAction]) -> bool {
+        let by_edit =
+            self.edits(job).filter(|edit| edit.action == EditAction::Cancel).map(|_| JobAction::Cancel);
         let passes = |target: &JobTarget| {
             target.generation.is_none_or(|fence| fence == job.delivery.lease_generation)
                 && target.retry_count.is_none_or(|fence| fence + 1 == job.delivery.delivery_count)
         };
         let by_id = self.settlements(job).filter(|(_, target)| passes(target)).map(|(action, _)| action);
-        by_id.chain(by_message).any(|action| actions.contains(&action))
+        by_id.chain(by_edit).chain(self.settles_message(job)).any(|action| actions.contains(&action))
     }
 
     /// Returns whether a purge or the deletion of its queue may have removed any job.
@@ -134,6 +140,7 @@ impl<'a> Causes<'a> {
     /// Returns whether a command may have deleted this job.
     pub(super) fn deletes(&self, job: &Job) -> bool {
         self.redrives(job)
+            || self.edit_deletes(job)
             || self.settlements(job).any(|(action, _)| action == JobAction::Delete)
             || self.commands().any(|own| matches!(own, JobCommand::Purge(queue, _) if **queue == *job.queue))
     }

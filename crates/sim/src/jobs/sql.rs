@@ -1,4 +1,7 @@
-//! Application transactions that send and settle jobs. They stay open past the ends of the leases that they claim.
+//! Application transactions that send, edit and settle jobs. They stay open past the ends of the leases that they
+//! claim, and while the jobs that they edit start.
+
+use std::collections::BTreeMap;
 
 use millpond_core::LeaseKey;
 use millpond_core::external::ExternalSend;
@@ -18,6 +21,7 @@ const OPEN_MAX: usize = 4;
 pub(super) struct Transaction {
     beside: MemoryBeside,
     claimed: Vec<LeaseKey>,
+    has_edit: bool,
 }
 
 impl Transaction {
@@ -42,12 +46,12 @@ impl World {
             self.transactions.swap_remove(index)
         } else {
             let Some(beside) = self.driver.disk.begin_transaction() else { return Ok(()) };
-            Transaction { beside, claimed: Vec::new() }
+            Transaction { beside, claimed: Vec::new(), has_edit: false }
         };
         open.beside.set_now(self.driver.now());
         let written = self.write(&mut open);
         self.driver.trace.note(|| format!("SQL: {written:?}, holding {:?}", open.claimed));
-        if self.driver.streams.ids.chance(if open.claimed.is_empty() { 300 } else { 700 }) {
+        if self.driver.streams.ids.chance(if open.claimed.is_empty() && !open.has_edit { 300 } else { 700 }) {
             self.transactions.push(open);
             return Ok(());
         }
@@ -72,12 +76,16 @@ impl World {
     fn write(&mut self, open: &mut Transaction) -> Result<(), BesideError> {
         let (now, workload) = (self.driver.now(), &mut self.workload);
         let queue = workload.queue();
-        match workload.random.below(16) {
+        match workload.random.below(22) {
             0 | 1 => open.beside.job(ExternalJob::Send(queue, workload.jobs(now))),
             2 | 3 => open.beside.job(ExternalJob::Flow(workload.flow(now))),
             4 => {
                 let event = workload.one_of(&EVENTS).into();
-                open.beside.job(ExternalJob::Publish(event, Box::new(workload.published(now))))
+                open.beside.job(ExternalJob::Publish(
+                    event,
+                    Box::new(workload.published(now)),
+                    BTreeMap::new(),
+                ))
             }
             5 => {
                 let ids = workload.pick_ids(&self.stored, &queue, |job| job.state() <= JobState::Active);
@@ -94,6 +102,11 @@ impl World {
                 open.beside.send(send).map(drop)
             }
             7 => open.beside.allow_settle(&queue),
+            8..14 => {
+                let edit = workload.edit(&self.stored, now);
+                open.has_edit |= edit.is_some();
+                edit.map_or(Ok(()), |edit| open.beside.job(edit))
+            }
             _ => self.settle_held(open),
         }
     }

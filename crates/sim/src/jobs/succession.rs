@@ -54,7 +54,7 @@ impl Commit<'_> {
         // A parent that expires takes back the time for which its children were kept.
         let has_ended =
             job.delivery.expires_at.min(job.row.start_at.plus(job.row.settings.retention.duration())) <= now;
-        !is_held && (has_ended || self.causes.has_update())
+        !is_held && (has_ended || self.causes.has_update() || self.causes.edit_updates(job))
     }
 
     /// Checks that a dead letter that was redriven was the only way for its source to run again.

@@ -6,7 +6,9 @@ use crate::driven::{assert_replays, assert_seeds_pass};
 
 const SEEDS_BY_DEFAULT: u64 = 12;
 
-pub(crate) const EVENTS: [&str; 25] = [
+pub(crate) const EVENTS: [&str; 27] = [
+    "SQL edits applied",
+    "SQL edits skipped",
     "SQL settlements",
     "abandoned fetches",
     "clock faults",

@@ -40,6 +40,7 @@ impl Core {
         for (queue, before) in writes.cancels {
             self.set_cancel_before(queue, Some(before));
         }
+        self.jobs.skipped_edits.extend(writes.skipped_edits);
         for queue in queues {
             self.refill_ready(queue);
             self.jobs.stir(queue);

@@ -95,10 +95,18 @@ impl Transaction<'_> {
                 Ok(_) | Err(Halt::Rejected(_)) => Ok(()),
                 Err(missed) => Err(missed),
             },
+            ExternalJob::Edit(name, edit) => self.take_edit(name, edit),
             ExternalJob::Flow(jobs) => self.take_flow(jobs),
-            ExternalJob::Publish(event, job) => {
+            ExternalJob::Publish(event, job, ids) => {
                 let queues = self.core.jobs.queues.values().filter(|queue| queue.events.contains(event));
-                self.each(queues, |own, queue| own.take_send(&own.core.name_of(queue.queue), job)).map(drop)
+                let mut job = NewJob::clone(job);
+                let given = job.id;
+                let send = |own: &mut Self, queue: &Arc<JobQueueRow>| {
+                    let name = own.core.name_of(queue.queue);
+                    job.id = given.or(ids.get(&name).copied());
+                    own.take_send(&name, &job)
+                };
+                self.each(queues, send).map(drop)
             }
             ExternalJob::Send(name, jobs) => self.each(jobs, |own, job| own.take_send(name, job)).map(drop),
             ExternalJob::Settle(name, settle) => match self.settle(name, settle) {

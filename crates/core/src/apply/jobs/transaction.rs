@@ -10,7 +10,9 @@ use crate::apply::Stop;
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::evidence::Attempt;
 use crate::id::{MessageId, QueueNumber, Sequence};
-use crate::job::{JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRejection, JobRow, JobState, JobValue};
+use crate::job::{
+    JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRejection, JobRow, JobState, JobValue, SkippedEdit,
+};
 use crate::outcome::Rejection;
 use crate::row::{DeliveryRow, MessageContent};
 use crate::stamp::Stamp;
@@ -121,6 +123,7 @@ pub(super) struct Writes {
     pub(super) tallies: Vec<(QueueNumber, Tally)>,
     /// The new [`JobQueueRow::cancel_before`] of queues.
     pub(super) cancels: BTreeMap<QueueNumber, Sequence>,
+    pub(super) skipped_edits: Vec<SkippedEdit>,
     pub(super) next_sequence: Sequence,
 }
 

@@ -66,7 +66,7 @@ impl Transaction<'_> {
         Ok(jobs.into_iter().flatten().filter(|job| !self.has_expired(job)).collect())
     }
 
-    fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> Step<()> {
+    pub(super) fn update_one(&mut self, job: &Job, update: &UpdateJobs) -> Step<()> {
         let mut next = job.clone();
         next.delivery.priority = update.priority.unwrap_or(job.delivery.priority);
         let row = next.edit();

@@ -38,7 +38,7 @@ fn jobs_survive_power_cuts() {
     }
     let seeds = (number("MILLPOND_POWER_CUT_SEEDS").unwrap_or_default() / SHARE).max(SEEDS_BY_DEFAULT);
     // SQLite accepts no commands from SQL.
-    let events = crate::jobs::EVENTS.into_iter().filter(|event| *event != "SQL settlements");
+    let events = crate::jobs::EVENTS.into_iter().filter(|event| !event.starts_with("SQL "));
     assert_range_passes(run, seeds, &events.chain(DISK_EVENTS).collect::<Vec<_>>());
 }
 
