@@ -298,6 +298,11 @@ create table millpond.record (
     value               text not null, -- JSON
     PRIMARY KEY (environment, key)
 ) with (autovacuum_vacuum_scale_factor=0.02, autovacuum_analyze_scale_factor=0.2);
+CREATE INDEX record_job_id ON millpond.record USING btree (environment, "left"(key, 12), (
+CASE
+    WHEN (key ~~ 'job/________/id/%'::text) THEN ("right"(key, 36))::uuid
+    ELSE NULL::uuid
+END)) WHERE (key ~~ 'job/________/id/%'::text);
 
 create table millpond.access_key (
     id                  text collate "C" not null,
@@ -309,6 +314,33 @@ create table millpond.deleted_environment (
     number              integer not null,
     PRIMARY KEY (number)
 );
+
+create unlogged table millpond.relay_server (
+    id                  uuid not null, -- also its ID in `server`, while it holds an ownership lease
+    name                text not null, -- host and process ID, for people
+    process             text not null, -- as in `server`
+    version             text not null,
+    migrations          integer not null, -- the last migration that it knows
+    role                text not null, -- serve, attached or dashboard, in order of precedence
+    public_key          bytea not null, -- pinned by the servers that connect to it
+    term                bigint not null, -- its address in `relay_frame`: random, and new each time it reconnects
+    is_serving          boolean not null, -- whether it accepts connections
+    started_at          timestamp with time zone not null default clock_timestamp(),
+    seen_at             timestamp with time zone not null default clock_timestamp(),
+    PRIMARY KEY (id)
+);
+
+create unlogged table millpond.relay_frame (
+    recipient           bigint not null, -- a term
+    sender              bigint not null, -- a term
+    connection          bigint not null, -- random
+    number              bigint not null, -- contiguous in each direction: from 0 to the server, from 1 back
+    written_at          timestamp with time zone not null default clock_timestamp(),
+    opens               boolean not null, -- whether the number is 0
+    data                bytea, -- part of a TLS stream; null closes the connection
+    PRIMARY KEY (recipient, opens, connection, number)
+);
+alter table millpond.relay_frame alter column data set storage external;
 
 CREATE OR REPLACE FUNCTION millpond.allow_sql_settle(queue text, options jsonb DEFAULT '{}'::jsonb)
  RETURNS void
@@ -439,22 +471,28 @@ CREATE OR REPLACE FUNCTION millpond.cancel_job(queue text, id uuid, options json
  SET jit TO 'off'
 AS $function$
 declare
-    own pg_catalog.xid8 := pg_current_xact_id();
     target integer;
-    behind bigint;
 begin
     perform check_options(options, array['environment', 'finish_active']);
     target := environment_number(options ->> 'environment');
-    -- The intake is read in transaction order, so this would overtake a waiting send of a transaction that began later.
-    if job_delivery(target, (job_queue(target, queue, 'queue')).number, id) is null then
-        select i.id into behind from intake i
-            where i.environment = target and i.transaction > own and i.kind = 7
-                and position(convert_to(format('"id": "%s"', cancel_job.id), 'UTF8') in i.data) > 0
-            order by i.transaction desc, i.id desc limit 1;
-    end if;
     perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(queue,
         jsonb_build_object('action', case when option_boolean(options, 'finish_active') then 'stop' else 'cancel' end,
-            'jobs', jsonb_build_array(jsonb_build_object('id', id))))), behind => behind);
+            'jobs', jsonb_build_array(jsonb_build_object('id', id))))),
+        behind => job_send_ahead(target, (job_queue(target, queue, 'queue')).number, id));
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.check_environment(wanted text)
+ RETURNS boolean
+ LANGUAGE plpgsql
+ STABLE
+ SET search_path TO 'millpond', 'pg_temp'
+AS $function$
+begin
+    if not exists (select from environments e where e.environment = wanted) then
+        raise exception using errcode = '42501', message = format('role %s may not use environment %s, or it does not exist', current_user, wanted),
+            hint = format('The owner of the schema can allow it: select %I.grant_access(%L, %L).', 'millpond', current_user, wanted);
+    end if;
+    return true;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.check_job_count(jobs jsonb, fewest integer)
@@ -544,6 +582,23 @@ begin
     end loop;
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.command_jobs(data bytea)
+ RETURNS TABLE(queue text, job jsonb)
+ LANGUAGE plpgsql
+ IMMUTABLE PARALLEL SAFE ROWS 1
+ SET search_path TO 'millpond', 'pg_temp'
+AS $function$
+declare
+    command pg_catalog.jsonb := convert_from(data, 'UTF8')::jsonb;
+    parents pg_catalog.jsonb := jsonb_path_query_array(command, '$.flow[*].parents[*]');
+begin
+    return query select command #>> '{send,0}', j from jsonb_array_elements(command #> '{send,1}') j;
+    return query select p.key, command #> '{publish,1}' || jsonb_build_object('id', p.value) from jsonb_each(command #> '{publish,2}') p;
+    return query select f.value ->> 'queue', f.value -> 'job' || jsonb_build_object(
+            'pending_parents', jsonb_array_length(f.value -> 'parents'), 'blocking', parents @> to_jsonb(f.ordinality - 1))
+        from jsonb_array_elements(command -> 'flow') with ordinality f;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.complete(message_id text, lease_generation bigint, output jsonb DEFAULT NULL::jsonb, options jsonb DEFAULT '{}'::jsonb)
  RETURNS void
  LANGUAGE plpgsql
@@ -568,6 +623,44 @@ AS $function$
 begin
     perform check_options(options, array['environment', 'lease_generation', 'retry_count']);
     return settle_job(queue, id, 'complete', output, options);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.create_pg_boss_views(schema name, environment text)
+ RETURNS void
+ LANGUAGE plpgsql
+ SET search_path TO 'millpond', 'pg_temp'
+ SET lock_timeout TO '5s'
+AS $function$
+declare
+    relation pg_catalog.text;
+    columns pg_catalog.text;
+    assigned pg_catalog.text;
+    trigger_call pg_catalog.text := format('execute function pg_boss_trigger(%L', environment);
+begin
+    perform check_environment(environment);
+    if to_regnamespace(quote_ident(schema)) is null then
+        execute format('create schema %I', schema);
+    end if;
+    -- The type outlives views that were dropped with Millpond's schema.
+    if to_regtype(format('%I.job_state', schema)) is null then
+        execute format('create type %I.job_state as enum (''created'', ''retry'', ''active'', ''completed'', ''cancelled'', ''failed'')', schema);
+    end if;
+    foreach relation in array array['job', 'queue', 'schedule'] loop
+        continue when exists (select from pg_trigger t where t.tgrelid = to_regclass(format('%I.%I', schema, relation))
+            and t.tgfoid = 'pg_boss_trigger'::regproc and t.tgargs = convert_to(environment, 'UTF8') || decode('00', 'hex'));
+        select string_agg(case when a.attname = 'state' then format('state::%I.job_state as state', schema) else quote_ident(a.attname) end,
+                          ', ' order by a.attnum) into columns
+            from pg_attribute a where a.attrelid = ('pg_boss_' || relation)::regclass and a.attnum > 1;
+        execute format('create view %I.%I as select %s from %I where environment = %L and check_environment(%5$L)',
+            schema, relation, columns, 'pg_boss_' || relation, environment);
+        execute format('create trigger millpond instead of insert or update or delete on %I.%I for each row %s)', schema, relation, trigger_call);
+        continue when relation <> 'job';
+        -- Triggers fire in the order of their names.
+        execute format('create trigger millpond_set before update on %I.job %s)', schema, trigger_call);
+        foreach assigned in array array['priority', 'start_after', 'state'] loop
+            execute format('create trigger %I before update of %I on %I.job %s, %2$L)', 'millpond_set_' || assigned, assigned, schema, trigger_call);
+        end loop;
+    end loop;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.data_fault(data jsonb)
@@ -896,7 +989,8 @@ begin
     foreach granted in array public_functions() loop
         execute format('grant execute on function %I.%s to %I', 'millpond', granted, role);
     end loop;
-    execute format('grant select on queues, messages, deliveries, dead_letters, stats, refused, job_queues, jobs, job_schedules, queue_statistics, batches to %I', role);
+    execute format('grant select on queues, messages, deliveries, dead_letters, stats, refused, job_queues, jobs, job_schedules, queue_statistics, '
+        || 'batches, environments, pg_boss_job, pg_boss_queue, pg_boss_schedule to %I', role);
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.is_granted(role name, environment integer)
@@ -1054,6 +1148,17 @@ begin
         where q.environment = target and q.name = job_queue_uid.queue and not q.deleted);
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.job_send_ahead(target integer, queue bigint, id uuid)
+ RETURNS bigint
+ LANGUAGE plpgsql
+AS $function$
+begin
+    if job_delivery(target, queue, id) is not null then
+        return null;
+    end if;
+    return (last_job_command(target, id, (pg_current_xact_id()::text::bigint + 1)::text::xid8, '')).number;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.job_start(job jsonb)
  RETURNS jsonb
  LANGUAGE plpgsql
@@ -1090,6 +1195,18 @@ begin
         raise exception using errcode = '22023', message = format('%s is %s: it must not contain U+0001 or U+10FFFF', field, value);
     end if;
     return given;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.last_job_command(target integer, id uuid, since xid8, prefix text, OUT number bigint, OUT transaction xid8, OUT data bytea)
+ RETURNS record
+ LANGUAGE plpgsql
+AS $function$
+begin
+    select i.id, i.transaction, i.data into number, transaction, data from intake i
+        where i.environment = target and i.transaction >= since and i.kind in (6, 7)
+            and substr(i.data, 1, length(prefix)) = convert_to(prefix, 'UTF8')
+            and position(convert_to(format(': "%s"', last_job_command.id), 'UTF8') in i.data) > 0
+        order by i.transaction desc, i.id desc limit 1;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.may_be_odd(data jsonb, written text)
@@ -1255,6 +1372,236 @@ begin
     return millis;
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.payload_jsonb(value text)
+ RETURNS jsonb
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE STRICT
+RETURN (CASE WHEN (strpos(value, '\u'::text) = 0) THEN value ELSE regexp_replace(replace(replace(value, '\\'::text, '\u005c'::text), '\u0000'::text, (chr(1114111) || '0'::text)), '\\ud[89ab]..(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]..'::text, chr(65533), 'gi'::text) END)::jsonb;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_action(target integer, old jsonb, new jsonb, assigned text[])
+ RETURNS jsonb
+ LANGUAGE plpgsql
+AS $function$
+declare
+    changed pg_catalog.text[] := array(select c.key from jsonb_each(new) c where c.value is distinct from old -> c.key);
+    is_cancel boolean := new ->> 'state' = 'cancelled' and (changed || assigned) && array['state'];
+    other pg_catalog.text;
+begin
+    select c into other from unnest(changed) c
+        where c <> all (case when is_cancel then array['state', 'completed_on'] else array['priority', 'start_after'] end)
+        order by c <> 'state' limit 1;
+    if other = 'state' then
+        perform pg_boss_refuse(format('setting a job''s state to %s', new -> 'state'), 'Use complete(), fail(), retry() or resume().');
+    elsif other is not null then
+        perform pg_boss_refuse(format('changing a job''s %s%s', other, case when is_cancel then ' while cancelling it' end), case
+            when other in ('output', 'completed_on') then 'Use complete() or fail().'
+            when other = 'heartbeat_on' then 'Use touch().'
+            else 'Use update(), or delete the job and send it again.' end);
+    elsif is_cancel then
+        if old ->> 'state' in ('completed', 'failed') then
+            perform pg_boss_refuse(format('cancelling job %s, which is %s', old ->> 'id', old ->> 'state'),
+                'Add state < ''completed'' to the condition, or use cancel().');
+        end if;
+        return '"cancel"';
+    elsif 'state' = any (assigned) and convert_from((last_job_command(target, (old ->> 'id')::uuid, '0',
+            format('{"edit": [%s', to_json(replace(old ->> 'name', '/', '~'))))).data, 'UTF8')::jsonb #>> '{edit,1,action}' = 'cancel' then
+        perform pg_boss_refuse(format('setting the state of job %s, which is being cancelled', old ->> 'id'), 'Use resume().');
+    elsif old ->> 'state' not in ('created', 'retry') then
+        if changed <> '{}' then
+            perform pg_boss_refuse(format('changing the %s of job %s, which is %s', changed[1], old ->> 'id', old ->> 'state'),
+                'Add state < ''active'' to the condition, or use update().');
+        end if;
+        return null;
+    elsif new ->> 'priority' is null or new ->> 'start_after' is null then
+        raise exception using errcode = '23502', message = 'priority and start_after of a job cannot be null';
+    end if;
+    changed := changed || assigned;
+    return case when changed && array['priority', 'start_after'] then jsonb_build_object('update', jsonb_build_object(
+        'priority', case when 'priority' = any (changed) then option_integer(new, 'priority', -2147483648, 2147483647) end,
+        'start_at', case when 'start_after' = any (changed) then pg_boss_start(new) end)) end;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_edit(environment text, old jsonb, new jsonb, assigned text[])
+ RETURNS void
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer := environment_number(environment);
+    queue pg_catalog.text := replace(old ->> 'name', '/', '~');
+    id pg_catalog.uuid := old ->> 'id';
+    behind bigint := job_send_ahead(target, (job_queue(target, queue, 'queue')).number, id);
+    state pg_catalog.text := old ->> 'state';
+    action pg_catalog.jsonb := case when new is null then '"delete"' else pg_boss_action(target, old, new, assigned) end;
+    attempts bigint := case when old ->> 'started_on' is not null then option_integer(old, 'retry_count', 0, 2147483647) + 1 end;
+begin
+    if state is null or state not in ('created', 'retry', 'active', 'completed', 'cancelled', 'failed') then
+        raise exception using errcode = '22023', message = format('state is %L: it has to be a job''s state', left(state, 100));
+    elsif action is not null then
+        perform put_job_command(target, jsonb_build_object('edit', jsonb_build_array(queue,
+            jsonb_build_object('id', id, 'state', state, 'attempts', coalesce(attempts, 0), 'action', action))), behind => behind);
+    end if;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_insert(environment text, job jsonb)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ SECURITY DEFINER
+ SET search_path TO 'millpond', 'pg_temp'
+ SET enable_seqscan TO 'off'
+ SET jit TO 'off'
+AS $function$
+declare
+    target integer := environment_number(environment);
+    queue pg_catalog.text := replace(job ->> 'name', '/', '~');
+    found_queue pg_catalog.record := job_queue(target, queue, 'queue');
+    made pg_catalog.jsonb := pg_boss_new_job(job, found_queue.policy);
+    id pg_catalog.uuid := made ->> 'id';
+    edit pg_catalog.record;
+    behind bigint;
+begin
+    perform check_job_fits(target, queue, found_queue.policy, made);
+    if job ->> 'id' is not null and job_delivery(target, found_queue.number, id) is not null then
+        -- A job that is being deleted frees its ID. The second lookup covers a deletion that was applied meanwhile.
+        edit := last_job_command(target, id, '0', format('{"edit": [%s', to_json(queue)));
+        if convert_from(edit.data, 'UTF8')::jsonb #>> '{edit,1,action}' is distinct from 'delete'
+            and job_delivery(target, found_queue.number, id) is not null then
+            return null;
+        end if;
+        behind := case when edit.transaction > pg_current_xact_id() then edit.number end;
+    end if;
+    perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(made))), behind => behind);
+    return pg_boss_sent(queue, (select record_json(r.value) -> 'job_queue' from record r
+        where r.environment = target and r.key = 'job_queue/' || lpad(to_hex(found_queue.number), 8, '0')), made, now_millis());
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_new_job(job jsonb, policy text)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+AS $function$
+declare
+    start_at bigint := pg_boss_start(job);
+    retention bigint := option_time(job, 'keep_until') - coalesce(start_at, now_millis());
+    fixed pg_catalog.jsonb := jsonb_build_object('state', 'created', 'policy', policy, 'retry_count', 0, 'blocked', false, 'blocking', false,
+                                                 'pending_dependencies', 0);
+    other pg_catalog.record;
+begin
+    -- The server sets the creation time, so only the current time is accepted for it.
+    if (job ->> 'created_on')::timestamptz between now() - interval '1 minute' and clock_timestamp() + interval '1 minute' then
+        job := job - 'created_on';
+    end if;
+    select c.key, c.value into other from jsonb_each(job - array['id', 'name', 'priority', 'data', 'retry_limit', 'retry_delay', 'retry_backoff',
+            'retry_delay_max', 'expire_seconds', 'deletion_seconds', 'singleton_key', 'group_id', 'group_tier', 'start_after', 'keep_until',
+            'dead_letter', 'heartbeat_seconds']) c
+        where c.value <> 'null' and c.value is distinct from fixed -> c.key limit 1;
+    if found then
+        perform pg_boss_refuse(format('inserting a job whose %s is %s', other.key, left(other.value::text, 100)), case
+            when other.key = 'singleton_on' then 'Use send() with singletonSeconds.'
+            when other.key in ('blocked', 'blocking', 'pending_dependencies') then 'Use flow().'
+            else 'Omit that column, or use send() or insert().' end);
+    elsif retention not between 1000 and 3155760000000 then
+        raise exception using errcode = '22023', message = format(
+            'keep_until is %s: it has to be 1 second to 100 years after start_after', job -> 'keep_until');
+    elsif job ->> 'group_tier' is not null and job ->> 'group_id' is null then
+        raise exception using errcode = '22023', message = format('group_tier is %s: it requires group_id', job -> 'group_tier');
+    end if;
+    return new_job(jsonb_strip_nulls(jsonb_build_object(
+        'id', job -> 'id', 'priority', job -> 'priority', 'start_at', at(start_at), 'retention', retention / 1000.0,
+        'singleton_key', nullif(job ->> 'singleton_key', ''), 'retry_limit', job -> 'retry_limit', 'retry_backoff', job -> 'retry_backoff',
+        'retry_delay', job -> 'retry_delay', 'retry_delay_max', job -> 'retry_delay_max',
+        'expire_in', option_integer(job, 'expire_seconds', 1, 1209600), 'heartbeat', option_integer(job, 'heartbeat_seconds', 1, 1209600),
+        'delete_after', option_integer(job, 'deletion_seconds', 0, 2147483647), 'dead_letter', replace(job ->> 'dead_letter', '/', '~'),
+        'group', case when job ->> 'group_id' is not null then jsonb_build_object('id', job -> 'group_id', 'tier', job -> 'group_tier') end))
+        || jsonb_build_object('data', job -> 'data'), new_job_id());
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_refuse(what text, remedy text)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+begin
+    raise exception using errcode = '0A000', message = format('Millpond does not support %s. %s', what, remedy);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_seconds(millis text)
+ RETURNS integer
+ LANGUAGE sql
+ IMMUTABLE PARALLEL SAFE
+RETURN CASE WHEN ((millis)::bigint > '2147483647000'::bigint) THEN 2147483647 ELSE (((millis)::bigint / 1000))::integer END;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_sent(queue text, stored jsonb, job jsonb, sent_at bigint)
+ RETURNS jsonb
+ LANGUAGE plpgsql
+ STABLE PARALLEL SAFE
+ SET search_path TO 'millpond', 'pg_temp'
+AS $function$
+declare
+    settings pg_catalog.jsonb := stored -> 'settings' || coalesce(job -> 'options', '{}');
+    start_at bigint := coalesce((job #>> '{start,at}')::bigint, sent_at);
+    parents integer := coalesce((job ->> 'pending_parents')::integer, 0);
+begin
+    return jsonb_build_object(
+        'id', job -> 'id', 'name', replace(queue, '~', '/'), 'priority', coalesce(job -> 'priority', '0'), 'data', (job ->> 'data')::jsonb,
+        'state', 'created', 'retry_limit', settings -> 'retry_limit', 'retry_count', 0,
+        'retry_delay', pg_boss_seconds(settings ->> 'retry_delay'), 'retry_backoff', settings -> 'retry_backoff',
+        'retry_delay_max', pg_boss_seconds(settings ->> 'retry_delay_max'), 'expire_seconds', pg_boss_seconds(settings ->> 'expire_in'),
+        'deletion_seconds', pg_boss_seconds(settings ->> 'delete_after'), 'singleton_key', job -> 'key',
+        'singleton_on', at(sent_at - sent_at % (job ->> 'throttle')::bigint) at time zone 'UTC',
+        'group_id', job #> '{group,id}', 'group_tier', job #> '{group,tier}', 'start_after', at(start_at), 'created_on', at(sent_at),
+        'keep_until', at(start_at + (settings ->> 'retention')::bigint), 'dead_letter', replace(settings ->> 'dead_letter', '~', '/'),
+        'policy', stored -> 'policy', 'heartbeat_seconds', pg_boss_seconds(settings ->> 'heartbeat'),
+        'blocked', parents > 0, 'blocking', coalesce(job -> 'blocking', 'false'), 'pending_dependencies', parents);
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_start(job jsonb)
+ RETURNS bigint
+ LANGUAGE plpgsql
+AS $function$
+declare
+    start_at bigint := option_time(job, 'start_after');
+begin
+    if start_at > now_millis() + 3155760000000 then
+        raise exception using errcode = '22023', message = format(
+            'start_after is %s: it has to be at most 100 years from now', job -> 'start_after');
+    end if;
+    return start_at;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_trigger()
+ RETURNS trigger
+ LANGUAGE plpgsql
+ SET search_path TO 'millpond', 'pg_temp'
+AS $function$
+declare
+    assigned pg_catalog.text := coalesce(current_setting('millpond.assigned', true), '');
+    inserted pg_catalog.jsonb;
+begin
+    if tg_level = 'STATEMENT' then
+        -- A row trigger cannot see the SET clause. These triggers record its columns, after one without a column has cleared them.
+        perform set_config('millpond.assigned', case when tg_nargs = 1 then '' else assigned || ' ' || tg_argv[1] end, true);
+        return null;
+    elsif tg_table_name = 'queue' then
+        perform pg_boss_refuse(format('%s on %I.queue', tg_op, tg_table_schema),
+            'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
+    elsif tg_table_name = 'schedule' then
+        perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule() or unschedule().');
+    elsif tg_op = 'INSERT' then
+        inserted := pg_boss_insert(tg_argv[0], to_jsonb(new));
+        if inserted is null then
+            return null;
+        end if;
+        return jsonb_populate_record(new, inserted);
+    elsif tg_op = 'DELETE' then
+        perform pg_boss_edit(tg_argv[0], to_jsonb(old), null, '{}');
+        return old;
+    end if;
+    perform pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new), string_to_array(assigned, ' '));
+    return new;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.plain_attributes(id text)
  RETURNS text
  LANGUAGE sql
@@ -1276,7 +1623,10 @@ AS $function$
                  'cancel_job(text, uuid, jsonb)', 'complete_job(text, uuid, jsonb, jsonb)', 'fail_job(text, uuid, jsonb, jsonb)',
                  'touch_job(text, uuid, jsonb)', 'delete_job(text, uuid, jsonb)', 'job_queue_uid(text, jsonb)',
                  'job_key(bigint, text, text)', 'record_json(text)', 'embedded_json(text)', 'duration(bigint)', 'queue_uid(bytea)',
-                 'cancel_all_jobs(text, jsonb)']
+                 'cancel_all_jobs(text, jsonb)',
+                 'check_environment(text)', 'command_jobs(bytea)', 'create_pg_boss_views(name, text)', 'payload_jsonb(text)',
+                 'pg_boss_edit(text, jsonb, jsonb, text[])', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
+                 'pg_boss_sent(text, jsonb, jsonb, bigint)', 'pg_boss_trigger()']
 $function$;
 
 CREATE OR REPLACE FUNCTION millpond.publish_job(event text, job jsonb, options jsonb DEFAULT '{}'::jsonb)
@@ -1290,18 +1640,24 @@ AS $function$
 declare
     target integer;
     made pg_catalog.jsonb;
+    subscriber pg_catalog.record;
+    ids pg_catalog.jsonb := '{}';
 begin
     perform check_options(options, array['environment']);
     target := environment_number(options ->> 'environment');
     perform job_text(to_jsonb(coalesce(event, '')), 'event', 255);
     perform check_job_fields(job, '{}');
     made := new_job(job, null);
-    perform check_job_fits(target, q.name, r.stored ->> 'policy', made)
+    for subscriber in select q.name, r.stored ->> 'policy' as policy
         from (select record_json(t.value) -> 'job_queue' as stored from record t
             where t.environment = target and t.key >= 'job_queue/' and t.key < 'job_queue0' offset 0) r
         join queue q on q.environment = target and q.number = (r.stored -> 'queue')::bigint
-        where r.stored -> 'events' ? event and not q.deleted;
-    perform put_job_command(target, jsonb_build_object('publish', jsonb_build_array(event, made)));
+        where r.stored -> 'events' ? event and not q.deleted
+    loop
+        perform check_job_fits(target, subscriber.name, subscriber.policy, made);
+        ids := ids || jsonb_build_object(subscriber.name, coalesce((made ->> 'id')::uuid, new_job_id()));
+    end loop;
+    perform put_job_command(target, jsonb_build_object('publish', jsonb_build_array(event, made, ids)));
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.put_job_command(target integer, command jsonb, jobs integer DEFAULT 1, delivery bigint DEFAULT NULL::bigint, generation bigint DEFAULT NULL::bigint, behind bigint DEFAULT NULL::bigint)
@@ -1312,8 +1668,8 @@ declare
     own pg_catalog.xid8 := pg_current_xact_id();
 begin
     -- An import waits only for transactions that have an ID, so check again now that this one has.
-    insert into intake (id, environment, transaction, kind, sequence, data_kind, data, delivery, generation)
-    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end, behind, jobs,
+    insert into intake (id, environment, transaction, kind, sequence, sent_at, data_kind, data, delivery, generation)
+    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end, behind, now_millis(), jobs,
            convert_to(command::text, 'UTF8'), put_job_command.delivery, put_job_command.generation
         from environment e where e.number = target and not e.importing;
     if not found then
@@ -2149,6 +2505,267 @@ create view millpond.batches with (security_barrier=true) as
                  OFFSET 0) r
          OFFSET 0) b;
 
+create view millpond.environments with (security_barrier=true) as
+ SELECT e.name AS environment
+   FROM millpond.environment e
+  WHERE e.number = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))
+ OFFSET 0;
+
+create view millpond.allowed_pg_boss_queues with (security_barrier=true) as
+ SELECT q.environment, q.environment_name, q.number, q.name AS queue,
+    replace(q.name, '~'::text, '/'::text) COLLATE "default" AS name, q.created_at, q.updated_at,
+    q.paused_at, j.stored, j.stored ->> 'policy'::text AS policy
+   FROM millpond.allowed_queues q
+     CROSS JOIN LATERAL ( SELECT millpond.record_json(r.value) -> 'job_queue'::text AS stored
+           FROM millpond.record r
+          WHERE r.environment = q.environment AND r.key = ('job_queue/'::text || lpad(to_hex(q.number), 8, '0'::text))
+         OFFSET 0) j
+  WHERE NOT starts_with(q.name, '__millpond__'::text)
+ OFFSET 0;
+
+create view millpond.allowed_pg_boss_ids with (security_barrier=true) as
+ SELECT q.environment, q.environment_name, q.number, q.name, q.policy, i.id, i.value
+   FROM millpond.allowed_pg_boss_queues q
+     CROSS JOIN LATERAL ( SELECT
+                CASE
+                    WHEN r.key ~~ 'job/________/id/%'::text THEN "right"(r.key, 36)::uuid
+                    ELSE NULL::uuid
+                END AS id,
+            r.value
+           FROM millpond.record r
+          WHERE r.environment = q.environment AND "left"(r.key, 12) = ('job/'::text || lpad(to_hex(q.number), 8, '0'::text)) AND r.key ~~ 'job/________/id/%'::text
+          ORDER BY r.environment) i;
+
+create view millpond.pg_boss_job as
+ SELECT i.environment_name AS environment, i.id, i.name, d.priority,
+    ( SELECT
+                CASE m.data_kind
+                    WHEN 1 THEN millpond.payload_jsonb(t.data)
+                    WHEN 2 THEN to_jsonb(t.data)
+                    ELSE NULL::jsonb
+                END AS "case"
+           FROM millpond.message m
+             CROSS JOIN LATERAL ( SELECT millpond.data_text(m.data_kind,
+                        CASE
+                            WHEN m.chunks = 0 THEN m.data
+                            ELSE ( SELECT string_agg(c.data, '\x'::bytea ORDER BY c.number) AS string_agg
+                               FROM millpond.chunk c
+                              WHERE c.environment = m.environment AND c.sequence = m.sequence)
+                        END) AS data
+                 OFFSET 0) t
+          WHERE m.environment = i.environment AND m.sequence = e.delivery) AS data,
+    d.state, r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max,
+    r.expire_seconds, r.deletion_seconds, k.singleton_key, r.singleton_on, r.group_id, r.group_tier,
+    r.start_after, d.created_on, d.started_on, d.completed_on, r.keep_until,
+    ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
+           FROM millpond.record o
+          WHERE o.environment = i.environment AND o.key = millpond.job_key(i.number, 'output'::text, e.entered)) AS output,
+    r.dead_letter, i.policy,
+        CASE
+            WHEN d.started_on IS NOT NULL AND (d.state <> ALL (ARRAY['created'::text, 'retry'::text])) THEN GREATEST(d.started_on, r.heartbeat_at)
+            ELSE NULL::timestamp with time zone
+        END AS heartbeat_on,
+    r.heartbeat_seconds, r.pending_dependencies > 0 AS blocked, r.blocking, r.pending_dependencies,
+    r.source_name, r.source_id, r.source_created_on, r.source_retry_count,
+    ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
+           FROM millpond.record o
+          WHERE r.source_id IS NOT NULL AND o.environment = i.environment AND o.key = millpond.job_key(i.number, 'source'::text, e.entered)) AS source_output,
+    r.source_root_id, NULL::jsonb AS trace_context, NULL::boolean AS upsert_by_key
+   FROM millpond.allowed_pg_boss_ids i
+     CROSS JOIN LATERAL ( SELECT lpad(to_hex((t.ref ->> 0)::bigint), 12, '0'::text) AS entered,
+            (t.ref ->> 1)::bigint AS delivery
+           FROM ( SELECT i.value::jsonb #> '{job,1,ref}'::text[] AS ref
+                 OFFSET 0) t
+         OFFSET 0) e
+     CROSS JOIN LATERAL ( SELECT ( SELECT
+                        CASE
+                            WHEN strpos(t.value, '"key":'::text) > 0 THEN millpond.record_json(t.value) #>> '{job,1,row,key}'::text[]
+                            ELSE NULL::text
+                        END AS "case"
+                   FROM millpond.record t
+                  WHERE t.environment = i.environment AND t.key = millpond.job_key(i.number, 'job'::text, e.entered)) AS singleton_key
+         OFFSET 0) k
+     CROSS JOIN LATERAL ( SELECT
+                CASE
+                    WHEN t.state >= 2 THEN (ARRAY['active'::text, 'completed'::text, 'failed'::text, 'cancelled'::text])[t.state - 1]
+                    WHEN ( SELECT strpos(j.value, '"retrying":true'::text) > 0
+                       FROM millpond.record j
+                      WHERE j.environment = i.environment AND j.key = millpond.job_key(i.number, 'job'::text, e.entered)) THEN 'retry'::text
+                    ELSE 'created'::text
+                END AS state,
+            (- t.priority_descending)::integer AS priority,
+            GREATEST(t.delivery_count - 1, 0::bigint)::integer AS retry_count,
+            millpond.at(t.sent_at) AS created_on,
+                CASE
+                    WHEN t.delivery_count > 0 THEN millpond.at(t.leased_at)
+                    ELSE NULL::timestamp with time zone
+                END AS started_on,
+                CASE
+                    WHEN t.state >= 3 THEN millpond.at(t.due_at)
+                    ELSE NULL::timestamp with time zone
+                END AS completed_on
+           FROM millpond.delivery t
+          WHERE t.environment = i.environment AND t.sequence = e.delivery
+         OFFSET 0) d
+     CROSS JOIN LATERAL ( SELECT (s.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
+            millpond.pg_boss_seconds(s.stored #>> '{settings,retry_delay}'::text[]) AS retry_delay,
+            (s.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
+            millpond.pg_boss_seconds(s.stored #>> '{settings,retry_delay_max}'::text[]) AS retry_delay_max,
+            millpond.pg_boss_seconds(s.stored #>> '{settings,expire_in}'::text[]) AS expire_seconds,
+            millpond.pg_boss_seconds(s.stored #>> '{settings,delete_after}'::text[]) AS deletion_seconds,
+            millpond.pg_boss_seconds(s.stored #>> '{settings,heartbeat}'::text[]) AS heartbeat_seconds,
+            replace(s.stored #>> '{settings,dead_letter}'::text[], '~'::text, '/'::text) AS dead_letter,
+            (millpond.at((s.stored ->> 'throttled_at'::text)::bigint) AT TIME ZONE 'UTC'::text) AS singleton_on,
+            s.stored #>> '{group,id}'::text[] AS group_id,
+            s.stored #>> '{group,tier}'::text[] AS group_tier,
+            millpond.at((s.stored ->> 'start_at'::text)::bigint) AS start_after,
+            millpond.at((s.stored ->> 'keep_until'::text)::bigint) AS keep_until,
+            millpond.at((s.stored ->> 'heartbeat_at'::text)::bigint) AS heartbeat_at,
+            COALESCE((s.stored ->> 'pending_parents'::text)::integer, 0) AS pending_dependencies,
+            COALESCE((s.stored ->> 'blocking'::text)::boolean, false) AS blocking,
+            replace(s.stored #>> '{source,queue}'::text[], '~'::text, '/'::text) AS source_name,
+            (s.stored #>> '{source,id}'::text[])::uuid AS source_id,
+            millpond.at((s.stored #>> '{source,created_at}'::text[])::bigint) AS source_created_on,
+            (s.stored #>> '{source,retry_count}'::text[])::integer AS source_retry_count,
+            (s.stored ->> 'root'::text)::uuid AS source_root_id
+           FROM ( SELECT ( SELECT millpond.record_json(t.value) #> '{job,1,row}'::text[]
+                           FROM millpond.record t
+                          WHERE t.environment = i.environment AND t.key = millpond.job_key(i.number, 'job'::text, e.entered)) AS stored
+                 OFFSET 0) s
+         OFFSET 0) r
+UNION ALL
+ SELECT e.name AS environment, p.id, p.name, p.priority, p.data, p.state, p.retry_limit,
+    p.retry_count, p.retry_delay, p.retry_backoff, p.retry_delay_max, p.expire_seconds,
+    p.deletion_seconds, p.singleton_key, p.singleton_on, p.group_id, p.group_tier, p.start_after,
+    p.created_on, p.started_on, p.completed_on, p.keep_until, p.output, p.dead_letter, p.policy,
+    p.heartbeat_on, p.heartbeat_seconds, p.blocked, p.blocking, p.pending_dependencies,
+    p.source_name, p.source_id, p.source_created_on, p.source_retry_count, p.source_output,
+    p.source_root_id, p.trace_context, p.upsert_by_key
+   FROM ( SELECT t.number, t.name
+           FROM millpond.environment t
+          WHERE t.number = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))
+         OFFSET 0) e
+     CROSS JOIN LATERAL ( SELECT s.id, s.name, s.priority, s.data, s.state, s.retry_limit,
+            s.retry_count, s.retry_delay, s.retry_backoff, s.retry_delay_max, s.expire_seconds,
+            s.deletion_seconds, s.singleton_key, s.singleton_on, s.group_id, s.group_tier,
+            s.start_after, s.created_on, s.started_on, s.completed_on, s.keep_until, s.output,
+            s.dead_letter, s.policy, s.heartbeat_on, s.heartbeat_seconds, s.blocked, s.blocking,
+            s.pending_dependencies, s.source_name, s.source_id, s.source_created_on,
+            s.source_retry_count, s.source_output, s.source_root_id, s.trace_context,
+            s.upsert_by_key
+           FROM ( SELECT DISTINCT ON (c.queue, (c.job ->> 'id'::text)) c.queue, c.job,
+                    COALESCE(i.sent_at, (EXTRACT(epoch FROM now()) * 1000::numeric)::bigint) AS sent_at
+                   FROM millpond.intake i
+                     CROSS JOIN LATERAL millpond.command_jobs(i.data) c(queue, job)
+                  WHERE i.environment = e.number AND (i.kind = ANY (ARRAY[6, 7])) AND (substr(i.data, 3, 4) = ANY (ARRAY['\x73656e64'::bytea, '\x666c6f77'::bytea, '\x7075626c'::bytea])) AND i.transaction >= COALESCE(( SELECT LEAST(n.since, n.earlier[1]) AS "least"
+                           FROM millpond.intake_reach n
+                          WHERE n.environment = e.number
+                          ORDER BY n.since DESC
+                         LIMIT 1), 0::bigint)::text::xid8
+                  ORDER BY c.queue, (c.job ->> 'id'::text), i.id) w
+             CROSS JOIN LATERAL ( SELECT t.number
+                   FROM millpond.queue t
+                  WHERE t.environment = e.number AND t.name = w.queue AND NOT t.deleted AND NOT starts_with(t.name, '__millpond__'::text)
+                 OFFSET 0) q
+             CROSS JOIN LATERAL ( SELECT millpond.record_json(t.value) -> 'job_queue'::text AS stored
+                   FROM millpond.record t
+                  WHERE t.environment = e.number AND t.key = ('job_queue/'::text || lpad(to_hex(q.number), 8, '0'::text))
+                 OFFSET 0) j
+             CROSS JOIN LATERAL jsonb_to_record(millpond.pg_boss_sent(w.queue, j.stored, w.job, w.sent_at)) s(id uuid, name text, priority integer, data jsonb, state text, retry_limit integer, retry_count integer, retry_delay integer, retry_backoff boolean, retry_delay_max integer, expire_seconds integer, deletion_seconds integer, singleton_key text, singleton_on timestamp without time zone, group_id text, group_tier text, start_after timestamp with time zone, created_on timestamp with time zone, started_on timestamp with time zone, completed_on timestamp with time zone, keep_until timestamp with time zone, output jsonb, dead_letter text, policy text, heartbeat_on timestamp with time zone, heartbeat_seconds integer, blocked boolean, blocking boolean, pending_dependencies integer, source_name text, source_id uuid, source_created_on timestamp with time zone, source_retry_count integer, source_output jsonb, source_root_id uuid, trace_context jsonb, upsert_by_key boolean)
+          WHERE (( SELECT true
+                   FROM millpond.record t
+                  WHERE t.environment = e.number AND t.key = millpond.job_key(q.number, 'id'::text, w.job ->> 'id'::text))) IS NULL
+         OFFSET 0) p;
+
+create view millpond.pg_boss_queue with (security_barrier=true) as
+ SELECT DISTINCT ON (q.environment, q.number) q.environment_name AS environment, q.name, q.policy,
+    (q.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
+    millpond.pg_boss_seconds(q.stored #>> '{settings,retry_delay}'::text[]) AS retry_delay,
+    (q.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
+    millpond.pg_boss_seconds(q.stored #>> '{settings,retry_delay_max}'::text[]) AS retry_delay_max,
+    millpond.pg_boss_seconds(q.stored #>> '{settings,expire_in}'::text[]) AS expire_seconds,
+    millpond.pg_boss_seconds(q.stored #>> '{settings,retention}'::text[]) AS retention_seconds,
+    millpond.pg_boss_seconds(q.stored #>> '{settings,delete_after}'::text[]) AS deletion_seconds,
+    replace(q.stored #>> '{settings,dead_letter}'::text[], '~'::text, '/'::text) AS dead_letter,
+    COALESCE((q.stored #>> '{annotations,pg-boss-partition}'::text[]) = 'true'::text, false) AS partition,
+    'job'::text AS table_name, (c.delayed - b.blocked)::integer AS deferred_count,
+    b.blocked::integer AS blocked_count, (c.ready + c.delayed)::integer AS queued_count,
+    c.ready::integer AS ready_count,
+    LEAST((q.stored ->> 'warning_size'::text)::numeric, 2147483647::numeric)::integer AS warning_queued,
+    c.leased::integer AS active_count, c.dead::integer AS failed_count,
+    (c.ready + c.delayed + c.leased + c.completed + c.cancelled + c.dead)::integer AS total_count,
+    NULL::integer AS retained_count, NULL::timestamp with time zone AS retained_on,
+    COALESCE((s.sample #>> '{deltas,created}'::text[])::integer, 0) AS created_delta,
+    COALESCE((s.sample #>> '{deltas,completed}'::text[])::integer, 0) AS completed_delta,
+    COALESCE((s.sample #>> '{deltas,failed}'::text[])::integer, 0) AS failed_delta,
+    millpond.at((s.sample ->> 'at'::text)::bigint) AS delta_on,
+    millpond.pg_boss_seconds(s.sample ->> 'interval'::text) AS delta_seconds,
+        CASE
+            WHEN s.sample IS NOT NULL THEN ARRAY( SELECT NULLIF(((s.sample -> 'wait'::text) ->> bin.bin)::integer, 0) AS "nullif"
+               FROM generate_series(0, 47) bin(bin))
+            ELSE NULL::integer[]
+        END AS wait_bins,
+        CASE
+            WHEN s.sample IS NOT NULL THEN ARRAY( SELECT NULLIF(((s.sample -> 'run'::text) ->> bin.bin)::integer, 0) AS "nullif"
+               FROM generate_series(0, 47) bin(bin))
+            ELSE NULL::integer[]
+        END AS run_bins,
+    millpond.pg_boss_seconds(s.sample ->> 'ready_oldest'::text) AS ready_oldest_seconds,
+    '{}'::integer[] AS ready_history,
+    millpond.pg_boss_seconds(q.stored #>> '{settings,heartbeat}'::text[]) AS heartbeat_seconds,
+    COALESCE((q.stored #>> '{annotations,pg-boss-notify}'::text[]) = 'true'::text, false) AS notify,
+    millpond.at(q.paused_at) AS paused_on,
+    ( SELECT array_agg(substr(r.key, length(millpond.job_key(q.number, 'unique'::text, 'active/'::text)) + 1) COLLATE "default" ORDER BY r.key) AS array_agg
+           FROM millpond.record r
+          WHERE r.environment = q.environment AND r.key >= millpond.job_key(q.number, 'unique'::text, 'active/'::text) AND r.key < millpond.job_key(q.number, 'unique'::text, 'active0'::text)) AS singletons_active,
+    NULL::timestamp with time zone AS monitor_claim_on, statement_timestamp() AS monitor_on,
+    NULL::timestamp with time zone AS maintain_on, millpond.at(q.created_at) AS created_on,
+    millpond.at(q.updated_at) AS updated_on
+   FROM millpond.allowed_pg_boss_queues q
+     CROSS JOIN LATERAL ( SELECT n.environment, n.queue, n.ready, n.delayed, n.leased, n.dead,
+            n.completed, n.cancelled, n.waiting_bytes, n.leased_bytes, n.dead_bytes,
+            n.finished_bytes, n.total_sent, n.total_delivered, n.total_undone, n.total_acked,
+            n.total_dead, n.total_expired, n.consumer_seen_at, n."position", n.written
+           FROM millpond.counters n
+          WHERE n.environment = q.environment AND n.queue = q.number
+          ORDER BY n.written DESC
+         LIMIT 1) c
+     CROSS JOIN LATERAL ( SELECT COALESCE(( SELECT (r.value::jsonb #>> '{job,1,count}'::text[])::bigint AS int8
+                   FROM millpond.record r
+                  WHERE r.environment = q.environment AND r.key = millpond.job_key(q.number, 'blocked'::text, ''::text)), 0::bigint) AS blocked
+         OFFSET 0) b
+     CROSS JOIN LATERAL ( SELECT ( SELECT r.value::jsonb #> '{job,1,sample}'::text[]
+                   FROM millpond.record r
+                  WHERE r.environment = q.environment AND r.key > millpond.job_key(q.number, 'sample'::text, ''::text) AND r.key < millpond.job_key(q.number, 'sample'::text, 'g'::text)
+                  ORDER BY r.key
+                 LIMIT 1) AS sample
+         OFFSET 0) s
+ OFFSET 0;
+
+create view millpond.pg_boss_schedule with (security_barrier=true) as
+ SELECT DISTINCT ON (e.number, s.key) e.name AS environment,
+    replace(s.stored ->> 'queue'::text, '~'::text, '/'::text) AS name,
+    s.stored #>> '{spec,key}'::text[] AS key,
+        CASE
+            WHEN (s.stored #>> '{spec,expression}'::text[]) ~* 'FREQ='::text THEN 'rrule'::text
+            ELSE 'cron'::text
+        END AS kind,
+    s.stored #>> '{spec,expression}'::text[] AS cron,
+    s.stored #>> '{spec,time_zone}'::text[] AS timezone,
+    millpond.payload_jsonb(millpond.embedded_json(s.stored #>> '{spec,job,data}'::text[])::text) AS data,
+    COALESCE(millpond.payload_jsonb(millpond.embedded_json(s.stored #>> '{spec,annotations,pg-boss-options}'::text[])::text), '{}'::jsonb) AS options,
+    millpond.at((s.stored ->> 'created_at'::text)::bigint) AS created_on,
+    millpond.at((s.stored ->> 'updated_at'::text)::bigint) AS updated_on,
+    (s.stored ->> 'last_job'::text)::uuid AS last_job_id,
+    millpond.at(GREATEST((s.stored ->> 'created_at'::text)::bigint, (s.stored ->> 'last_at'::text)::bigint, (s.stored #>> '{skipped,last_at}'::text[])::bigint)) AS sent_on
+   FROM millpond.environment e
+     CROSS JOIN LATERAL ( SELECT r.key, millpond.record_json(r.value) -> 'schedule'::text AS stored
+           FROM millpond.record r
+          WHERE r.environment = e.number AND r.key >= 'schedule/'::text AND r.key < 'schedule0'::text
+         OFFSET 0) s
+  WHERE e.number = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))
+ OFFSET 0;
+
 comment on function millpond.allow_sql_settle(text,jsonb) is 'Lets complete and fail end leases of a queue or group (topics/T/groups/G), from when the server has taken this in, for good. From then on the server asks before it gives up a lease of this queue, which costs it a statement.';
 comment on function millpond.cancel(text,text,jsonb) is 'Ends a message of a queue before it is done, once this transaction is committed. Does nothing if it is done by then, or while an open transaction has called complete or fail for it.';
 comment on function millpond.cancel_all_jobs(text,jsonb) is 'Cancels the queued jobs of a standard queue when this transaction commits. options: environment.';
@@ -2156,6 +2773,7 @@ comment on function millpond.cancel_job(text,uuid,jsonb) is 'Cancels a queued or
 comment on function millpond.complete(text,bigint,jsonb,jsonb) is 'Ends a lease because the work is done, together with what this transaction writes: both are committed, or neither. Raises MP010 if the lease is not held any more, so that the writes are rolled back; under repeatable read and serializable 40001 if it was lost after the snapshot was taken. While this transaction is open its lease is not taken away, even after its end; the server does not wait for it.
 The queue has to be allowed ahead by allow_sql_settle. options: environment; delivery (of a group''s lease).';
 comment on function millpond.complete_job(text,uuid,jsonb,jsonb) is 'Completes an active job when this transaction commits. Returns false if the attempt is not active: roll back then. options: environment, and lease_generation or retry_count.';
+comment on function millpond.create_pg_boss_views(name,text) is 'Creates the views job, queue and schedule of one environment in a schema, with pg-boss''s columns, unless they exist.';
 comment on function millpond.delete_job(text,uuid,jsonb) is 'Deletes an active job when this transaction commits. Its result and options are those of complete_job.';
 comment on function millpond.extend(text,bigint,interval,jsonb) is 'Makes a lease last longer, counted from when the server takes this in: after the commit of this transaction, within milliseconds. Does nothing then if the lease is not held any more. A transaction in which complete was called needs no extension.';
 comment on function millpond.fail(text,bigint,jsonb,jsonb) is 'Ends a lease because the work failed, together with what this transaction writes. The message is tried again after the queue''s backoff, or after option retry_after (seconds, or an interval), or is dead if that was its last attempt. Raises as complete does.';
@@ -2182,14 +2800,20 @@ comment on table millpond.intake_reach is 'Of an environment: transactions of wh
 comment on table millpond.low_water is 'Nothing that is of use sorts before these keys. Raised now and then, lowered in the commit that writes a row before one.';
 comment on table millpond.migration is 'Steps of the schema that were applied, in order. There is no way back.';
 comment on table millpond.record is 'Subscriptions, fan-outs, job queues and schedules, which the server loads in full, and job entries (keys under job/), which it reads by range.';
+comment on table millpond.relay_frame is 'Encrypted requests and responses in transit between servers. The recipient deletes them as it reads them.';
+comment on table millpond.relay_server is 'The running servers that use the relay. Each renews its row every second.';
 comment on table millpond.server is 'The servers of this schema. Each renews its row every second, and loses its environments after five seconds without a renewal.';
 comment on view millpond.batches is 'The running and the last 100 ended batches of each queue that an app consumes.';
 comment on view millpond.dead_letters is 'Messages that are out of attempts, and why.';
 comment on view millpond.deliveries is 'How far each queue or group is with each message. Of a topic''s messages only those that a group has taken and not yet settled are here for that group.';
+comment on view millpond.environments is 'The environments that the role can access.';
 comment on view millpond.job_queues is 'Job queues with their defaults and exact counts.';
 comment on view millpond.job_schedules is 'Schedules, with their last and next occurrence.';
 comment on view millpond.jobs is 'Jobs in every state. Filter by queue: a lookup by id scans the ID entries of the queues that match.';
 comment on view millpond.messages is 'Messages with what was sent. data is JSON or text; data that is larger than 64 KiB is read over HTTP.';
+comment on view millpond.pg_boss_job is 'Jobs, including sends in the intake, with the columns of pg-boss''s table job.';
+comment on view millpond.pg_boss_queue is 'Job queues, with the columns of pg-boss''s table queue.';
+comment on view millpond.pg_boss_schedule is 'Schedules, with the columns of pg-boss''s table schedule.';
 comment on view millpond.queue_statistics is 'Samples of the counts and latencies of job queues, queues and groups.';
 comment on view millpond.queues is 'Queues, topics, partitions and groups, with their policies.';
 comment on view millpond.refused is 'Messages by SQL that were refused when they were taken in, and why. They are in no queue.';

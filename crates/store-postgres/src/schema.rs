@@ -23,6 +23,7 @@ const STEPS: &[Step] = &[
     Step { name: "checksums", sql: include_str!("../migrations/0008_checksums.sql") },
     Step { name: "sharing", sql: include_str!("../migrations/0009_sharing.sql") },
     Step { name: "relay", sql: include_str!("../migrations/0010_relay.sql") },
+    Step { name: "pg_boss", sql: include_str!("../migrations/0011_pg_boss.sql") },
 ];
 
 /// The oldest PostgreSQL that will do, and the newest that tests run on: numbers as `server_version_num` has them.
