@@ -1,4 +1,4 @@
-/** Imports queues, subscriptions and schedules. Those that the application has already created stay as they are. */
+/** Imports queues, subscriptions and schedules. Those that the application has created keep their settings. */
 
 import type { Connection } from '../connection.js'
 import { messageOf } from '../errors.js'
@@ -46,7 +46,12 @@ async function importQueues(rows: QueueRow[], connection: Connection, report: Re
     await visit(row.dead_letter, [...path, row.name])
     const closesCycle = row.dead_letter !== null && path.includes(row.dead_letter)
     await report.import('queue', [row.name], async () => {
-      if (!(await createQueue(connection, closesCycle ? { ...row, dead_letter: null } : row))) return 'present'
+      const created = await createQueue(connection, closesCycle ? { ...row, dead_letter: null } : row)
+      // Also a queue that the application has created, or its workers would run the jobs that the pause held back.
+      if (row.paused_on) {
+        await connection.request('POST', `/queues/${queueId(row.name)}:pause`, { body: {}, idempotent: true })
+      }
+      if (!created) return 'present'
       if (closesCycle) cyclic.push(row)
       return 'imported'
     })

@@ -1,11 +1,11 @@
 /**
- * Reads a pg-boss schema from one snapshot, in a read-only transaction. Rows are read as JSON, so columns that
+ * Reads a pg-boss schema in one transaction, from a snapshot or under a lock. Rows are read as JSON, so columns that
  * older versions lack are simply absent.
  */
 
 import pg from 'pg'
 import { quoteIdentifier } from '../pg-boss/names.js'
-import type { JobState, ScheduleOptions } from '../pg-boss/types/index.js'
+import type { Db, JobState, ScheduleOptions } from '../pg-boss/types/index.js'
 import { JOBS_PER_REQUEST } from '../wire.js'
 
 /** The schema version of pg-boss 11.0, which introduced the columns that are read here. */
@@ -30,6 +30,7 @@ export interface QueueRow extends SettingsRow {
   warning_queued: number
   partition: boolean
   notify?: boolean
+  paused_on?: string | null
 }
 
 export interface JobRow extends SettingsRow {
@@ -75,7 +76,7 @@ export interface DependencyRow {
   parent_blocking: boolean | null
 }
 
-export class Source {
+export class Source implements Db {
   readonly #client: pg.Client
   readonly #schema: string
 
@@ -86,10 +87,13 @@ export class Source {
     this.#schema = quoteIdentifier(schema)
   }
 
-  /** Takes the snapshot and returns its time. */
-  async open(): Promise<Date> {
+  async connect(): Promise<void> {
     await this.#client.connect()
-    await this.#client.query('begin isolation level repeatable read, read only')
+  }
+
+  /** Takes the snapshot and returns its time. With `lock`, it blocks writers instead, and can change the schema. */
+  async begin(lock: boolean): Promise<Date> {
+    await this.#client.query(`begin isolation level ${lock ? 'read committed' : 'repeatable read, read only'}`)
     if (!(await this.#hasTable('version'))) throw new Error(`schema ${this.#schema} holds no pg-boss installation`)
     const [{ version, now }] = (await this.#rows(`select version, now() from ${this.#schema}.version`)) as [
       { version: number; now: string }
@@ -99,7 +103,15 @@ export class Source {
         `schema ${this.#schema} has version ${version}; the import needs ${OLDEST_VERSION} (pg-boss 11) or later`
       )
     }
+    if (lock) {
+      const tables = ['job', 'queue', 'schedule', 'subscription'].map((table) => `${this.#schema}.${table}`)
+      await this.#client.query(`set local lock_timeout = '10s'; lock table ${tables.join(', ')} in exclusive mode`)
+    }
     return new Date(now)
+  }
+
+  executeSql(text: string, values?: unknown[]): Promise<pg.QueryResult> {
+    return this.#client.query(text, values)
   }
 
   close(): Promise<void> {
@@ -145,9 +157,10 @@ export class Source {
       order by (state = 'retry' and policy = 'key_strict_fifo') is true desc, created_on, id`)
     for (;;) {
       const { rows } = await this.#client.query<{ row: JobRow }>(`fetch ${JOBS_PER_REQUEST} from waiting`)
-      if (rows.length === 0) return
+      if (rows.length === 0) break
       yield rows.map(({ row }) => row)
     }
+    await this.#client.query('close waiting')
   }
 
   async #hasTable(table: string): Promise<boolean> {

@@ -7,8 +7,8 @@ import { now, until } from '../clock.js'
 import { hasCode, messageOf } from '../errors.js'
 import { STOP_MARGIN_MS } from '../retry.js'
 import { translateError } from './errors.js'
-import { warnOfOldJobs } from './old-tables.js'
 import { databaseSettings, Pool } from './pool.js'
+import { prepareSchema } from './schema.js'
 import { Session, type Host } from './session.js'
 import { duration } from './start-after.js'
 import { runDueWork, warnOfBacklogs } from './supervise.js'
@@ -116,7 +116,7 @@ export class Lifecycle {
     for (const option of unsupportedOptions(config, session.connection.attached)) {
       session.warn('unsupported_option', `The option ${option} has no effect in millpond/pg-boss`, { option })
     }
-    await warnOfOldJobs(session)
+    await prepareSchema(session)
     this.workers = new Workers(session)
     const { supervise = true, superviseIntervalSeconds = 60 } = config
     if (!supervise) return

@@ -1,27 +1,16 @@
 // `millpond import-pg-boss`, on schemas that npm's pg-boss wrote.
 
 import assert from 'node:assert/strict'
-import { execFile } from 'node:child_process'
-import { join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { PgBoss } from 'millpond/pg-boss'
 
 import { query, startPostgres } from '../support/postgres.mjs'
-import { fetchIds, like, onReference, useServer } from './support.mjs'
+import { fetchIds, like, onReference, runImport, useServer } from './support.mjs'
 
 const start = useServer()
 let postgres
 before(async () => (postgres = await startPostgres()))
 after(() => postgres.stop())
-
-function runImport(...args) {
-  const program = join(import.meta.dirname, '../../dist/bin.js')
-  return new Promise((resolve) => {
-    execFile(process.execPath, [program, 'import-pg-boss', ...args], (error, stdout, stderr) =>
-      resolve({ code: error?.code ?? 0, stdout, stderr })
-    )
-  })
-}
 
 /** Returns values as they look after the trip from the reference process, without the given fields. */
 function comparable(values, omitted) {
@@ -37,8 +26,8 @@ test('an installation is imported once, with only a connection string, and stays
   const boss = new PgBoss(postgres.url)
   t.after(() => boss.stop())
   const warnings = []
-  await boss.on('warning', (warning) => warnings.push(warning.message)).start()
-  assert.match(warnings.pop(), /npx millpond import-pg-boss/)
+  await boss.on('warning', (warning) => warnings.push(warning.data.type)).start()
+  assert.deepEqual(warnings.splice(0), ['pg_boss_tables', 'pg_boss_jobs_waiting'])
 
   const first = await runImport('--database-url', postgres.url)
   assert.deepEqual([first.code, first.stderr], [0, ''])
@@ -73,7 +62,7 @@ test('an installation is imported once, with only a connection string, and stays
     assert.deepEqual(await fetchIds(boss, 'steps'), [child])
   })
 
-  await t.test('a repeat restores nothing that has since been deleted, and the warning has ended', async () => {
+  await t.test('a repeat restores nothing that has since been deleted, and no jobs are reported as waiting', async () => {
     await boss.deleteAllJobs()
     await boss.unschedule('mail', 'daily')
     const second = await runImport('--database-url', postgres.url)
@@ -83,7 +72,7 @@ test('an installation is imported once, with only a connection string, and stays
     assert.equal((await boss.findJobs('mail')).length, 1)
     await boss.stop()
     await boss.start()
-    assert.deepEqual(warnings, [])
+    assert.deepEqual(warnings, ['pg_boss_tables'])
   })
 })
 

@@ -72,3 +72,13 @@ export async function onReference(module, name, ...args) {
   const { stdout } = await promisify(execFile)(referenceNode(), [script, module, name, JSON.stringify(args)], options)
   return JSON.parse(stdout)
 }
+
+/** Runs `millpond import-pg-boss`, and returns its exit code and output. */
+export function runImport(...args) {
+  const program = join(import.meta.dirname, '../../dist/bin.js')
+  return new Promise((resolve) => {
+    execFile(process.execPath, [program, 'import-pg-boss', ...args], (error, stdout, stderr) =>
+      resolve({ code: error?.code ?? 0, stdout, stderr })
+    )
+  })
+}

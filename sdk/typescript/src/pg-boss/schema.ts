@@ -1,0 +1,48 @@
+/**
+ * Prepares the configured schema for the application's own SQL. Wherever that SQL would not reach the server's jobs,
+ * `start()` warns; it never fails.
+ */
+
+import { messageOf } from '../errors.js'
+import { warnOfOldTables } from './old-tables.js'
+import type { Session } from './session.js'
+import { resolveSchema } from './validation/config.js'
+import { Views, type Contents } from './views.js'
+
+export async function prepareSchema(session: Session): Promise<void> {
+  const { db, config } = session.host
+  if (db === undefined) return
+  const { schema, databaseSchema } = config
+  const views = new Views(db, resolveSchema(schema), { environment: session.connection.environment, databaseSchema })
+  // With a separate server, the application need not be able to reach its database at this point.
+  const contents = await views.inspect().catch(() => undefined)
+  if (contents === undefined) return
+  if (contents.hasTables) return warnOfOldTables(session)
+  const problem = await provideViews(session, views, contents).catch(messageOf)
+  if (problem === undefined) return
+  const message = `SQL on ${schema}.job, ${schema}.queue and ${schema}.schedule will not work: ${problem}`
+  session.alert('pg_boss_views', message, { schema })
+}
+
+/** Creates the views if the server uses this database. Returns the reason if they are wanted but do not work. */
+async function provideViews(session: Session, views: Views, contents: Contents): Promise<string | undefined> {
+  if (contents.foreign.length > 0) {
+    return 'the views show the jobs of another environment or databaseSchema. Drop them, or choose another schema'
+  }
+  if (!contents.hasServer || !(await views.isDatabaseOf(session.connection))) {
+    if (contents.own.length === 0) return undefined
+    return 'the server does not use this database, so the views show other jobs. Drop them'
+  }
+  if (contents.complete) return undefined
+  if (contents.taken.length > 0) return `the schema has another relation named ${contents.taken.join(' and ')}`
+  if (!contents.exists && session.host.config.createSchema === false) {
+    return 'the schema does not exist, and createSchema is false'
+  }
+  try {
+    await views.create()
+  } catch (error) {
+    // Of several processes that start at once, all but one find that the names have just been taken.
+    if (!(await views.inspect()).complete) return `the views could not be created: ${messageOf(error)}`
+  }
+  return undefined
+}

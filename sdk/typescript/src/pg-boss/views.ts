@@ -1,0 +1,133 @@
+/**
+ * The views `job`, `queue` and `schedule`, which stand in for pg-boss's tables. They are created only in the database
+ * that the server uses, and never in place of another relation.
+ */
+
+import { randomUUID } from 'node:crypto'
+import type { Connection } from '../connection.js'
+import { jobQueuePath } from '../paths.js'
+import type * as wire from '../wire.js'
+import { quoteIdentifier } from './names.js'
+import type { Db } from './types/index.js'
+
+const VIEWS = ['job', 'queue', 'schedule']
+const PROBE_PREFIX = '__millpond__probe-'
+
+/** `$1` is the application's schema, `$2` the server's, and `$3` the environment. Catalogs need no privileges. */
+const INSPECT = `
+  select json_build_object(
+    'exists', exists (select from pg_namespace where nspname = $1::text),
+    'hasServer', exists (select from pg_proc p join pg_namespace n on n.oid = p.pronamespace
+      where n.nspname = $2::text and p.proname = 'job_queue_uid'),
+    'relations', (select coalesce(json_object_agg(c.relname, case
+        when c.relkind in ('r', 'p') then 'table'
+        when t.oid is null then 'other'
+        when t.server = $2::text and t.tgargs = convert_to($3::text, 'UTF8') || decode('00', 'hex') then 'view'
+        else 'foreign view' end), '{}')
+      from pg_class c join pg_namespace n on n.oid = c.relnamespace
+      left join lateral (select t.oid, t.tgargs, s.nspname as server from pg_trigger t
+        join pg_proc p on p.oid = t.tgfoid join pg_namespace s on s.oid = p.pronamespace
+        where t.tgrelid = c.oid and t.tgname = 'millpond' and p.proname = 'pg_boss_trigger') t on true
+      where n.nspname = $1::text and c.relname in ('job', 'queue', 'schedule', 'version')))::text as result`
+
+/** What a schema holds under the names of the views. */
+export interface Contents {
+  /** Whether the schema exists. */
+  exists: boolean
+  /** Whether the database has the schema of a Millpond server, which may be another server's. */
+  hasServer: boolean
+  /** Whether it has pg-boss's own tables. */
+  hasTables: boolean
+  /** The views that show this environment. */
+  own: string[]
+  /** The views that show another environment. */
+  foreign: string[]
+  /** The names that other relations have taken. */
+  taken: string[]
+  /** Whether all three views show this environment. */
+  complete: boolean
+}
+
+/** The jobs that the views show. */
+export interface Target {
+  environment: string | undefined
+  /** The server's schema. Default: `millpond`. */
+  databaseSchema: string | undefined
+}
+
+export class Views {
+  /** The name as PostgreSQL stores it. */
+  readonly schema: string
+  readonly #db: Db
+  readonly #environment: string | undefined
+  readonly #serverSchema: string
+
+  constructor(db: Db, schema: string, { environment, databaseSchema = 'millpond' }: Target) {
+    this.schema = schema
+    this.#db = db
+    this.#environment = environment
+    this.#serverSchema = databaseSchema
+  }
+
+  async inspect(): Promise<Contents> {
+    const result = await this.#select(INSPECT, [this.schema, this.#serverSchema, this.#environment])
+    const { exists, hasServer, relations } = JSON.parse(result!) as Pick<Contents, 'exists' | 'hasServer'> & {
+      relations: Record<string, string | undefined>
+    }
+    const named = (...kinds: string[]): string[] => VIEWS.filter((name) => kinds.includes(relations[name] ?? ''))
+    const own = named('view')
+    return {
+      ...{
+        exists,
+        hasServer,
+        own,
+        foreign: named('foreign view'),
+        taken: named('table', 'other')
+      },
+      hasTables: relations.job === 'table' && relations.version === 'table',
+      complete: own.length === VIEWS.length
+    }
+  }
+
+  /** Returns whether the server stores its jobs in this database, by looking for one of its queues there. */
+  async isDatabaseOf(connection: Connection): Promise<boolean> {
+    const page = await connection.request<wire.Page<'job_queues', wire.JobQueue>>('GET', '/jobQueues', {
+      query: { page_size: 1 }
+    })
+    const [queue] = page.job_queues
+    if (queue && (await this.#holds(queue))) return true
+    // There is no queue yet, or that one may just have been deleted.
+    const id = PROBE_PREFIX + randomUUID()
+    try {
+      return await this.#holds(
+        await connection.request('POST', '/jobQueues', {
+          query: { queue_id: id },
+          body: {}
+        })
+      )
+    } finally {
+      await connection.request('DELETE', jobQueuePath(id), {
+        query: { allow_missing: true },
+        idempotent: true
+      })
+    }
+  }
+
+  /** Creates the schema and the views that are missing, in one statement. */
+  async create(): Promise<void> {
+    const call = `${quoteIdentifier(this.#serverSchema)}.create_pg_boss_views($1::text::name, $2::text)`
+    await this.#select(`select (${call})::text as result`, [this.schema, this.#environment])
+  }
+
+  async #holds({ id, uid }: wire.JobQueue): Promise<boolean> {
+    const call = `${quoteIdentifier(this.#serverSchema)}.job_queue_uid($1::text, $2::text::jsonb)`
+    const options = JSON.stringify({ environment: this.#environment })
+    return (await this.#select(`select ${call} as result`, [id, options])) === uid
+  }
+
+  /** Every parameter and result is text, the one type that all drivers treat alike. */
+  async #select(text: string, values: unknown[]): Promise<string | undefined> {
+    const { rows } = await this.#db.executeSql(text, values)
+    return (rows as { result: string }[])[0]?.result
+  }
+}

@@ -1,0 +1,141 @@
+// How `start()` and the import create the views, and who can use them.
+
+import assert from 'node:assert/strict'
+import { after, before, test } from 'node:test'
+import { PgBoss } from 'millpond/pg-boss'
+
+import { query, startPostgres } from '../support/postgres.mjs'
+import { startServer, temporaryDirectory } from '../support/server.mjs'
+import { fetchIds, onReference, runImport, stateOf, uniqueSchema } from './support.mjs'
+
+let postgres, server
+before(async () => {
+  postgres = await startPostgres()
+  server = await startServer({ databaseUrl: postgres.url })
+})
+after(async () => {
+  await server.stop()
+  await postgres.stop()
+})
+
+const sql = (text, role = 'postgres') => query(urlOf(role), text)
+const urlOf = (role) => postgres.url.replace('postgres@', `${role}@`)
+const environmentOf = (schema) => `orgs/default/projects/default/envs/${schema}`
+
+/** Starts an instance, and returns it with the messages of its warnings. */
+async function start(t, schema, options) {
+  const boss = new PgBoss({ url: server.url, connectionString: postgres.url, schema, ...options })
+  t.after(() => boss.stop({ graceful: false }))
+  const warnings = []
+  await boss.on('warning', ({ message }) => warnings.push(message)).start()
+  return { boss, warnings: warnings.join('\n') }
+}
+
+async function relationsOf(schema) {
+  const rows = await query(
+    postgres.url,
+    "select table_name || ' ' || table_type as name from information_schema.tables where table_schema = $1 order by 1",
+    [schema]
+  )
+  return rows.map((row) => row.name)
+}
+
+const VIEWS = ['job VIEW', 'queue VIEW', 'schedule VIEW']
+
+test('instances that start at once create the views once, and restore one that was dropped', async (t) => {
+  const started = await Promise.all(Array.from({ length: 6 }, () => start(t, '"At Once"')))
+  assert.deepEqual(
+    started.map(({ warnings }) => warnings),
+    Array(6).fill('')
+  )
+  assert.deepEqual(await sql("select queue from millpond.job_queues where queue like '%probe%'"), [])
+  await sql('drop view "At Once".job')
+  assert.equal((await start(t, '"At Once"')).warnings, '')
+  assert.deepEqual(await relationsOf('At Once'), VIEWS)
+})
+
+test('a view shows one environment, and gives a role no access that it lacks', async (t) => {
+  const [own, other] = [uniqueSchema(), uniqueSchema()]
+  const [{ boss }, { boss: otherBoss }] = [await start(t, own), await start(t, other)]
+  for (const each of [boss, otherBoss]) await each.createQueue('q')
+  const [id, otherId] = [await boss.send('q'), await otherBoss.send('q')]
+  assert.deepEqual(await sql(`select id from ${own}.job`), [{ id }])
+  await sql(`create role tenant login; select millpond.grant_access('tenant', '${environmentOf(own)}');
+    grant usage on schema ${own}, ${other} to tenant; grant all on all tables in schema ${own}, ${other} to tenant`)
+  const denied = [
+    ...['job', 'queue', 'schedule'].map((view) => `select from ${other}.${view}`),
+    `delete from ${other}.job`,
+    `insert into ${other}.job (name) values ('q')`
+  ]
+  for (const statement of denied) await assert.rejects(sql(statement, 'tenant'), { code: '42501' }, statement)
+  assert.deepEqual(await sql('select id from millpond.pg_boss_job', 'tenant'), [{ id }])
+  await sql(`update ${own}.job set state = 'cancelled'; insert into ${own}.job (name) values ('q')`, 'tenant')
+  assert.deepEqual([await stateOf(boss, 'q', id), await fetchIds(otherBoss, 'q')], ['cancelled', [otherId]])
+  assert.equal((await fetchIds(boss, 'q')).length, 1)
+})
+
+test('a role that may not create the views is warned, and starts', async (t) => {
+  const [schema, options] = [uniqueSchema(), { connectionString: urlOf('app') }]
+  await sql('create role app login')
+  assert.match((await start(t, schema, options)).warnings, /will not work: permission denied for schema millpond/)
+  await sql(`select millpond.grant_access('app', '${environmentOf(schema)}')`)
+  assert.match((await start(t, schema, options)).warnings, /could not be created: permission denied for database/)
+  await sql(`create schema ${schema} authorization app`)
+  assert.equal((await start(t, schema, options)).warnings, '')
+  assert.deepEqual(await sql(`select from ${schema}.job`, 'app'), [])
+})
+
+test('views are not created for another server, nor in place of other relations', async (t) => {
+  const [elsewhere, taken, missing] = [uniqueSchema(), uniqueSchema(), uniqueSchema()]
+  assert.equal((await start(t, elsewhere, { url: undefined, dataDir: temporaryDirectory() })).warnings, '')
+  await sql(`create schema ${taken}; create table ${taken}.schedule ()`)
+  assert.match((await start(t, taken)).warnings, /another relation named schedule/)
+  assert.match((await start(t, missing, { createSchema: false })).warnings, /createSchema is false/)
+  assert.deepEqual(await Promise.all([elsewhere, taken, missing].map(relationsOf)), [[], ['schedule BASE TABLE'], []])
+})
+
+test('views that show other jobs cause a warning', async (t) => {
+  const schema = uniqueSchema()
+  await start(t, schema)
+  assert.match((await start(t, schema, { environment: environmentOf('moved') })).warnings, /another environment/)
+  const { warnings } = await start(t, schema, { url: undefined, dataDir: temporaryDirectory() })
+  assert.match(warnings, /does not use this database/)
+})
+
+test("pg-boss's tables cause a warning until the import replaces them", async (t) => {
+  const schema = 'switched'
+  const ids = await onReference('installation', 'writeObstacles', postgres.url, schema)
+  const tables = await relationsOf(schema)
+  const replace = (...more) =>
+    runImport('--database-url', postgres.url, '--schema', schema, '--url', server.url, '--replace-tables', ...more)
+  const refuses = async (code, message, ...more) => {
+    const result = await replace(...more)
+    assert.match(result.stdout + result.stderr, message)
+    assert.deepEqual([result.code, await relationsOf(schema)], [code, tables])
+  }
+  await refuses(2, /cannot be combined with --data-dir/, '--data-dir', temporaryDirectory())
+  await refuses(1, /needs a server that stores its jobs/, '--database-schema', 'other')
+  await sql(`create view report as select * from ${schema}.job`)
+  await refuses(1, /would affect rule _RETURN on view report/)
+  await sql(`drop view report; create schema ${schema}_old`)
+  await refuses(1, /"switched_old" already exists/)
+  await sql(`drop schema ${schema}_old`)
+  await refuses(4, /not replaced, because items were skipped/)
+  assert.match((await start(t, schema)).warnings, /SQL on them has no effect.*--replace-tables/)
+
+  await onReference('installation', 'clearObstacles', postgres.url, schema, ids)
+  await sql(`delete from ${schema}.job where name = 'stately';
+    with added as (insert into ${schema}.queue
+      select (jsonb_populate_record(q, '{"name": "held", "paused_on": "now"}')).*
+      from ${schema}.queue q where name = 'q' returning name)
+    insert into ${schema}.job (name) select name from added`)
+  assert.deepEqual([(await replace()).code, (await replace()).code], [0, 0])
+  assert.deepEqual([await relationsOf(schema), await relationsOf(`${schema}_old`)], [VIEWS, tables])
+  const { boss, warnings } = await start(t, schema)
+  assert.equal(warnings, '')
+  await sql(`update ${schema}.job set state = 'cancelled' where id = '${ids.child}'`)
+  assert.deepEqual([await stateOf(boss, 'q', ids.child), await fetchIds(boss, 'held')], ['cancelled', []])
+  assert.deepEqual(await sql(`select name, queued_count from ${schema}.queue where paused_on is not null`), [
+    { name: 'held', queued_count: 1 }
+  ])
+})
