@@ -1485,10 +1485,10 @@ AS $function$
 declare
     start_at bigint := pg_boss_start(job);
     retention bigint := option_time(job, 'keep_until') - coalesce(start_at, now_millis());
-    fixed pg_catalog.jsonb := jsonb_build_object('state', 'created', 'policy', policy, 'retry_count', 0, 'blocked', false, 'blocking', false,
-                                                 'pending_dependencies', 0);
+    fixed pg_catalog.jsonb := '{"state": "created", "retry_count": 0, "blocked": false, "blocking": false, "pending_dependencies": 0}';
     other pg_catalog.record;
 begin
+    fixed := fixed || jsonb_build_object('policy', policy);
     -- The server sets the creation time, so only the current time is accepted for it.
     if (job ->> 'created_on')::timestamptz between now() - interval '1 minute' and clock_timestamp() + interval '1 minute' then
         job := job - 'created_on';
