@@ -15,7 +15,7 @@ run:
 	@scripts/first-minute $(LISTEN)
 	@exec $(BINARY) serve --listen $(LISTEN) --data-dir $(DATA_DIR)
 
-dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/package.json 2> /dev/null)
+dist/SHA256SUMS: $(BINARY) $(shell find sdk/typescript/src sdk/typescript/scripts sdk/typescript/package.json 2> /dev/null)
 	@scripts/dist
 
 # Writes the release archive, the npm archives and their checksums to dist/, or to dist/TARGET/. Needs Node.

@@ -1,10 +1,10 @@
 /** Finds the `millpond` binary. */
 
 import { spawnSync } from 'node:child_process'
-import { existsSync } from 'node:fs'
-import { createRequire } from 'node:module'
-import { delimiter, isAbsolute, join } from 'node:path'
+import { existsSync, statSync } from 'node:fs'
+import { delimiter, dirname, isAbsolute, join } from 'node:path'
 
+import { binaryPlaces, isBundled, mainFile, PLATFORM } from './binary-places.js'
 import { MillpondError } from './errors.js'
 
 /**
@@ -21,50 +21,63 @@ const PACKAGED = ['linux-x64', 'linux-arm64']
 let lastFound: { path: string | undefined; program: string } | undefined
 
 /**
- * Returns `MILLPOND_BINARY`, the binary of the installed platform package, or a `millpond` of this package's version
- * on the `PATH`, in that order.
+ * Returns `MILLPOND_BINARY`, or the first `millpond` of this package's version in the platform package, with the
+ * application's bundle or on the `PATH`. The version must match, because the SDK's protocol with an attached server is
+ * private.
  */
 export function binaryPath(): string {
   if (process.env[PROBING]) throw new MillpondError('attach_failed', 'this is the npm command, not the binary')
   if (process.env.MILLPOND_BINARY) return process.env.MILLPOND_BINARY
-  const platform = `${process.platform}-${process.arch}`
-  try {
-    return createRequire(import.meta.url).resolve(`millpond-${platform}/millpond`)
-  } catch (cause) {
-    return searchPath(platform, cause)
-  }
-}
-
-/** The version must match, because the SDK's protocol with an attached server is private. */
-function searchPath(platform: string, cause: unknown): string {
   const path = process.env.PATH
   // A restart of the attached server must not block the event loop with another search.
   if (lastFound && lastFound.path === path && existsSync(lastFound.program)) return lastFound.program
-  let other = ''
   // A relative entry would run a program from whichever directory the application is in.
-  for (const directory of (path ?? '').split(delimiter).filter(isAbsolute)) {
-    const program = join(directory, 'millpond')
-    const found = versionOf(program)
-    if (found === VERSION) {
+  const directories = (path ?? '').split(delimiter).filter(isAbsolute)
+  let rejected = ''
+  for (const program of [...binaryPlaces(), ...directories.map((directory) => join(directory, 'millpond'))]) {
+    const { version, problem } = probe(program)
+    if (version === VERSION) {
       lastFound = { path, program }
       return program
     }
-    if (found !== undefined) other ||= ` (${program} is version ${found})`
+    if (problem) rejected ||= ` (${program} ${problem})`
   }
-  const install = PACKAGED.includes(platform) ? `install the archive millpond-${platform}-${VERSION}.tgz, or ` : ''
-  const message =
-    `millpond ${VERSION} for ${platform} is not installed or on the PATH${other}: ${install}build it with ` +
-    `\`cargo install --locked --path crates/cli\` in a checkout of Millpond ${VERSION}, or set MILLPOND_BINARY`
-  throw new MillpondError('attach_failed', message, { cause })
+  throw new MillpondError('attach_failed', missing(rejected))
 }
 
-function versionOf(program: string): string | undefined {
-  if (!existsSync(program)) return undefined
-  const { status, stdout } = spawnSync(program, ['--version'], {
+/** Returns the program's version, and what to report if it is not used. Neither is set for other programs. */
+function probe(program: string): { version?: string; problem?: string } {
+  if (!existsSync(program) || !statSync(program).isFile()) return {}
+  const { status, stdout, error } = spawnSync(program, ['--version'], {
     env: { ...process.env, [PROBING]: '1' },
     stdio: ['ignore', 'pipe', 'ignore'],
     encoding: 'utf8',
     timeout: PROBE_TIMEOUT_MS
   })
-  return status === 0 ? /^millpond (\S+)/.exec(stdout)?.[1] : undefined
+  if (error) {
+    const { code } = error as NodeJS.ErrnoException
+    return { problem: code === 'EACCES' ? 'is not executable' : `cannot be run: ${code}` }
+  }
+  const version = status === 0 ? /^millpond (\S+)/.exec(stdout)?.[1] : undefined
+  return version === undefined ? {} : { version, problem: `is version ${version}` }
+}
+
+function missing(rejected: string): string {
+  const binary = `millpond ${VERSION} for ${PLATFORM}`
+  const packaged = PACKAGED.includes(PLATFORM)
+  const archive = `millpond-${PLATFORM}-${VERSION}.tgz`
+  if (isBundled()) {
+    const source = packaged ? `node_modules/millpond-${PLATFORM}/millpond (from ${archive})` : 'the binary'
+    // In its webpack mode, Next.js traces the files of a package only if it does not bundle the package.
+    const next = process.env.NEXT_RUNTIME ? "add `serverExternalPackages: ['millpond']` to next.config, or " : ''
+    return (
+      `this application is bundled without the binary of ${binary}${rejected}: ` +
+      `${next}copy ${source} into ${dirname(mainFile())}, or set MILLPOND_BINARY`
+    )
+  }
+  return (
+    `${binary} is not installed or on the PATH${rejected}: ${packaged ? `install the archive ${archive}, or ` : ''}` +
+    `build it with \`cargo install --locked --path crates/cli\` in a checkout of Millpond ${VERSION}, ` +
+    'or set MILLPOND_BINARY'
+  )
 }

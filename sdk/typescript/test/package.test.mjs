@@ -39,7 +39,7 @@ describe('the packed SDK', () => {
   })
 
   test('has no install scripts', () => {
-    for (const name of ['millpond', platformPackage]) {
+    for (const name of ['millpond', 'millpond/node_modules/esbuild', platformPackage]) {
       assert.equal(
         JSON.parse(readFileSync(join(project, 'node_modules', name, 'package.json'))).scripts,
         undefined

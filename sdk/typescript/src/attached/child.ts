@@ -61,7 +61,8 @@ export class Child {
       if (!line.startsWith('{"')) continue
       // From here on the application may exit, which closes stdin and so stops the server.
       stdout.destroy()
-      ;(stdin as Socket).unref()
+      // On Bun, stdin is not a socket, and does not keep the process running.
+      ;(stdin as Partial<Socket>).unref?.()
       this.#process.unref()
       return JSON.parse(line) as Status
     }

@@ -16,6 +16,8 @@ export const dist = join(repository, 'dist')
 export const platformPackage = `millpond-${process.platform}-${process.arch}`
 export const sdkArchive = join(dist, `millpond-${version}.tgz`)
 export const platformArchive = join(dist, `${platformPackage}-${version}.tgz`)
+export const pgBossVersion = manifest.devDependencies['pg-boss']
+export const pgBossArchive = join(dist, `pg-boss-${pgBossVersion}.tgz`)
 
 /** A user's environment: without the settings that `npm test` passes down, and without the binary of the checkout. */
 export const env = {
@@ -40,7 +42,10 @@ export const run = (cwd, command, ...args) => promisify(execFile)(command, args,
  */
 export async function offlineProject(project = temporaryDirectory()) {
   if (!existsSync(join(project, 'package.json'))) writeFileSync(join(project, 'package.json'), '{}')
-  const links = [...Object.keys(manifest.dependencies), 'tsx'].map((name) => join(sdk, 'node_modules', name))
+  // The archive contains esbuild's library, and needs only its binary.
+  const names = Object.keys(manifest.dependencies).filter((name) => name !== 'esbuild')
+  names.push(`@esbuild/${process.platform}-${process.arch}`, 'tsx')
+  const links = names.map((name) => join(sdk, 'node_modules', name))
   await run(project, 'npm', 'install', ...links)
   return project
 }
