@@ -38,7 +38,8 @@ test('a cancelled long poll takes no job', async (t) => {
   await forwarder.jobQueue('q').get()
   cancel.abort()
   await assert.rejects(polling, { name: 'AbortError' })
-  await plain.send('payload')
+  // Through the same relay connection, so that the owner learns of the cancellation first.
+  await forwarder.queue('plain').send('payload')
   await eventually('the message is delivered', async () => (await plain.lease()).length === 1)
 })
 
