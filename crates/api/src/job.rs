@@ -295,6 +295,11 @@ pub const SCHEDULE: Shape = Object(&[&[
         "Whether occurrences missed by over 60 s send a job. Default: `skip`.",
     ),
     optional(
+        "every_occurrence",
+        Boolean,
+        "Sends a job for each occurrence that is up to 60 s late, instead of only for the latest.",
+    ),
+    optional(
         "min_interval",
         Duration(0, CENTURY),
         "Allows one job in each window of this length. Default: 0s.",

@@ -46,7 +46,8 @@ use serde::de::DeserializeOwned;
 pub use self::input::{JobGroup, JobOptions, NewJob};
 pub use self::job::{Job, JobReference, JobSettings, JobSource, JobState};
 pub use self::queues::{
-    DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, NewJobQueue, Policy, Supervise,
+    DeleteJobQueue, JobQueue, JobQueueSpec, JobQueueStatus, JobQueueUpdate, JobSubscription, NewJobQueue,
+    Policy, Supervise,
 };
 pub use self::roster::{HeldJob, WorkerQueue, WorkerState, WorkerStatus};
 pub use self::schedules::{Missed, NewSchedule, Schedule, SkipReason};

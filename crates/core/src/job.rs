@@ -30,5 +30,7 @@ pub use outcome::{
     JobCounts, JobOutcome, JobQueueView, JobRejection, JobView, JobWhy, Redriven, Refusal, RefusalReason,
     SentJob,
 };
-pub use row::{JobQueueRow, JobRow, JobState, ScheduleRow, SkipReason, Skipped, Source, Successor};
+pub use row::{
+    EventTimes, JobQueueRow, JobRow, JobState, ScheduleRow, SkipReason, Skipped, Source, Successor,
+};
 pub use settings::{JobGroup, JobOptions, JobSettings, Policy, Span};

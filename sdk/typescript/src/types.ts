@@ -210,6 +210,8 @@ export interface JobQueueInfo {
   spec: StoredJobOptions & { policy: Policy; warningSize: number; annotations: Record<string, string> }
   /** The events that the queue subscribes to. */
   events: string[]
+  /** The same events, with the first and last time that the queue subscribed to each. */
+  subscriptions?: { event: string; createTime: Date; updateTime: Date }[]
   status: {
     queuedCount: number
     deferredCount: number
@@ -222,6 +224,7 @@ export interface JobQueueInfo {
     totalCount: number
     readyOldestSeconds: number
     paused: boolean
+    pauseTime?: Date
     backlogWarning: boolean
     activeKeys?: string[]
     /** Why the queue is or is not delivering. */
@@ -325,6 +328,8 @@ export interface ScheduleOptions<Data> {
   timeZone?: string
   /** Whether occurrences missed while no server ran send no job or one. Default: `skip`. */
   missed?: 'skip' | 'once'
+  /** Send a job for each occurrence that is up to 60 s late, instead of only for the latest. Default: `false`. */
+  everyOccurrence?: boolean
   /** Send at most one job in each window of this length. Default: 0. */
   minIntervalMs?: number
   /** A new schedule also fires for an occurrence this recent, up to 60 s. Default: 0. */
@@ -341,6 +346,7 @@ export interface Schedule<Data = unknown> {
   expression: string
   timeZone: string
   missed: 'skip' | 'once'
+  everyOccurrence?: boolean
   minIntervalMs: number
   job: NewJob<Data>
   annotations: Record<string, string>

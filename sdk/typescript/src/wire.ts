@@ -140,6 +140,7 @@ export interface QueueStatus {
   total_count: number
   ready_oldest_seconds: number
   paused: boolean
+  pause_time?: Time
   backlog_warning: boolean
   active_keys?: string[]
   why: { reason: string; detail: string; since?: Time; until?: Time }
@@ -154,6 +155,7 @@ export interface JobQueue {
   update_time: Time
   spec: StoredOptions & { policy: Policy; warning_size: number; annotations: Record<string, string> }
   events: string[]
+  subscriptions?: { event: string; create_time: Time; update_time: Time }[]
   status: QueueStatus
 }
 
@@ -181,6 +183,7 @@ export interface ScheduleInput {
   expression: string
   time_zone?: string
   missed?: 'skip' | 'once'
+  every_occurrence?: boolean
   min_interval?: Duration
   look_back?: Duration
   job?: Omit<JobInput, 'id'>

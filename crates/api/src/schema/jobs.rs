@@ -176,10 +176,17 @@ fn job_queue() -> Value {
         ),
         ("why", component("Why")),
     ];
-    let status =
-        answer_with([each(&counts, number), status].concat(), vec![("last_sample", component("Sample"))]);
+    let sometimes =
+        vec![("pause_time", about(time(), "When it was paused.")), ("last_sample", component("Sample"))];
+    let status = answer_with([each(&counts, number), status].concat(), sometimes);
     let spec = answer_with(vec![("warning_size", number()), ("annotations", map(string()))], settings());
-    let others = vec![("spec", spec), ("events", array(string())), ("status", status)];
+    let subscription = answer(vec![("event", string()), ("create_time", time()), ("update_time", time())]);
+    let others = vec![
+        ("spec", spec),
+        ("events", array(string())),
+        ("subscriptions", about(array(subscription), "The `events`, and when it first and last subscribed.")),
+        ("status", status),
+    ];
     answer(
         [each(&["name", "id", "uid"], string), each(&["create_time", "update_time"], time), others].concat(),
     )
@@ -189,6 +196,7 @@ fn schedule() -> Value {
     let others = vec![
         ("kind", words(["cron", "rrule"])),
         ("missed", words(["skip", "once"])),
+        ("every_occurrence", boolean()),
         ("job", json!({ "type": "object" })),
         ("annotations", map(string())),
         ("skipped_count", about(number(), "The occurrences that sent no job.")),

@@ -66,6 +66,10 @@ pub(crate) struct Set {
     #[arg(long, default_value = "skip", value_name = "POLICY", value_parser = word::<Missed>(Missed::NAMES))]
     missed: Missed,
 
+    /// Send a job for each occurrence that is up to a minute late, not only for the latest
+    #[arg(long)]
+    every_occurrence: bool,
+
     /// Send at most one job in each window of this length
     #[arg(long, default_value = "0s", value_name = "DURATION", value_parser = value::duration)]
     min_interval: Duration,
@@ -89,6 +93,7 @@ impl Set {
         let mut new = NewSchedule::new(&self.expression, job);
         (new.key, new.time_zone) = (self.key.clone(), self.time_zone.clone());
         (new.missed, new.min_interval) = (self.missed.clone(), self.min_interval);
+        new.every_occurrence = self.every_occurrence;
         let schedule = jobs.schedule(&self.queue, &new).await;
         let schedule = schedule.map_err(|error| failed(&format!("set {called}"), &error))?;
         self.common.format.show(&schedule, || match schedule.next_time {

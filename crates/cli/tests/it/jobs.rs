@@ -221,7 +221,8 @@ fn queue_commands_accept_a_job_queue_or_name_the_job_commands() {
 #[test]
 fn a_schedule_is_replaced_by_key_and_removed() {
     let (_directory, server) = server(&[]);
-    server.json_one("schedule-set", &[QUEUE, "0 6 * * MON", "--key", "a"]);
+    let first = server.json_one("schedule-set", &[QUEUE, "0 6 * * MON", "--key", "a", "--every-occurrence"]);
+    assert_eq!(first["every_occurrence"], true);
     let more = ["--key", "a", "--time-zone", "Europe/Berlin", "--priority", "2", "--unset", "heartbeat"];
     let set = server.json_one(
         "schedule-set",

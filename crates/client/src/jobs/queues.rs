@@ -54,8 +54,25 @@ pub struct JobQueue {
     pub spec: JobQueueSpec,
     /// The events to which it is subscribed.
     pub events: Vec<String>,
+    /// The same events, with the times of their subscriptions.
+    #[serde(default)]
+    pub subscriptions: Vec<JobSubscription>,
     /// Job counts and delivery status.
     pub status: JobQueueStatus,
+}
+
+/// A job queue's subscription to an event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobSubscription {
+    /// The event's name.
+    pub event: String,
+    /// When the queue subscribed.
+    #[serde(with = "wire::time")]
+    pub create_time: SystemTime,
+    /// When it last subscribed again.
+    #[serde(with = "wire::time")]
+    pub update_time: SystemTime,
 }
 
 /// The configuration of a job queue.
@@ -99,6 +116,9 @@ pub struct JobQueueStatus {
     pub ready_oldest_seconds: f64,
     /// Whether delivery is paused.
     pub paused: bool,
+    /// When delivery was paused.
+    #[serde(default, with = "wire::optional_time", skip_serializing_if = "Option::is_none")]
+    pub pause_time: Option<SystemTime>,
     /// Whether the backlog exceeds the queue's `warning_size`.
     pub backlog_warning: bool,
     /// The first 1,000 keys with an active job, under the singleton and stately policies.

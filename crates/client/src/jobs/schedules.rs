@@ -48,6 +48,9 @@ pub struct NewSchedule {
     pub time_zone: Option<String>,
     /// What happens to missed occurrences. Default: [`Missed::Skip`].
     pub missed: Missed,
+    /// Sends a job for each occurrence that is up to 60 s late, instead of only for the latest. Default: `false`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub every_occurrence: bool,
     /// Allows one job in each window of this length. Default: 0, meaning no limit.
     #[serde(with = "wire::some_duration")]
     pub min_interval: Duration,
@@ -68,6 +71,7 @@ impl NewSchedule {
             expression: expression.into(),
             time_zone: None,
             missed: Missed::Skip,
+            every_occurrence: false,
             min_interval: Duration::ZERO,
             look_back: Duration::ZERO,
             job,
@@ -92,6 +96,9 @@ pub struct Schedule {
     pub time_zone: String,
     /// What happens to missed occurrences.
     pub missed: Missed,
+    /// Whether each occurrence that is up to 60 s late sends a job.
+    #[serde(default)]
+    pub every_occurrence: bool,
     /// The length of the windows that each allow one job; 0 means no limit.
     #[serde(with = "wire::some_duration")]
     pub min_interval: Duration,

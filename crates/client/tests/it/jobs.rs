@@ -142,7 +142,9 @@ async fn flows_events_schedules_and_statistics_are_reachable() {
     assert_eq!(jobs.children(QUEUE, &ids["parent"]).await.unwrap()[0].id, ids["child"]);
     jobs.complete(QUEUE, &[fetch(&jobs).await.target()]).await.unwrap();
 
-    let name = jobs.subscribe(QUEUE, "closed").await.unwrap().name;
+    let subscribed = jobs.subscribe(QUEUE, "closed").await.unwrap();
+    assert_eq!(subscribed.subscriptions[0].event, "closed");
+    let name = subscribed.name;
     assert_eq!(jobs.publish("closed", &keyed("k")).await.unwrap()[0].queue, QUEUE);
     assert!(jobs.unsubscribe(&name, "closed").await.unwrap().events.is_empty());
 

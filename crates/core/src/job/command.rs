@@ -420,6 +420,9 @@ pub struct NewSchedule {
     pub time_zone: Box<str>,
     /// Whether to send one job for occurrences that were missed by more than 60 s. Default: `false`.
     pub catch_up: bool,
+    /// Whether each occurrence that is at most 60 s late sends a job, instead of only the latest. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub every_occurrence: bool,
     /// Allows one job in each window of this length, aligned to the Unix epoch. Default: 0, for no limit.
     pub min_interval: Span,
     /// Also sends an occurrence that was this recently. Range: 0 to 60 s. Default: 0.

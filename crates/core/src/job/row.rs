@@ -193,9 +193,22 @@ pub struct JobQueueRow {
     pub annotations: BTreeMap<String, String>,
     /// The events for which it receives a job.
     pub events: BTreeSet<Box<str>>,
+    /// When it subscribed to those events. Version 0.2 did not record this.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub event_times: BTreeMap<Box<str>, EventTimes>,
     /// While set, the queued jobs that entered before this are being cancelled, and no job is fetched.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cancel_before: Option<Sequence>,
+}
+
+/// The times of a job queue's subscription to an event.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EventTimes {
+    /// When the queue subscribed.
+    pub created_at: Timestamp,
+    /// When it last subscribed again.
+    pub updated_at: Timestamp,
 }
 
 /// A schedule and its progress.

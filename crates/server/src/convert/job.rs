@@ -180,6 +180,11 @@ pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> String {
     let spec = other_settings(spec, &row.settings)
         .put("warning_size", row.warning_size)
         .put("annotations", json!(row.annotations));
+    let subscription = |event: &str| {
+        let times = row.event_times.get(event).map(|times| [times.created_at, times.updated_at]);
+        let [created, updated] = times.unwrap_or([queue.created_at; 2]).map(at);
+        json!({ "event": event, "create_time": created, "update_time": updated })
+    };
     let status = Object::default()
         .put("queued_count", view.counts.queued())
         .put("deferred_count", view.counts.deferred)
@@ -192,6 +197,7 @@ pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> String {
         .put("total_count", counters.messages())
         .put("ready_oldest_seconds", view.ready_oldest.as_secs_f64())
         .put("paused", queue.paused_at.is_some())
+        .some("pause_time", queue.paused_at.map(at))
         .put("backlog_warning", view.backlog_warning)
         .put("active_keys", json!(view.active_keys))
         .put("why", json!(job_why(view)))
@@ -204,6 +210,7 @@ pub(crate) fn queue(view: &JobQueueView, environment: &Environment) -> String {
         .put("update_time", at(queue.updated_at))
         .raw("spec", &spec.end())
         .put("events", json!(row.events))
+        .put("subscriptions", row.events.iter().map(|event| subscription(event)).collect::<Vec<_>>())
         .raw("status", &status.end())
         .end()
 }
@@ -244,6 +251,7 @@ pub(crate) fn schedule(row: &ScheduleRow) -> String {
         .put("expression", &*spec.expression)
         .put("time_zone", &*spec.time_zone)
         .put("missed", if spec.catch_up { "once" } else { "skip" })
+        .put("every_occurrence", spec.every_occurrence)
         .put("min_interval", span(spec.min_interval))
         .raw("job", &template(&spec.job))
         .put("annotations", json!(spec.annotations))

@@ -245,6 +245,7 @@ pub(crate) fn schedule(body: &Parsed<'_>) -> Result<NewSchedule, ApiError> {
     schedule.expression = body.get("expression").boxed().unwrap_or_default();
     schedule.time_zone = body.get("time_zone").text().unwrap_or("UTC").into();
     schedule.catch_up = body.get("missed").text() == Some("once");
+    schedule.every_occurrence = body.get("every_occurrence").flag();
     schedule.min_interval = span(body.get("min_interval")).unwrap_or_default();
     schedule.look_back = span(body.get("look_back")).unwrap_or_default();
     schedule.job = new_job(body.get("job"))?;

@@ -10,6 +10,7 @@ mod outages;
 mod plain_calls;
 mod policies;
 mod pools;
+mod queue_times;
 mod retention;
 mod retries;
 mod schedules;

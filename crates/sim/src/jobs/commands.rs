@@ -195,6 +195,7 @@ impl Workload {
         let mut spec = NewSchedule::default();
         (spec.key, spec.expression, spec.time_zone) = (key.into(), expression.into(), "UTC".into());
         spec.catch_up = queue < QUEUES[1];
+        spec.every_occurrence = queue != QUEUES[1] && key.is_empty();
         spec.look_back = self.maybe(500, |own| own.span(60)).unwrap_or_default();
         (spec.job.data, spec.job.key) =
             (Some(format!("\"schedule {queue} {key}\"").into()), Some(self.key()));

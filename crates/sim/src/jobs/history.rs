@@ -6,6 +6,7 @@ use millpond_core::external::ExternalCommand;
 use millpond_core::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX};
 use millpond_core::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
 use millpond_core::row::DeliveryState;
+use millpond_core::time::Timestamp;
 
 use super::commands::period_of;
 use super::requests::Causes;
@@ -140,7 +141,7 @@ impl Commit<'_> {
             return Ok(false);
         }
         let (now, period) = (self.after.now(), period_of(&new.spec.key));
-        let latest = now.floor(period);
+        let latest = self.occurrence_due(old, new).unwrap_or(now.floor(period));
         let is_next = old.handled_at() < new.handled_at()
             && (new.handled_at(), new.next_at) == (Some(latest), Some(latest.plus(period)));
         demand!(is_next && sent <= 1, "{old:?} became {new:?} at {now:?}, and sent {sent} jobs");
@@ -154,6 +155,16 @@ impl Commit<'_> {
         demand!(is_updated || has_run == (sent == 1), "{new:?} misreports its last run, of {sent} jobs");
         self.check_skips(old, new)?;
         Ok(sent > 0)
+    }
+
+    /// Returns the oldest occurrence that is due, if the schedule must send each and that one is recent enough.
+    fn occurrence_due(&self, old: &ScheduleRow, new: &ScheduleRow) -> Option<Timestamp> {
+        // Setting a schedule again can look back to an earlier occurrence.
+        let is_replaced = self.causes.commands().any(|own| matches!(own, JobCommand::PutSchedule(..)));
+        let first = if is_replaced { new.handled_at() } else { old.next_at };
+        let now = self.after.now();
+        let is_recent = |at: &Timestamp| *at <= now && now.since(*at) <= SCHEDULE_LATE_MAX.duration();
+        first.filter(|at| new.spec.every_occurrence && is_recent(at))
     }
 
     /// Checks that a schedule that advanced counted each occurrence that sent no job.

@@ -82,6 +82,7 @@ impl Stored {
                     let name = stored.name_of(row.queue);
                     let name =
                         name.ok_or_else(|| Breach(format!("a deleted queue has settings: {row:?}")))?;
+                    demand!(row.event_times.keys().eq(&row.events), "a subscription has no times: {row:?}");
                     stored.queues.insert(name.into(), Arc::clone(row));
                 }
                 Record::Schedule(row) => _ = stored.schedules.insert(row.id(), Arc::clone(row)),

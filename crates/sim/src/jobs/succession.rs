@@ -25,6 +25,12 @@ impl Commit<'_> {
                 !is_requeued || new.delivery.expires_at > self.after.now(),
                 "{new:?} can never be fetched"
             );
+            let is_restarted = new.row.start_at > old.row.start_at && !self.causes.has_update();
+            demand!(
+                !is_restarted
+                    || new.row.keep_until >= new.row.start_at.plus(new.row.settings.retention.duration()),
+                "a retry did not restart the retention of {new:?}"
+            );
             note("kept children", new.row.pending_parents > 0 && old.delivery.expires_at <= self.after.now());
             note("inherited children", self.check_heir(old, new)?);
         }

@@ -18,9 +18,9 @@ const FIRED_PER_BATCH: usize = 16;
 
 /// A schedule that is due.
 struct Due {
-    /// The schedule, with its next occurrence in the future.
+    /// The schedule, with its next occurrence after `latest`.
     row: ScheduleRow,
-    /// The latest occurrence, which is the only one that can send a job.
+    /// The latest occurrence that is handled now, which is the only one that can send a job.
     latest: Option<Timestamp>,
     /// The earlier ones.
     missed: Option<Skipped>,
@@ -58,6 +58,11 @@ impl ScheduleRow {
         let (Some(first), Ok(recurrence)) = (self.next_at, self.spec.recurrence()) else {
             return Due { row, latest: None, missed: None };
         };
+        if self.spec.every_occurrence && now.since(first) <= SCHEDULE_LATE_MAX.duration() {
+            // If the next one is due too, a later batch fires it.
+            row.next_at = self.next_after(&recurrence, Some(first), first.as_millis());
+            return Due { row, latest: Some(first), missed: None };
+        }
         let latest =
             recurrence.latest_in(first.as_millis(), now.as_millis()).map_or(first, Timestamp::from_millis);
         row.next_at = self.next_after(&recurrence, Some(latest), now.as_millis());

@@ -10,7 +10,9 @@ use crate::apply::create_queue::check_range;
 use crate::id::QueueNumber;
 use crate::job::limits::{EVENTS_MAX, JOBS_MAX, NAME_BYTES_MAX, WARNING_SIZE_DEFAULT};
 use crate::job::statistics::Sample;
-use crate::job::{JobCounts, JobKey, JobOutcome, JobQueueChange, JobQueueRow, JobQueueView, JobWhy, Policy};
+use crate::job::{
+    EventTimes, JobCounts, JobKey, JobOutcome, JobQueueChange, JobQueueRow, JobQueueView, JobWhy, Policy,
+};
 use crate::limits::LEASED_MAX;
 use crate::outcome::{QueueView, Rejection, Why};
 use crate::record::RecordKey;
@@ -106,7 +108,14 @@ impl Core {
     ) -> Step<JobOutcome> {
         let mut row = JobQueueRow::clone(self.job_queue(name)?);
         check_text("event", Some(event), NAME_BYTES_MAX)?;
-        _ = if wanted { row.events.insert(event.into()) } else { row.events.remove(event) };
+        if wanted {
+            row.events.insert(event.into());
+            let new = EventTimes { created_at: stamp.now, updated_at: stamp.now };
+            row.event_times.entry(event.into()).or_insert(new).updated_at = stamp.now;
+        } else {
+            row.events.remove(event);
+            row.event_times.remove(event);
+        }
         check_range("events", row.events.len(), 0, EVENTS_MAX)?;
         let status = self.transact(stamp, |own| own.status(&row))?;
         self.put_job_queue(row, status, stamp)

@@ -25,7 +25,7 @@ impl Job {
         settings.heartbeat.map_or(expiry, |interval| expiry.min(beat.plus(interval.duration())))
     }
 
-    /// Keeps a job that is queued again from being deleted before a worker can fetch it.
+    /// Keeps a job that is released from being deleted before a worker can fetch it.
     fn keep_for_fetch(&mut self, due_at: Timestamp) {
         let row = self.edit();
         row.keep_until =
@@ -189,10 +189,8 @@ impl Transaction<'_> {
 
     fn retried(&self, job: &Job) -> Job {
         let (mut next, start_at) = (job.clone(), self.core.jump.end(self.now, self.retry_delay(job)));
-        let row = next.edit();
-        (row.retrying, row.start_at) = (true, start_at);
-        next.keep_for_fetch(start_at);
-        next.enqueue(self.now);
+        next.edit().retrying = true;
+        self.start(&mut next, start_at);
         next
     }
 

@@ -45,6 +45,16 @@ async fn a_released_job_keeps_the_retention_that_it_had_left() {
 }
 
 #[tokio::test]
+async fn a_retry_restarts_the_retention() {
+    let jobs = Jobs::with(json!({ "retention": "200s", "retry_delay": "30s" })).await;
+    let id = jobs.send(json!({})).await;
+    jobs.pass(190).await;
+    jobs.fetch().await;
+    assert!(jobs.settle("fail", &id).await);
+    assert_eq!([jobs.count_after(229).await, jobs.count_after(1).await], [1, 0]);
+}
+
+#[tokio::test]
 async fn a_lost_job_runs_again_after_its_retention() {
     let jobs = Jobs::with(json!({ "retention": "5s", "heartbeat": "30s", "rerun_lost": true })).await;
     jobs.send(json!({ "data": 1 })).await;

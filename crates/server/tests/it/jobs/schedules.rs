@@ -60,6 +60,20 @@ async fn missed_occurrences_are_skipped_or_send_one_job() {
 }
 
 #[tokio::test]
+async fn every_occurrence_sends_a_job_unless_the_server_is_over_a_minute_late() {
+    for (every, late, sent, skipped) in [(false, 60, 1, 59), (true, 60, 60, 0), (true, 62, 1, 61)] {
+        let jobs = Jobs::with(json!({})).await;
+        jobs.call("schedule", json!({ "expression": "* * * * * *", "every_occurrence": every })).await.ok();
+        let jobs = jobs.restart(late).await;
+        jobs.pass(0).await;
+        let shown = jobs.server.get("/v1/jobSchedules").await.ok()["schedules"][0].take();
+        let status = jobs.status().await;
+        let counts = [&status["total_count"], &shown["skipped_count"], &shown["every_occurrence"]];
+        assert_eq!(json!(counts), json!([sent, skipped, every]));
+    }
+}
+
+#[tokio::test]
 async fn setting_a_schedule_again_does_not_repeat_an_occurrence() {
     let mut jobs = Jobs::with(json!({})).await;
     let schedule = json!({ "expression": "* * * * * *", "look_back": "60s", "min_interval": "60s" });
