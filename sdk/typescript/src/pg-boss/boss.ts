@@ -16,14 +16,18 @@ import { flow, insert, publish, send, update } from './send.js'
 import { settle, type Method } from './settle.js'
 import { Spy, type JobSpyInterface } from './spy.js'
 import { getQueueStats } from './statistics.js'
+import { getSubscriptions, subscribe, unsubscribe } from './subscriptions.js'
 import { runDueWork, supervise } from './supervise.js'
 import type * as types from './types/index.js'
 import { unsupported } from './unsupported.js'
 import { checkConfig } from './validation/config.js'
 import { checkName, readSendRequest, readUpdateRequest } from './validation/jobs.js'
+import { getWarnings } from './warnings.js'
+import { readDrainRequest } from './work/drain.js'
+import { STOPPED } from './work/workers.js'
 
-/** The schema version of pg-boss 12.38.0, whose API this class has. */
-const SCHEMA_VERSION = 46
+/** The schema version of pg-boss 12.40.0, whose API this class has. */
+const SCHEMA_VERSION = 48
 
 type Data = object | null
 type RelativesOptions = types.ConnectionOptions & types.ListOptions<types.DependencyRef>
@@ -73,6 +77,16 @@ export class PgBoss extends EventEmitter<types.PgBossEventMap> {
   /** Deletes a queue with its jobs, schedules and subscriptions. */
   deleteQueue(name: string): Promise<void> {
     return this.#lifecycle.call(name, (session) => queues.deleteQueue(session, name))
+  }
+
+  /** Stops all fetches from a queue, in every instance. Sends continue, and active jobs can finish. */
+  pauseQueue(name: string): Promise<void> {
+    return this.#lifecycle.call(name, (session) => queues.setPaused(session, name, true))
+  }
+
+  async resumeQueue(name: string): Promise<void> {
+    await this.#lifecycle.call(name, (session) => queues.setPaused(session, name, false))
+    this.#lifecycle.workers?.notifyQueue(name)
   }
 
   getQueue(name: string): Promise<types.QueueResult | null> {
@@ -162,11 +176,19 @@ export class PgBoss extends EventEmitter<types.PgBossEventMap> {
   // Publish and subscribe
 
   subscribe(event: string, name: string): Promise<void> {
-    return this.#lifecycle.call(name, (session) => queues.subscribe(session, event, name))
+    return this.#lifecycle.call(name, (session) => subscribe(session, event, name))
   }
 
   unsubscribe(event: string, name: string): Promise<void> {
-    return this.#lifecycle.call(name, (session) => queues.unsubscribe(session, event, name))
+    return this.#lifecycle.call(name, (session) => unsubscribe(session, event, name))
+  }
+
+  /** Returns the subscriptions to one event or to all, sorted by event and queue. */
+  getSubscriptions(
+    event?: string,
+    options?: types.ListOptions<Pick<types.Subscription, 'event' | 'name'>>
+  ): Promise<types.Subscription[]> {
+    return this.#lifecycle.call(undefined, (session) => getSubscriptions(session, event, options))
   }
 
   /** Atomically sends a job to every queue that subscribes to the event. */
@@ -214,7 +236,7 @@ export class PgBoss extends EventEmitter<types.PgBossEventMap> {
   fail(
     name: string,
     id: types.JobTargets,
-    data?: Data,
+    data?: unknown,
     options?: types.ConnectionOptions
   ): Promise<types.CommandResponse> {
     return this.#settle('fail', name, id, data, { db: options?.db })
@@ -294,7 +316,7 @@ export class PgBoss extends EventEmitter<types.PgBossEventMap> {
   ): Promise<string>
   async work(name: string, ...args: unknown[]): Promise<string> {
     const { workers } = this.#lifecycle
-    if (!workers || workers.stopped) throw new Error('Workers are disabled. pg-boss is stopped')
+    if (!workers || workers.stopped) throw new Error(STOPPED)
     return workers.work(name, args)
   }
 
@@ -307,6 +329,14 @@ export class PgBoss extends EventEmitter<types.PgBossEventMap> {
   /** Makes a worker that has a polling interval fetch now. */
   notifyWorker(workerId: string): void {
     this.#lifecycle.workers?.notify(workerId)
+  }
+
+  /** Runs this instance's workers, of one queue or all, without pauses until none of them finds a job that is ready. */
+  drain(options?: types.DrainOptions): Promise<types.DrainResult>
+  drain(name: string, options?: types.DrainOptions): Promise<types.DrainResult>
+  async drain(...args: unknown[]): Promise<types.DrainResult> {
+    const request = readDrainRequest(args)
+    return this.#lifecycle.workers?.drain(request) ?? { processed: 0, failed: 0, timedOut: false }
   }
 
   getWipData(options?: { includeInternal?: boolean }): types.WipData[]
@@ -345,11 +375,16 @@ export class PgBoss extends EventEmitter<types.PgBossEventMap> {
 
   // Supervision
 
-  /** Waits for due expiry, retention and schedules, samples statistics and emits backlog warnings. */
+  /** Waits for due expiry, retention and schedules, samples statistics and emits warnings about queues. */
   supervise(name?: string, options?: types.SuperviseOptions): Promise<void>
   async supervise(name?: string): Promise<void> {
     this.#supervising += 1
     await this.#lifecycle.call(name, (session) => supervise(session, name)).finally(() => (this.#supervising -= 1))
+  }
+
+  /** Returns the warnings that instances with `persistWarnings` have stored, newest first. */
+  getWarnings(options?: types.GetWarningsOptions): Promise<types.PersistedWarning[]> {
+    return this.#lifecycle.call(undefined, (session) => getWarnings(session, options))
   }
 
   isMaintaining(): boolean {

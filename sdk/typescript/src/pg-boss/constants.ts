@@ -11,6 +11,7 @@ export const policies = enumeration('standard', 'short', 'singleton', 'stately',
 export const events: Events = enumeration('error', 'warning', 'wip', 'stopped', 'bam', 'flow')
 export const scheduleKinds = enumeration('cron', 'rrule')
 export const scheduleMissedPolicies = enumeration('skip', 'once')
+export const schedulePrecisions = enumeration('minute', 'second')
 export const previewScheduleMaxCount = 1000
 
 export const systemClock: Clock = {

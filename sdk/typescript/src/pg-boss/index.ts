@@ -1,4 +1,4 @@
-/** `millpond/pg-boss`: the API of pg-boss 12.38.0 on a Millpond server. */
+/** `millpond/pg-boss`: the API of pg-boss 12.40.0 on a Millpond server. */
 
 export { PgBoss } from './boss.js'
 export * from './constants.js'

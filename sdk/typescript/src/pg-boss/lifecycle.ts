@@ -11,7 +11,7 @@ import { databaseSettings, Pool } from './pool.js'
 import { prepareSchema } from './schema.js'
 import { Session, type Host } from './session.js'
 import { duration } from './start-after.js'
-import { runDueWork, warnOfBacklogs } from './supervise.js'
+import { runDueWork, warnOfQueues } from './supervise.js'
 import type { PgBossEventMap, StartOptions, StopOptions } from './types/index.js'
 import { unsupportedOptions, type Config } from './validation/config.js'
 import { integer } from './validation/rules.js'
@@ -121,7 +121,7 @@ export class Lifecycle {
     const { supervise = true, superviseIntervalSeconds = 60 } = config
     if (!supervise) return
     this.#superviseTimer = setInterval(() => {
-      this.call(undefined, warnOfBacklogs).catch((error: Error) => events.emit('error', error))
+      this.call(undefined, warnOfQueues).catch((error: Error) => events.emit('error', error))
     }, superviseIntervalSeconds * 1000)
   }
 

@@ -5,8 +5,12 @@ import { jobQueuePath } from '../paths.js'
 import { resolveSchema } from './validation/config.js'
 import { checkName } from './validation/jobs.js'
 
-/** The queue in which the import command records what it has imported. Lists leave it out. */
-export const LEDGER_QUEUE = '__millpond__pg-boss-import'
+/** The prefix of the adapter's own queues, which lists leave out. */
+export const INTERNAL_PREFIX = '__millpond__'
+/** The queue in which the import command records what it has imported. */
+export const LEDGER_QUEUE = `${INTERNAL_PREFIX}pg-boss-import`
+/** The queue that holds the warnings of `persistWarnings`. */
+export const WARNINGS_QUEUE = `${INTERNAL_PREFIX}pg-boss-warnings`
 
 /** Returns the environment for a schema. A name that is not a valid ID gets a hash, which keeps it distinct. */
 export function environmentOf(schema: string): string {

@@ -1,12 +1,13 @@
-/** Queue management and subscriptions. */
+/** Queue management. */
 
 import assert from 'node:assert'
 import { hasCode } from '../errors.js'
+import { segment } from '../paths.js'
 import type * as wire from '../wire.js'
 import { policies } from './constants.js'
 import { translateError, unless } from './errors.js'
 import { fromSettings, toChangedSettings, toSettings } from './job-mapping.js'
-import { LEDGER_QUEUE, queueId, queueName, queuePath } from './names.js'
+import { INTERNAL_PREFIX, queueId, queueName, queuePath } from './names.js'
 import { collect } from './paging.js'
 import type { Session } from './session.js'
 import { fromCounts, fromInterval, NO_INTERVAL } from './statistics.js'
@@ -24,7 +25,8 @@ export function notifies(queue: wire.JobQueue): boolean {
 
 export function toQueueInput(options: Omit<Queue, 'name'>): wire.QueueInput {
   return {
-    ...toSettings(options),
+    // Without a delay, the server would turn backoff's minimum of 1 s into the setting.
+    ...toSettings({ ...options, retryDelay: options.retryDelay ?? 0 }),
     policy: (options.policy || 'standard') as wire.Policy,
     warning_size: Number(options.warningQueueSize ?? 0),
     annotations: { [PARTITION]: String(Boolean(options.partition)), [NOTIFY]: String(Boolean(options.notify)) }
@@ -54,9 +56,10 @@ export async function updateQueue(session: Session, name: string, options: Updat
   checkQueueOptions(name, options)
   const queue = await unless(['queue_not_found'], session.readQueue(name))
   if (queue === undefined) return
-  const { notify, warningQueueSize } = options
+  const { notify, warningQueueSize, retryBackoff } = options
+  const retryDelay = options.retryDelay ?? (retryBackoff ? parseFloat(queue.spec.retry_delay) : undefined)
   const body: wire.QueueInput = {
-    ...toChangedSettings(options),
+    ...toChangedSettings({ ...options, retryDelay }),
     warning_size: warningQueueSize === undefined ? undefined : Number(warningQueueSize),
     annotations: notify === undefined ? undefined : { ...queue.spec.annotations, [NOTIFY]: String(notify) }
   }
@@ -72,6 +75,11 @@ export async function deleteQueue(session: Session, name: string): Promise<void>
       : cause
   }
   session.forget(name)
+}
+
+export async function setPaused(session: Session, name: string, paused: boolean): Promise<void> {
+  const path = `/queues/${segment('queue', queueId(name))}:${paused ? 'pause' : 'resume'}`
+  await session.connection.request('POST', path, { body: {}, idempotent: true })
 }
 
 export async function getQueue(session: Session, name: string): Promise<QueueResult | null> {
@@ -99,7 +107,7 @@ export function listQueues(session: Session, limit?: number, after?: string): Pr
   return collect<'job_queues', wire.JobQueue>(
     'job_queues',
     (query) => session.connection.request('GET', '/jobQueues', { query }),
-    { limit, token: after, keep: (queue) => queue.id !== LEDGER_QUEUE }
+    { limit, token: after, keep: (queue) => !queue.id.startsWith(INTERNAL_PREFIX) }
   )
 }
 
@@ -120,16 +128,6 @@ export async function purge(session: Session, name: string, states: JobState[]):
   return (await session.post<{ deleted_count: number }>(name, 'purge', { states })).deleted_count
 }
 
-export async function subscribe(session: Session, event: string, name: string): Promise<void> {
-  assert(event && name, 'Missing required argument')
-  await session.post(name, 'subscribe', { event }, true)
-}
-
-export async function unsubscribe(session: Session, event: string, name: string): Promise<void> {
-  assert(event && name, 'Missing required argument')
-  await unless(['queue_not_found'], session.post(name, 'unsubscribe', { event }, true))
-}
-
 function fromQueue(queue: wire.JobQueue): QueueResult {
   const { spec, status } = queue
   const noSample = { ...NO_INTERVAL, createdDelta: 0, completedDelta: 0, failedDelta: 0 }
@@ -145,7 +143,10 @@ function fromQueue(queue: wire.JobQueue): QueueResult {
     blockedCount: status.blocked_count,
     ...(status.last_sample ? fromInterval(status.last_sample) : noSample),
     singletonsActive: status.active_keys?.length ? status.active_keys : null,
-    table: 'jobs',
+    table: 'job',
+    paused: status.paused,
+    // An older server does not report the time, but a pause counts as an update.
+    pausedOn: status.paused ? new Date(status.pause_time ?? queue.update_time) : null,
     createdOn: new Date(queue.create_time),
     updatedOn: new Date(queue.update_time)
   } as QueueResult

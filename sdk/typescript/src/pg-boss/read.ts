@@ -72,7 +72,7 @@ export async function getRelatives(
 ): Promise<DependencyRef[]> {
   refuseDb(method, options)
   const limit = checkLimit(method, options.limit)
-  checkAfterRow(method, options.after, 'id')
+  checkAfterRow(method, options.after, ['name', 'id'])
   // A space sorts before every character of a queue name, so this orders by queue and then by ID.
   const after = options.after
     ? `${queueId(options.after.name)} ${checkId(options.after.id, `${method}: after.id`)}`

@@ -8,21 +8,21 @@ import { toJobInput } from './job-mapping.js'
 import { queueId, queueName } from './names.js'
 import { collect } from './paging.js'
 import { checkTimeZone, previewSchedule } from './preview.js'
+import { isRecurrenceRule } from './recurrence-rule.js'
 import type { Session } from './session.js'
 import { refuseDb } from './sql.js'
 import type { ConnectionOptions, ListOptions, Schedule, ScheduleOptions } from './types/index.js'
-import { unsupported } from './unsupported.js'
 import { checkName, checkSendOptions } from './validation/jobs.js'
 import { checkAfterRow, checkLimit } from './validation/lists.js'
 
 /** The annotation that holds the caller's options, which `getSchedules()` returns as they were given. */
 const OPTIONS = 'pg-boss-options'
 
-/** pg-boss checks the past minute for an occurrence, and sends at most one job per minute. */
+/** With minute precision, the window that allows one job, and how far a new schedule looks back. */
 const MINUTE = '60s'
 
 export function toScheduleInput(expression: string, data: unknown, options: ScheduleOptions): wire.ScheduleInput {
-  const { key, missed } = options
+  const { key, missed, precision } = options
   assert(
     previewSchedule(expression, { tz: options.tz, count: 1 }).length > 0,
     'rrule expression has no occurrence left, so the schedule would never send a job'
@@ -30,14 +30,21 @@ export function toScheduleInput(expression: string, data: unknown, options: Sche
   checkSendOptions(options)
   if (key) checkName(key, 'Key')
   assert([undefined, null, 'skip', 'once'].includes(missed), 'missed must be one of: skip, once')
-  if (options.id) throw unsupported('schedule() with id', 'every occurrence needs its own job id')
+  assert([undefined, null, 'minute', 'second'].includes(precision), 'precision must be one of: minute, second')
+  assert(
+    precision !== 'second' || !options.singletonNextSlot,
+    "singletonNextSlot is not supported with precision: 'second'"
+  )
+  // As in pg-boss, a recurrence rule always has minute precision.
+  const bySecond = precision === 'second' && !isRecurrenceRule(expression)
   return {
     key: key ?? undefined,
     expression,
     time_zone: checkTimeZone(options.tz),
     missed: missed ?? undefined,
-    min_interval: MINUTE,
-    job: toJobInput(data, options),
+    ...(bySecond ? { every_occurrence: true } : { min_interval: MINUTE }),
+    // As in pg-boss, every occurrence gets a new ID.
+    job: toJobInput(data, { ...options, id: undefined }),
     annotations: { [OPTIONS]: JSON.stringify(options) }
   }
 }
@@ -50,7 +57,8 @@ export async function schedule(
   options: ScheduleOptions
 ): Promise<void> {
   refuseDb('schedule', options)
-  const body = { ...toScheduleInput(expression, data, options), look_back: MINUTE }
+  const input = toScheduleInput(expression, data, options)
+  const body = input.every_occurrence ? input : { ...input, look_back: MINUTE }
   await session.post(name, 'schedule', body, true).catch((cause) => {
     throw hasCode(cause, 'queue_not_found') ? new Error(`Queue ${name} not found`, { cause }) : cause
   })
@@ -73,7 +81,7 @@ export async function getSchedules(
   options?: ListOptions<Pick<Schedule, 'name' | 'key'>>
 ): Promise<Schedule[]> {
   const limit = checkLimit('getSchedules', options?.limit)
-  checkAfterRow('getSchedules', options?.after, 'key')
+  checkAfterRow('getSchedules', options?.after, ['name', 'key'])
   const queue = name ? queueId(name) : undefined
   // A space sorts before every character of a queue name, so this orders by queue and then by key.
   const after = options?.after ? `${queueId(options.after.name)} ${options.after.key}` : ''

@@ -22,20 +22,19 @@ export interface Host {
 
 export class Session extends ClientSession {
   readonly host: Host
+  /** The last warning about each paused queue. */
+  readonly pauseWarnings = new Map<string, { pausedAt: number; warnedAt: number }>()
   readonly #queues = new Map<string, { queue: wire.JobQueue; expires: number }>()
 
   static async open(host: Host): Promise<Session> {
-    const { url, apiKey, dataDir, requestTimeoutMs, databaseSchema, schema, db, backend = 'postgres' } = host.config
+    const { url, apiKey, dataDir, requestTimeoutMs, databaseSchema, schema, db } = host.config
     const database = dataDir === undefined ? databaseSettings(host.config) : undefined
     if (!(url ?? process.env.MILLPOND_URL) && dataDir === undefined) {
       assert(
         database !== undefined || db === undefined,
         'the Millpond server cannot connect through a db adapter: also pass connectionString, or the url of a server'
       )
-      assert(
-        backend === 'postgres' || backend === 'citus',
-        `the Millpond server does not run on backend ${backend}: pass dataDir, or the url of a server`
-      )
+      await checkBackend(host)
     }
     const connection = await connect({
       ...{ url, apiKey, dataDir, database, requestTimeoutMs },
@@ -91,6 +90,17 @@ export class Session extends ClientSession {
   alert(type: string, message: string, data: object): void {
     alert(this.host, message, { type, ...data })
   }
+}
+
+/** Refuses a database that is not PostgreSQL. The profiles of other databases work on PostgreSQL too, as in pg-boss. */
+async function checkBackend({ config: { backend = 'postgres' }, db }: Host): Promise<void> {
+  if (backend === 'postgres' || backend === 'citus') return
+  const { rows = [] } = (await db?.executeSql('select version()')) ?? {}
+  const [{ version = '' } = {}] = rows as { version?: string }[]
+  assert(
+    version.startsWith('PostgreSQL') && !/-YB-|emscripten|wasm/i.test(version),
+    `the Millpond server does not run on backend ${backend}: pass dataDir, or the url of a server`
+  )
 }
 
 function alert({ events }: Host, message: string, data: object): void {

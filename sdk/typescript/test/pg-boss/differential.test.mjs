@@ -5,9 +5,10 @@ import { after, before, test } from 'node:test'
 import * as adapter from 'millpond/pg-boss'
 
 import { startPostgres } from '../support/postgres.mjs'
+import { runScenario, SCENARIOS } from './reference/scenarios.mjs'
 import { runSequences } from './reference/sequences.mjs'
 import { describeErrors, describeExports } from './reference/surface.mjs'
-import { onReference, useServer } from './support.mjs'
+import { onReference, uniqueSchema, useServer } from './support.mjs'
 
 const FIRST_SEED = Number(process.env.MILLPOND_TEST_SEED ?? 0)
 const SEED_COUNT = Number(process.env.MILLPOND_TEST_SEEDS ?? 12)
@@ -30,6 +31,17 @@ test('invalid calls fail with the same errors', async () => {
   )
   assert.deepEqual(await describeErrors(adapter, { url: server.url, schema: 'errors' }), expected)
 })
+
+for (const name of Object.keys(SCENARIOS)) {
+  test(`${name}, as in pg-boss`, async () => {
+    const options = { connectionString: postgres.url, schema: uniqueSchema() }
+    const [expected, actual] = await Promise.all([
+      onReference('scenarios', 'runScenario', options, name),
+      runScenario(adapter, { url: server.url, schema: options.schema }, name)
+    ])
+    assert.deepEqual(actual, expected)
+  })
+}
 
 test('seeded call sequences give the same results', async (t) => {
   const seeds = Array.from({ length: SEED_COUNT }, (_, index) => FIRST_SEED + index)

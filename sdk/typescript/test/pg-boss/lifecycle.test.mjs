@@ -70,20 +70,25 @@ test('stop cancels the retries of start', async () => {
 test('configurations that an attached server cannot use fail at once with the remedy', async () => {
   const db = { executeSql: async () => ({ rows: [] }) }
   await assert.rejects(new PgBoss({ db }).start({ attempts: 100 }), /also pass connectionString/)
-  await assert.rejects(new PgBoss({ backend: 'cockroachdb' }).start(), /does not run on backend cockroachdb/)
+  const versions = { cockroachdb: 'CockroachDB CCL v24.1.0', yugabytedb: 'PostgreSQL 15.2-YB-2.25.0.0-b0 on x86_64' }
+  for (const [backend, version] of Object.entries(versions)) {
+    const other = { executeSql: async () => ({ rows: [{ version }] }) }
+    const boss = new PgBoss({ backend, db: other, host: temporaryDirectory() })
+    await assert.rejects(boss.start(), new RegExp(`does not run on backend ${backend}`))
+  }
 })
 
 test('options for missing features emit warnings', async (t) => {
   const boss = new PgBoss({
     url: start.url,
-    persistWarnings: true,
+    registerInstance: true,
     openTelemetry: { enabled: true },
     clock: systemClock
   })
   t.after(() => boss.stop())
   const options = []
   await boss.on('warning', ({ data }) => options.push(data.option)).start()
-  assert.deepEqual(options, ['persistWarnings', 'openTelemetry'])
+  assert.deepEqual(options, ['openTelemetry', 'registerInstance'])
 })
 
 test("features that need pg-boss's tables or clock are refused by name", async (t) => {
@@ -97,5 +102,14 @@ test("features that need pg-boss's tables or clock are refused by name", async (
   assert.deepEqual(
     [await boss.getBamEntries(), await boss.getReindexCommands(), await boss.isInstalled()],
     [[], [], true]
+  )
+})
+
+test('cronWorkerIntervalSeconds emits one deprecation warning', (t) => {
+  const { mock } = t.mock.method(process, 'emitWarning', () => {})
+  for (const cronWorkerIntervalSeconds of [1, 2]) new PgBoss({ cronWorkerIntervalSeconds })
+  assert.deepEqual(
+    mock.calls.map((call) => call.arguments.slice(1)),
+    [['DeprecationWarning', 'PGBOSS_DEP_CRON_WORKER_INTERVAL']]
   )
 })

@@ -13,7 +13,7 @@ const SETTINGS = {
   retryDelay: 60,
   retryBackoff: true,
   retryDelayMax: 600,
-  expireInSeconds: 86_400,
+  expireInSeconds: 14 * 86_400,
   deleteAfterSeconds: 0,
   heartbeatSeconds: 600,
   deadLetter: 'dead/letters'
@@ -28,7 +28,8 @@ test('a new queue has the default settings, no jobs and no statistics', async (t
     ...{ expireInSeconds: 900, retentionSeconds: 14 * 86_400, deleteAfterSeconds: 7 * 86_400 },
     ...{ queuedCount: 0, deferredCount: 0, blockedCount: 0, readyCount: 0, activeCount: 0, failedCount: 0 },
     ...{ totalCount: 0, createdDelta: 0, completedDelta: 0, failedDelta: 0, deltaSeconds: null, deltaOn: null },
-    ...{ waitBins: null, runBins: null, readyOldestSeconds: null, singletonsActive: null, table: 'jobs' }
+    ...{ waitBins: null, runBins: null, readyOldestSeconds: null, singletonsActive: null, table: 'job' },
+    ...{ paused: false, pausedOn: null }
   })
   assert.ok(createdOn instanceof Date)
   assert.deepEqual(updatedOn, createdOn)
@@ -41,9 +42,16 @@ test('settings are returned as stored, and creating the queue again changes noth
   assert.deepEqual(...like(await boss.getQueue('q'), settings))
 })
 
-test('retryBackoff sets retryDelay to 1 unless one is given', async (t) => {
-  const boss = await start(t, { q: { retryBackoff: true } })
-  assert.equal((await boss.getQueue('q')).retryDelay, 1)
+test('retryBackoff leaves retryDelay at 0, and still delays a retry', async (t) => {
+  const boss = await start(t, { q: { retryBackoff: true }, updated: {} })
+  await boss.updateQueue('updated', { retryBackoff: true })
+  for (const { name, retryDelay } of await boss.getQueues()) {
+    const id = await boss.send(name)
+    await boss.fetch(name)
+    await boss.fail(name, id)
+    const { createdOn, startAfter } = await boss.getJobById(name, id)
+    assert.deepEqual([retryDelay, startAfter - createdOn >= 1000], [0, true])
+  }
 })
 
 test('a job inherits the settings that its queue had when it was sent, unless it overrides them', async (t) => {

@@ -54,7 +54,6 @@ test('a schedule is returned as it was given', async (t) => {
   }
   assert.deepEqual(...like(await boss.getSchedule('a/1', 'daily/x'), expected))
   assert.equal(await boss.getSchedule('a/1'), null)
-  await assert.rejects(boss.schedule('a/1', RULE, null, { id: crypto.randomUUID() }), /with id is not supported/)
 })
 
 test('getSchedules pages by queue and key', async (t) => {

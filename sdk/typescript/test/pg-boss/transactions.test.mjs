@@ -344,3 +344,32 @@ test('the statistics view has histograms with NULL in empty bins', async (t) => 
     [1]
   )
 })
+
+test('a transactional job of over 24 hours needs transactionTimeoutSeconds', async (t) => {
+  const long = { expireInSeconds: 25 * HOUR }
+  const boss = await start(t, { q: { retryLimit: 0 }, long })
+  const handler = ([job], tx) => writeEffect(tx, job).then(() => {})
+  await assert.rejects(boss.work('long', { transactional: true }, handler), /require transactionTimeoutSeconds/)
+  await boss.work('long', { transactional: true, transactionTimeoutSeconds: 0 }, handler)
+  await boss.work('q', { transactional: true }, handler)
+  const [allowed, refused] = [await boss.send('long'), await boss.send('q', null, long)]
+  await jobIn(boss, 'long', allowed, 'completed')
+  assert.match((await jobIn(boss, 'q', refused, 'failed')).output.message, /require transactionTimeoutSeconds/)
+  assert.deepEqual([await effectsOf(allowed), await effectsOf(refused)], [1, 0])
+})
+
+test('drain follows the jobs that transactional handlers send', async (t) => {
+  const boss = await start(t, { q: {}, next: {} })
+  const begun = gate()
+  await boss.work('next', async () => {})
+  await boss.work('q', { transactional: true }, (_, db) => begun.then(() => boss.send('next', null, { db })))
+  await boss.insert('q', [{}, {}, {}])
+  const draining = boss.drain()
+  begun.open()
+  assert.deepEqual(await draining, { processed: 6, failed: 0, timedOut: false })
+})
+
+test('the profile of another database starts an attached server on PostgreSQL', async (t) => {
+  const boss = await startBoss(t, { connectionString: await postgres.createDatabase(), backend: 'cockroachdb' })
+  assert.ok(await boss.send('q'))
+})

@@ -296,3 +296,18 @@ test('a spy sees each state, and a failure only when it is final', async (t) => 
   for (const state of ['created', 'active'])
     assert.deepEqual((await spy.waitForJobWithId(good, state)).data, { ok: true })
 })
+
+test('drain retries a failure that was held back, and a stop ends a drain', async (t) => {
+  const boss = await start(t, { q: { retryLimit: 50 }, stuck: {} })
+  const id = await boss.send('q')
+  await boss.work('q', () => Promise.reject(new Error('failed')))
+  await eventually('the handler has failed', () => boss.getWipData()[0].lastJobEndedOn)
+  // Spaced 2 s apart, these attempts would take 100 s.
+  assert.equal((await boss.drain({ timeoutSeconds: 60 })).timedOut, false)
+  assert.equal(await stateOf(boss, 'q', id), 'failed')
+
+  await boss.send('stuck')
+  await boss.work('stuck', () => gate())
+  const [{ timedOut }] = await Promise.all([boss.drain(), boss.stop({ graceful: false })])
+  assert.equal(timedOut, false)
+})

@@ -50,12 +50,13 @@ export interface DatabaseOptions {
 export interface SchedulingOptions {
   schedule?: boolean
   clockMonitorIntervalSeconds?: number
+  /** @deprecated Setting it emits a deprecation warning. */
   cronWorkerIntervalSeconds?: number
   cronMonitorIntervalSeconds?: number
 }
 
 export interface MaintenanceOptions {
-  /** Whether this instance checks for backlogs. Expiry and retention run in the server regardless. */
+  /** Whether this instance checks for backlogs and paused queues. Expiry and retention run in the server regardless. */
   supervise?: boolean
   /** The interval between those checks. Default 60. */
   superviseIntervalSeconds?: number
@@ -69,13 +70,14 @@ export interface MaintenanceOptions {
   persistQueueStats?: boolean
   /** 1 to 365. Default 7. */
   queueStatRetentionDays?: number
-  /** Not supported: `start()` emits a warning. */
+  /** Stores warnings for `getWarnings()`. */
   persistWarnings?: boolean
+  /** How long this instance's warnings are stored: 1 to 365. Default 365. */
+  warningRetentionDays?: number
   // The rest tune pg-boss's own maintenance. They are validated and have no effect.
   createSchema?: boolean
   allowSchemaCaseVariant?: boolean
   warningSlowQuerySeconds?: number
-  warningRetentionDays?: number
   maintenanceIntervalSeconds?: number
   monitorIntervalSeconds?: number
   bamIntervalSeconds?: number
@@ -88,7 +90,7 @@ export interface MaintenanceOptions {
 export type BackendProfile = 'postgres' | 'cockroachdb' | 'yugabytedb' | 'citus' | 'pglite'
 
 export interface BackendOptions {
-  /** An attached server needs `postgres` or `citus`. */
+  /** An attached server needs the database to be PostgreSQL or Citus, whatever the profile. */
   backend?: BackendProfile
 }
 

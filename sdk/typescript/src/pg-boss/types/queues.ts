@@ -5,15 +5,15 @@ export type QueuePolicy =
 
 /** Settings that a job copies from its queue when it is sent, unless the send overrides them. */
 export interface QueueOptions {
-  /** How long an attempt may run: 1 to 86,400. Default 900. */
+  /** How long an attempt may run: 1 to 1,209,600 (14 days). Default 900. */
   expireInSeconds?: number
-  /** How long a job may wait before it is deleted: at least 1. Default 14 days. */
+  /** How long a job may wait, from its start time and again from each retry: at least 1. Default 14 days. */
   retentionSeconds?: number
   /** How long a finished job is kept; 0 keeps it forever. Default 7 days. */
   deleteAfterSeconds?: number
   /** Default 2. */
   retryLimit?: number
-  /** Seconds before a retry. Default 0, or 1 with `retryBackoff`. */
+  /** Seconds before a retry. Default 0. With `retryBackoff`, 0 counts as 1. */
   retryDelay?: number
   /** Doubles the delay after each failure, with jitter. */
   retryBackoff?: boolean
@@ -66,9 +66,20 @@ export interface QueueInterval<Delta> {
 export interface QueueResult extends Queue, QueueCounts, QueueInterval<number> {
   blockedCount: number
   singletonsActive: string[] | null
-  /** Always `jobs`, the SQL view that lists jobs. */
+  /** Always `job`, the view in the instance's schema. */
   table: string
+  paused: boolean
+  pausedOn: Date | null
   createdOn: Date
+  updatedOn: Date
+}
+
+export interface Subscription {
+  event: string
+  /** The queue that receives a job when the event is published. */
+  name: string
+  createdOn: Date
+  /** When `subscribe()` was last called for it. */
   updatedOn: Date
 }
 

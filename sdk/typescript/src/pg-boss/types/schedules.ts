@@ -4,6 +4,7 @@ import type { SendOptions } from './jobs.js'
 
 export type ScheduleKind = 'cron' | 'rrule'
 export type ScheduleMissedPolicy = 'skip' | 'once'
+export type SchedulePrecision = 'minute' | 'second'
 
 export type ScheduleOptions = SendOptions & {
   /** An IANA time zone. Default `UTC`. */
@@ -12,6 +13,8 @@ export type ScheduleOptions = SendOptions & {
   key?: string
   /** Whether to send one job for occurrences that passed while no server ran. Default `skip`. */
   missed?: ScheduleMissedPolicy
+  /** `second` sends a job for each occurrence of a cron expression. Default `minute`: at most one job per minute. */
+  precision?: SchedulePrecision
 }
 
 export interface PreviewScheduleOptions {

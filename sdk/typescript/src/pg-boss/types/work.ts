@@ -59,7 +59,10 @@ export type WorkOptions = JobFetchOptions &
     perJobResults?: boolean
     /** Gives the handler a transaction that commits together with the job's completion. */
     transactional?: boolean
-    /** PostgreSQL's limit on that transaction; 0 for none. Default: `expireInSeconds` plus 5. */
+    /**
+     * PostgreSQL's limit on that transaction: up to 2,147,483, or 0 for none. Default: `expireInSeconds` plus 5.
+     * Required if that exceeds 24 hours.
+     */
     transactionTimeoutSeconds?: number
   }
 
@@ -91,6 +94,18 @@ export interface OffWorkOptions {
   id?: string
   /** Waits for running handlers. */
   wait?: boolean
+}
+
+export interface DrainOptions {
+  /** When to return although work remains. Default: never. */
+  timeoutSeconds?: number
+}
+
+export interface DrainResult {
+  /** The number of attempts that handlers finished, including failed ones. */
+  processed: number
+  failed: number
+  timedOut: boolean
 }
 
 export type WorkerState = 'created' | 'active' | 'stopping' | 'stopped'

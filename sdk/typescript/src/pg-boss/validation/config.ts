@@ -3,7 +3,7 @@
 import assert from 'node:assert'
 import { systemClock } from '../constants.js'
 import type { ConstructorOptions } from '../types/index.js'
-import { between, booleanRule, check, integer, isBoolean, isObject, isText, oneOf, orNull } from './rules.js'
+import { between, booleanRule, check, deprecate, integer, isBoolean, isObject, isText, oneOf, orNull } from './rules.js'
 import type { Rule } from './rules.js'
 
 export type Config = ConstructorOptions & { schema: string }
@@ -60,6 +60,9 @@ export function checkConfig(value: unknown): Config {
   assert(isText(value) || isObject(value), `${PREFIX}string or config object is required to connect to postgres`)
   const options: ConstructorOptions = isText(value) ? { connectionString: value } : value
   check(options, RULES, PREFIX)
+  if (options.cronWorkerIntervalSeconds !== undefined) {
+    deprecate('PGBOSS_DEP_CRON_WORKER_INTERVAL', 'cronWorkerIntervalSeconds is deprecated and does nothing.')
+  }
   const schema = options.schema === undefined || options.schema === '' ? 'pgboss' : options.schema
   checkSchema(schema)
   return { ...options, schema }
@@ -96,7 +99,6 @@ export function checkSchema(schema: unknown): void {
 export function unsupportedOptions(config: Config, attached: boolean): string[] {
   const requested = {
     migrate: attached && config.migrate === false,
-    persistWarnings: config.persistWarnings === true,
     openTelemetry: isObject(config.openTelemetry) && config.openTelemetry.enabled !== false,
     registerInstance: config.registerInstance === true,
     instanceName: config.instanceName !== undefined

@@ -7,7 +7,7 @@ import type { Rule } from './rules.js'
 
 const NAME = /^[\w./-]+$/
 const NAME_RULE = 'can only contain alphanumeric characters, underscores, hyphens, periods, or forward slashes'
-const UUID = /^[0-9a-f]{4}(-?[0-9a-f]{4}){7}$/i
+export const UUID = /^[0-9a-f]{4}(-?[0-9a-f]{4}){7}$/i
 
 const atMost = (option: string, max: number): Rule => [
   option,
@@ -29,7 +29,7 @@ const SETTING_RULES: Rule[] = [
   ['retryBackoff', isBoolean, 'retryBackoff must be either true or false'],
   ['retryDelayMax', orNull(integer(0)), 'retryDelayMax must be an integer >= 0'],
   ['expireInSeconds', between(1), 'configuration assert: expireInSeconds must be at least every second'],
-  ['expireInSeconds', between(1, 86_400), 'configuration assert: expiration cannot exceed 24 hours'],
+  ['expireInSeconds', between(1, 14 * 86_400), 'configuration assert: expiration cannot exceed 14 days'],
   ['retentionSeconds', between(1), 'configuration assert: retentionSeconds must be at least every second'],
   [
     'deleteAfterSeconds',

@@ -12,10 +12,10 @@ export function checkAfter(method: string, after: unknown): void {
   assert(after === undefined || isText(after), `${method}: after must be a non-empty string`)
 }
 
-/** Checks a cursor that is a row of the previous page, identified by `name` and one other field. */
-export function checkAfterRow(method: string, after: unknown, field: string): void {
+/** Checks a cursor that is a row of the previous page, identified by two fields. */
+export function checkAfterRow(method: string, after: unknown, fields: [string, string]): void {
   assert(
-    after === undefined || (isObject(after) && typeof after.name === 'string' && typeof after[field] === 'string'),
-    `${method}: after must be an object with string name and ${field}`
+    after === undefined || (isObject(after) && fields.every((field) => typeof after[field] === 'string')),
+    `${method}: after must be an object with string ${fields.join(' and ')}`
   )
 }

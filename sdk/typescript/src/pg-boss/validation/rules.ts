@@ -41,6 +41,15 @@ export const orNull =
 
 export const booleanRule = (option: string): Rule => [option, isBoolean, `${option} must be a boolean`]
 
+const deprecations = new Set<string>()
+
+/** Emits each deprecation warning once per process. */
+export function deprecate(code: string, message: string): void {
+  if (deprecations.has(message)) return
+  deprecations.add(message)
+  process.emitWarning(message, 'DeprecationWarning', code)
+}
+
 /** Applies the rules to the options that are set. */
 export function check(options: object, rules: readonly Rule[], prefix = ''): void {
   for (const [option, test, message] of rules) {

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert'
 import type { FetchOptions, GroupConcurrencyConfig, WorkOptions } from '../types/index.js'
-import { between, booleanRule, check, INT32_MAX, integer, isBoolean, isObject, isText, orNull } from './rules.js'
-import type { Rule } from './rules.js'
+import { between, booleanRule, check, deprecate, INT32_MAX, integer, isBoolean, isObject, isText } from './rules.js'
+import { orNull, type Rule } from './rules.js'
 
 const FETCH_RULES: Rule[] = [
   ['batchSize', integer(1), 'batchSize must be an integer > 0'],
@@ -34,22 +34,21 @@ const WORK_RULES: Rule[] = [
     orNull((value) => typeof value === 'number' && value > 0),
     'heartbeatRefreshSeconds must be a number > 0'
   ],
-  ['transactionTimeoutSeconds', integer(0), 'transactionTimeoutSeconds must be an integer >= 0']
+  ['transactionTimeoutSeconds', integer(0, 2_147_483), 'transactionTimeoutSeconds must be an integer from 0 to 2147483']
 ]
 
-const warned = new Set<string>()
+/** The longest expiry from which a transaction's timeout is derived. */
+const DERIVED_TIMEOUT_MAX_SECONDS = 86_400
 
 export function checkFetchOptions(options: FetchOptions): void {
   check(options, FETCH_RULES)
   assert((options.minPriority ?? -Infinity) <= (options.maxPriority ?? Infinity), 'minPriority must be <= maxPriority')
   checkGroupLimit('groupConcurrency', options.groupConcurrency, Infinity)
   for (const option of ['priority', 'orderByCreatedOn'] as const) {
-    if (options[option] !== false || warned.has(option)) continue
-    warned.add(option)
-    process.emitWarning(
-      `${option}: false is deprecated and has no effect. Jobs are fetched by priority, then in creation order.`,
-      'DeprecationWarning',
-      'PGBOSS_DEP_FETCH_SORT'
+    if (options[option] !== false) continue
+    deprecate(
+      'PGBOSS_DEP_FETCH_SORT',
+      `${option}: false is deprecated and has no effect. Jobs are fetched by priority, then in creation order.`
     )
   }
 }
@@ -70,6 +69,14 @@ export function checkWorkOptions(options: WorkOptions): void {
   checkGroupLimit('localGroupConcurrency', options.localGroupConcurrency, options.localConcurrency ?? 1)
   if (options.transactional) assert(!options.perJobResults, 'transactional cannot be combined with perJobResults')
   else assert(options.transactionTimeoutSeconds === undefined, 'transactionTimeoutSeconds requires transactional')
+}
+
+/** Refuses to hold a transaction open for days unless the application has asked for that. */
+export function checkTransactionLimit(options: WorkOptions, expireInSeconds: number): void {
+  assert(
+    options.transactionTimeoutSeconds !== undefined || expireInSeconds <= DERIVED_TIMEOUT_MAX_SECONDS,
+    'transactional jobs with expiration above 24 hours require transactionTimeoutSeconds'
+  )
 }
 
 /** Returns a group limit in its object form. */

@@ -13,6 +13,7 @@ import { queueId, queuePath } from '../names.js'
 import { getJobById } from '../read.js'
 import type { Session } from '../session.js'
 import type { Db, Job, JobResult, TransactionHandle, WorkOptions } from '../types/index.js'
+import { checkTransactionLimit } from '../validation/work.js'
 import { begin, commit, hold } from './transaction.js'
 
 const SHUT_DOWN = 'pg-boss shut down while active'
@@ -32,8 +33,8 @@ export interface Work {
 }
 
 export interface BatchHooks {
-  /** Aborts when the worker stops. */
-  stopping: AbortSignal
+  /** Returns a signal that aborts when failures may no longer be held back: at a stop, or for a drain. */
+  holdSignal(): AbortSignal
   /** Called just before a plain completion is sent. */
   onSuccess(): void
 }
@@ -50,6 +51,8 @@ export class Batch implements Task<Held> {
   /** Resolves when the worker can go on: like `done`, but without waiting for failures that are held back. */
   readonly released: Promise<void>
   readonly prepare: (() => Promise<boolean>) | undefined
+  /** The number of jobs that failed, once the handler has ended. */
+  failures = 0
   readonly #work: Work
   readonly #hooks: BatchHooks
   readonly #fetchedAt: number
@@ -80,6 +83,7 @@ export class Batch implements Task<Held> {
     const jobs = leases.map((lease) =>
       Object.assign(fromLeasedJob(name, lease.job.fetched, options), { signal: attempt.signal(lease) })
     )
+    if (options.transactional) checkTransactionLimit(options, this.timeoutSeconds)
     for (const job of jobs) session.host.spies.get(name)?.record(job.id, job.data, 'active')
     if (this.#db) hold(this.#db, name, leases)
     const returned = await (this.#db ? handler(jobs, this.#db) : handler(jobs))
@@ -92,6 +96,7 @@ export class Batch implements Task<Held> {
 
   async conclude(leases: Lease<Held>[], decided: Settlement[]): Promise<Settlement[]> {
     const settlements = this.#transaction ? await this.#endTransaction(this.#transaction, leases, decided) : decided
+    this.failures = settlements.filter(({ verb }) => verb === 'fail' || verb === 'terminal').length
     if (!this.#work.options.perJobResults) {
       if (settlements.some(({ verb }) => verb === 'fail')) this.#results.clear()
       else if (settlements.some(({ verb }) => verb === 'complete')) this.#hooks.onSuccess()
@@ -157,18 +162,18 @@ export class Batch implements Task<Held> {
    * all attempts. The job stays active meanwhile, so no other worker retries it sooner.
    */
   async #spaceRetries(leases: Lease<Held>[], settlements: Settlement[]): Promise<Settlement[]> {
-    const { stopping } = this.#hooks
     const restMs = () => this.#fetchedAt + RETRY_SPACING_MS - now()
     const paced = this.#work.options.pollingIntervalSeconds !== undefined
-    if (paced || stopping.aborted || !settlements.some(({ verb }) => verb === 'fail') || restMs() <= 0)
-      return settlements
+    if (paced || !settlements.some(({ verb }) => verb === 'fail') || restMs() <= 0) return settlements
+    const signal = this.#hooks.holdSignal()
+    if (signal.aborted) return settlements
     const failed = leases.filter((_, index) => settlements[index]?.verb === 'fail')
     const immediate = new Set<Lease>()
     await Promise.all(
       failed.map(async (lease) => (await this.#retriesAtOnce(lease.job.fetched)) && immediate.add(lease))
     )
     if (immediate.size === 0) return settlements
-    const after = sleep(restMs(), stopping)
+    const after = sleep(restMs(), signal)
     this.#onHeldBack()
     return settlements.map((settlement, index) =>
       immediate.has(leases[index]!) ? { ...settlement, after } : settlement
@@ -184,7 +189,8 @@ export class Batch implements Task<Held> {
       })
     const job = 'retry_limit' in fetched ? fetched : await read().catch(() => undefined)
     if (!job) return true
-    return job.state === 'active' && job.retry_count < job.retry_limit && parseFloat(job.retry_delay) === 0
+    const isDelayed = job.retry_backoff || parseFloat(job.retry_delay) > 0
+    return job.state === 'active' && job.retry_count < job.retry_limit && !isDelayed
   }
 
   /** Tells the queue's spy how each job ended. Jobs that this worker did not settle are looked up. */

@@ -9,7 +9,9 @@ import type { Fetched } from '../../fetcher.js'
 import { translateError } from '../errors.js'
 import { notifies } from '../queues.js'
 import type { WipData } from '../types/index.js'
+import { warnAndStore } from '../warnings.js'
 import { Batch, release, type Work } from './batch.js'
+import type { Drains } from './drain.js'
 import type { Supply } from './supply.js'
 
 const PAUSE_AFTER_ERROR_SECONDS = 2
@@ -20,24 +22,28 @@ export class Loop {
   readonly done: Promise<void>
   readonly #work: Work
   readonly #supply: Supply
+  readonly #drains: Drains
   readonly #onActivity: () => void
   readonly #stop = new AbortController()
   /** The attempts that are not settled, and when each will be. */
   readonly #attempts = new Map<Pick<Attempt, 'interrupt' | 'giveUp'>, Promise<unknown>>()
-  /** Ends the pause between two fetches. */
+  /** Ends the pause between two fetches, or the wait for a job. */
   #wake: AbortController | undefined
+  /** Ends the delay of the failures that are held back. */
+  #holding: AbortController | undefined
+  /** The round of the drains in which the last fetch began, if it found nothing. */
+  #emptyIn: number | undefined
   #notified = false
   #abandoned = false
   /** The next fetch, if it was sent together with the previous batch's completion. */
   #prefetch: Promise<Fetched> | undefined
 
-  constructor(work: Work, workId: string | undefined, supply: Supply, onActivity: () => void) {
+  constructor(work: Work, workId: string | undefined, supply: Supply, drains: Drains, onActivity: () => void) {
     const { name, options } = work
     const id = randomUUID()
     this.#work = work
     this.#supply = supply
-    // Each failure that is held back listens to the signal.
-    setMaxListeners(0, this.#stop.signal)
+    this.#drains = drains
     this.#onActivity = onActivity
     this.wip = {
       ...{ id, workId: workId ?? id, name, options, state: 'active', count: 0, createdOn: Date.now() },
@@ -53,11 +59,23 @@ export class Loop {
     this.#wake?.abort()
   }
 
+  /** Like `notify`, and also reports the failures that are held back. */
+  hurry(): void {
+    this.#holding?.abort()
+    this.#holding = undefined
+    this.notify()
+  }
+
+  /** Returns whether a drain need not wait for this loop in this round. */
+  isDrained(round: number): boolean {
+    return this.#stop.signal.aborted || (this.#emptyIn === round && this.#attempts.size === 0)
+  }
+
   /** Stops the loop after its current batch. */
   stop(): void {
     if (this.wip.state === 'active') this.wip.state = 'stopping'
     this.#stop.abort()
-    this.#wake?.abort()
+    this.hurry()
   }
 
   /** Fails the current batch without waiting for its handler. */
@@ -79,10 +97,11 @@ export class Loop {
       while (!signal.aborted) {
         const started = now()
         let pauseSeconds: number
-        this.#notified = false
+        if (this.#notified) idle = false
+        // A prefetch may have been sent before the notification.
+        if (!this.#prefetch) this.#notified = false
         try {
-          const fetching: Promise<Fetched> =
-            this.#prefetch ?? (idle ? this.#supply.next(signal) : this.#supply.fetch(signal))
+          const fetching: Promise<Fetched> = this.#prefetch ?? (idle ? this.#awaitJobs() : this.#fetch())
           this.#prefetch = undefined
           const fetched = await fetching
           this.wip.lastFetchedOn = Date.now()
@@ -101,10 +120,25 @@ export class Loop {
       await Promise.allSettled(this.#attempts.values())
       await this.#supply.detach()
       this.wip.state = 'stopped'
+      this.#drains.check()
     }
   }
 
+  async #fetch(): Promise<Fetched> {
+    const { round } = this.#drains
+    const fetched = await this.#supply.fetch(this.#stop.signal)
+    this.#emptyIn = fetched.jobs.length === 0 ? round : undefined
+    this.#drains.check()
+    return fetched
+  }
+
+  #awaitJobs(): Promise<Fetched> {
+    this.#wake = new AbortController()
+    return this.#supply.next(this.#wake.signal).finally(() => (this.#wake = undefined))
+  }
+
   async #process({ jobs, sentAt }: Fetched): Promise<void> {
+    this.#emptyIn = undefined
     const { groups, groupLimit: limit } = this.#supply
     const admitted = limit ? jobs.filter((job) => groups.admit(job, limit)) : jobs
     let batch: Batch | undefined
@@ -131,11 +165,17 @@ export class Loop {
       this.#onActivity()
     } finally {
       const batch = new Batch(this.#work, fetched, {
-        stopping: this.#stop.signal,
+        holdSignal: () => this.#holdSignal(),
         onSuccess: () => this.#startPrefetch()
       })
       onStart(batch)
-      this.#track(batch.attempt, batch.done)
+      const { length } = fetched.jobs
+      const failures = batch.done.then(
+        () => batch.failures,
+        () => length
+      )
+      this.#track(batch.attempt, failures)
+      void failures.then((failed) => this.#drains.count(wip.name, length, failed))
       await batch.released.finally(() => {
         wip.count = 0
         wip.lastJobEndedOn = Date.now()
@@ -148,6 +188,13 @@ export class Loop {
   #track(attempt: Pick<Attempt, 'interrupt' | 'giveUp'>, done: Promise<unknown>): void {
     const forget = () => this.#attempts.delete(attempt)
     this.#attempts.set(attempt, done.then(forget, forget))
+  }
+
+  #holdSignal(): AbortSignal {
+    if (this.#stop.signal.aborted || this.#drains.includes(this.wip.name)) return AbortSignal.abort()
+    // Each failure that is held back listens to the signal.
+    if (!this.#holding) setMaxListeners(0, (this.#holding = new AbortController()).signal)
+    return this.#holding.signal
   }
 
   /** Lets the server commit a completion and the next lease together. The next handler still starts after both. */
@@ -182,7 +229,7 @@ export class Loop {
       `a handler on queue ${name} is still running after exceeding ${timeoutSeconds}s. This worker fetches nothing ` +
       'until it returns, so stop the handler when job.signal aborts.'
     const data = { queue: name, jobs: attempt.leases.map(({ job }) => job.id), expireInSeconds: timeoutSeconds }
-    session.warn('handler_overrun', message, data)
+    await warnAndStore(session, 'handler_overrun', message, data)
     await new Promise<void>((resolve) => {
       const end = (): void => {
         this.#stop.signal.removeEventListener('abort', end)

@@ -79,7 +79,7 @@ export class Supply {
     })
   }
 
-  /** Waits for a batch. If the loop stops meanwhile, the batch may be empty. */
+  /** Waits for a batch. If `stopping` aborts meanwhile, the batch may be empty. */
   next(stopping: AbortSignal): Promise<Fetched> {
     let waiter: Waiter
     const leave = () => this.#leave(waiter)

@@ -4,13 +4,16 @@ import assert from 'node:assert'
 import { now, until } from '../../clock.js'
 import { STOP_MARGIN_MS } from '../../retry.js'
 import type { Session } from '../session.js'
-import type { OffWorkOptions, WipData, WorkOptions } from '../types/index.js'
+import type { DrainResult, OffWorkOptions, WipData, WorkOptions } from '../types/index.js'
 import { checkName } from '../validation/jobs.js'
-import { checkWorkOptions } from '../validation/work.js'
+import { checkTransactionLimit, checkWorkOptions } from '../validation/work.js'
 import type { Work } from './batch.js'
+import { Drains, type DrainRequest } from './drain.js'
 import { LocalGroups } from './local-groups.js'
 import { Loop } from './loop.js'
 import { Supply } from './supply.js'
+
+export const STOPPED = 'Workers are disabled. pg-boss is stopped'
 
 const WIP_INTERVAL_MS = 2000
 const DEFAULT_POOL_SIZE = 10
@@ -18,6 +21,7 @@ const DEFAULT_POOL_SIZE = 10
 export class Workers {
   readonly #session: Session
   readonly #loops = new Set<Loop>()
+  readonly #drains = new Drains(this.#loops)
   readonly #groups = new Map<string, LocalGroups>()
   /** Also keeps the process alive while the instance is started, as pg-boss's timers do. */
   readonly #wipTimer: NodeJS.Timeout
@@ -35,7 +39,7 @@ export class Workers {
     return this.#stopped
   }
 
-  work(name: string, args: unknown[]): string {
+  async work(name: string, args: unknown[]): Promise<string> {
     assert(name, 'queue name is required')
     checkName(name)
     const [given, handler] = args.length === 1 ? [{}, args[0]] : [args[0] ?? {}, args[1]]
@@ -43,7 +47,13 @@ export class Workers {
     checkWorkOptions(given)
     const options: WorkOptions = { ...given }
     const { localConcurrency = 1 } = options
-    if (options.transactional) this.#checkPool(localConcurrency)
+    if (options.transactional) {
+      // A queue that cannot be read now is left to the check of each batch.
+      const queue = await this.#session.readQueue(name).catch(() => undefined)
+      if (this.#stopped) throw new Error(STOPPED)
+      this.#checkPool(localConcurrency)
+      if (queue) checkTransactionLimit(options, parseFloat(queue.spec.expire_in))
+    }
 
     const work: Work = { session: this.#session, name, options, handler: handler as Work['handler'] }
     const groups = this.#groups.get(name) ?? new LocalGroups()
@@ -51,7 +61,7 @@ export class Workers {
     const supply = new Supply(work, groups)
     let workId: string | undefined
     for (let count = 0; count < localConcurrency; count++) {
-      const loop = new Loop(work, workId, supply, () => this.#emitWip())
+      const loop = new Loop(work, workId, supply, this.#drains, () => this.#emitWip())
       workId = loop.wip.workId
       this.#loops.add(loop)
       void loop.done.finally(() => this.#loops.delete(loop))
@@ -67,6 +77,14 @@ export class Workers {
 
   notify(id: string): void {
     for (const loop of this.#loops) if (loop.wip.id === id) loop.notify()
+  }
+
+  notifyQueue(name: string): void {
+    for (const loop of this.#loops) if (loop.wip.name === name) loop.notify()
+  }
+
+  drain(request: DrainRequest): Promise<DrainResult> {
+    return this.#drains.run(request)
   }
 
   wip(): WipData[] {

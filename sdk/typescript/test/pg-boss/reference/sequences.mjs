@@ -114,7 +114,8 @@ class Sequence {
     await this.boss.createQueue(this.dead, { retryLimit: 4, expireInSeconds: 77 })
     await this.boss.createQueue(this.queue, { policy: this.policy, retryLimit: 1, deadLetter: this.dead })
     await this.send()
-    const weights = { send: 8, fetch: 8, settle: 10, revive: 2, edit: 3, insert: 1, flow: 1, redrive: 1, read: 2 }
+    const frequent = { send: 8, fetch: 8, settle: 10, edit: 3 }
+    const weights = { ...frequent, revive: 2, insert: 1, flow: 1, redrive: 1, read: 2, whilePaused: 1 }
     const steps = Object.entries(weights).flatMap(([step, weight]) => Array(weight).fill(step))
     for (let step = 0; step < length; step++) await this[this.pick(...steps)]()
     for (const name of [this.queue, this.dead]) await this.call('findJobs', [name], describeJobs)
@@ -173,6 +174,13 @@ class Sequence {
     const byNumber = (jobs) => jobs.toSorted((a, b) => a.data.n - b.data.n)
     const jobs = await this.call('fetch', [this.queue, options], (found) => describeJobs(byNumber(found)))
     this.attempts.push(...byNumber(jobs ?? []).map(({ id, retryCount }) => ({ id, retryCount })))
+  }
+
+  async whilePaused() {
+    await this.call('pauseQueue', [this.queue])
+    await this[this.pick('send', 'settle', 'revive')]()
+    await this.fetch()
+    await this.call('resumeQueue', [this.queue])
   }
 
   async settle() {

@@ -4,11 +4,11 @@ const ID = '00000000-0000-4000-8000-000000000001'
 const handler = async () => {}
 
 export function describeExports(library) {
-  const { states, policies, events, scheduleKinds, scheduleMissedPolicies, previewScheduleMaxCount } = library
+  const constants = ['states', 'policies', 'events', 'scheduleKinds', 'scheduleMissedPolicies', 'schedulePrecisions']
   return {
     exports: Object.keys(library).sort(),
     methods: Object.getOwnPropertyNames(library.PgBoss.prototype).sort(),
-    constants: { states, policies, events, scheduleKinds, scheduleMissedPolicies, previewScheduleMaxCount }
+    constants: [...constants, 'previewScheduleMaxCount'].map((name) => library[name])
   }
 }
 
@@ -24,7 +24,7 @@ const INVALID_CONFIGS = [
 
 const INVALID_SETTINGS = [
   ...[{ retryLimit: -1 }, { retryDelay: 1.5 }, { retryBackoff: 1 }, { retryDelayMax: 5 }, { heartbeatSeconds: 9 }],
-  ...[{ retryBackoff: true, retryDelayMax: -1 }, { expireInSeconds: 0 }, { expireInSeconds: 86_401 }],
+  ...[{ retryBackoff: true, retryDelayMax: -1 }, { expireInSeconds: 0 }, { expireInSeconds: 1_209_601 }],
   ...[{ retentionSeconds: 0 }, { deleteAfterSeconds: -1 }]
 ]
 
@@ -34,13 +34,19 @@ const INVALID_WORK = [
   ...[{ minPriority: 2, maxPriority: 1 }, { minPriority: 0.5 }, { heartbeatRefreshSeconds: 0 }],
   ...[{ groupConcurrency: 0 }, { groupConcurrency: { default: 1, tiers: { gold: 0 } } }, { groupConcurrency: 'x' }],
   ...[{ localGroupConcurrency: 2 }, { localGroupConcurrency: 1, groupConcurrency: 1 }],
-  ...[{ transactional: true, perJobResults: true }, { transactionTimeoutSeconds: 5 }]
+  ...[{ transactional: true, perJobResults: true }, { transactionTimeoutSeconds: 5 }],
+  { transactional: true, transactionTimeoutSeconds: 2_147_484 }
 ]
 
 const INVALID_RULES = [
   ...['', '61 * * * *', 'FREQ=DAILY;COUNT=2', 'FREQ=DAILY;BYHOUR=25', 'FREQ=DAILY;HOUR=1', 'FREQ=DAILY;FREQ=DAILY'],
   ...['FREQ=DAILY;BYHOUR=', 'SUMMARY:x\nRRULE:FREQ=DAILY', 'BEGIN:VEVENT\nRRULE:FREQ=DAILY', 'DTSTART:20300101T000000'],
   ...['RRULE:FREQ=DAILY\nEXDATE:20300101', 'DTSTART:20200101T000000\nRRULE:FREQ=DAILY;COUNT=1']
+]
+
+const INVALID_SCHEDULES = [
+  ...[{ tz: 'Mars/Base' }, { missed: 'all' }, { key: 'a b' }, { precision: 'hour' }],
+  { precision: 'second', singletonSeconds: 5, singletonNextSlot: true }
 ]
 
 const step = (ref, ...dependsOn) => ({ ref, name: 'q', dependsOn })
@@ -52,13 +58,7 @@ const INVALID_CALLS = [
   ]),
   ...INVALID_WORK.map((options) => ['work', 'q', options, handler]),
   ...INVALID_RULES.map((rule) => ['schedule', 'q', rule]),
-  ...[{ tz: 'Mars/Base' }, { missed: 'all' }, { key: 'a b' }].map((options) => [
-    'schedule',
-    'q',
-    '0 0 * * *',
-    {},
-    options
-  ]),
+  ...INVALID_SCHEDULES.map((options) => ['schedule', 'q', '0 0 * * *', {}, options]),
   ...[{ policy: 'x' }, { deadLetter: 'new' }, { deadLetter: 'missing' }, { notify: 1 }].map((options) => [
     'createQueue',
     'new',
@@ -92,7 +92,15 @@ const INVALID_CALLS = [
   ...['send', 'fetch', 'createQueue', 'publish', 'offWork'].map((method) => [method, '']),
   ...['complete', 'fail', 'touch', 'cancel', 'resume', 'retry', 'deleteJob'].map((method) => [method, 'q', []]),
   ['complete', 'q', [ID, { id: ID, retryCount: 0 }]],
-  ['createQueue', 'a b'],
+  ...['createQueue', 'pauseQueue', 'resumeQueue', 'drain'].map((method) => [method, 'a b']),
+  ...['pauseQueue', 'resumeQueue'].map((method) => [method, 'missing']),
+  ...[0, '1'].map((timeoutSeconds) => ['drain', { timeoutSeconds }]),
+  ['drain', undefined, { timeoutSeconds: -1 }],
+  ...[{ limit: 0 }, { after: { name: 'q' } }].map((options) => ['getSubscriptions', 'e', options]),
+  ...[{ limit: 0 }, { after: '' }, { after: 'x' }, { after: ID }, { type: '' }].map((options) => [
+    'getWarnings',
+    options
+  ]),
   ['schedule', 'missing', '0 0 * * *'],
   ['send', 'fifo', {}],
   ['insert', 'fifo', [{}]],
