@@ -74,8 +74,9 @@ export interface MaintenanceOptions {
   persistWarnings?: boolean
   /** How long this instance's warnings are stored: 1 to 365. Default 365. */
   warningRetentionDays?: number
-  // The rest tune pg-boss's own maintenance. They are validated and have no effect.
+  /** With `false`, the views are created only if their schema exists. */
   createSchema?: boolean
+  // The rest tune pg-boss's own maintenance. They are validated and have no effect.
   allowSchemaCaseVariant?: boolean
   warningSlowQuerySeconds?: number
   maintenanceIntervalSeconds?: number
