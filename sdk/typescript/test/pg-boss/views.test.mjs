@@ -107,7 +107,7 @@ test('every row agrees with the API', async (t) => {
   )
   // A sample can be taken between the two reads, and `paused` has no column.
   const stable = (queue) =>
-    Object.fromEntries(Object.entries(queue).filter(([key]) => !/delta|Bins|Oldest|^(paused|table)$/i.test(key)))
+    Object.fromEntries(Object.entries(queue).filter(([key]) => !/delta|Bins|Oldest|^paused$/i.test(key)))
   for (const row of (await sql('select * from pgboss.queue')).rows) {
     assert.deepEqual(...like(camelCase(row), stable(await boss.getQueue(row.name))))
   }

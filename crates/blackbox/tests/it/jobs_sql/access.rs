@@ -8,7 +8,16 @@ use serde_json::json;
 use super::{ID, Session, World, text};
 
 const OTHER: &str = "orgs/default/projects/default/envs/other";
-const VIEWS: [&str; 4] = ["job_queues", "jobs", "job_schedules", "queue_statistics"];
+const VIEWS: [&str; 8] = [
+    "environments",
+    "job_queues",
+    "jobs",
+    "job_schedules",
+    "pg_boss_job",
+    "pg_boss_queue",
+    "pg_boss_schedule",
+    "queue_statistics",
+];
 
 /// Returns a valid call of each function, with these options.
 fn calls(options: &str) -> Vec<String> {
