@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use millpond_server::config::Database;
 use millpond_server::{DRAIN_MAX, Dialer, Front, Listener, Settings, Shutdown, Transport, app, serve};
-use millpond_store::Outage;
+use millpond_store::{Outage, Servers as _, Standing};
 use tokio::time::{sleep, timeout};
 
 use crate::descriptors;
@@ -155,8 +155,15 @@ impl Server<'_> {
     /// Finishes the requests in flight and gives up the lease. New requests wait for the next owner.
     async fn step_down(&mut self) {
         let Some(Owner { services, relaying, shutdown, is_removed }) = self.owner.take() else { return };
-        services.stop_pushing().await;
+        let is_lapsed = self.database.candidate.standing() == Standing::Lapsed;
+        if !is_lapsed {
+            services.stop_pushing().await;
+        }
         let local = self.front.deactivate();
+        if is_lapsed {
+            // Its requests wait for a lease that will not come back, so they are failed at once.
+            tokio::join!(services.stop_pushing(), services.engine.shut_down());
+        }
         shutdown.drain();
         let _ = tokio::join!(timeout(DRAIN_MAX, local), relaying.drained());
         services.engine.shut_down().await;

@@ -57,6 +57,7 @@ pub(super) async fn run(
     let (begun, mut outage, mut had_tables) = (Instant::now(), Outage::default(), false);
     let mut refreshes = Vec::new();
     loop {
+        let mut pause = RETRY_EVERY;
         let error = match timeout(HELD_FOR * 2, Term::begin(&shared, &handle))
             .await
             .unwrap_or_else(|_| Err(late()))
@@ -72,6 +73,7 @@ pub(super) async fn run(
             }
             Ok(None) => {
                 shared.is_dropped.store(had_tables, Ordering::Release);
+                pause = RENEW_EVERY;
                 None
             }
             Err(error) => Some(error),
@@ -84,7 +86,7 @@ pub(super) async fn run(
         {
             tracing::warn!(%error, ?lasted, "cannot reach the relay");
         }
-        let retry_at = Instant::now() + RETRY_EVERY.mul_f64(0.5 + fastrand::f64());
+        let retry_at = Instant::now() + pause.mul_f64(0.5 + fastrand::f64());
         while let Ok(command) = timeout_at(retry_at, commands.recv()).await {
             match command {
                 None | Some(Command::Leave(_)) => return,
