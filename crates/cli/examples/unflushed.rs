@@ -6,7 +6,7 @@
 #[path = "../src/access_arguments.rs"]
 mod access_arguments;
 #[path = "../src/attached.rs"]
-#[expect(dead_code, reason = "this build has no dashboard command")]
+#[expect(dead_code, reason = "this build has neither PostgreSQL nor the dashboard command")]
 mod attached;
 #[path = "../src/descriptors.rs"]
 mod descriptors;

@@ -3,6 +3,7 @@
 //! Several processes may start one for the same socket at once. A lock file beside the socket elects one of
 //! them, and only the holder of the lock creates or removes the socket.
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::fmt::{self, Display};
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
@@ -81,9 +82,10 @@ pub(crate) struct Attachment {
     socket: PathBuf,
     /// Closed when stdin is.
     parent: watch::Receiver<()>,
-    /// Held until the process exits: a store's threads can hold the store's own lock that long, and the
+    /// Held until the process exits: a data directory's threads can hold its own lock that long, and the
     /// next server would fail to open it.
-    _lock: ManuallyDrop<File>,
+    lock: ManuallyDrop<File>,
+    is_released: Cell<bool>,
 }
 
 impl Attachment {
@@ -103,7 +105,14 @@ impl Attachment {
         let begun = Instant::now();
         loop {
             match lock.try_lock() {
-                Ok(()) => return Ok(Some(Self { socket, parent, _lock: ManuallyDrop::new(lock) })),
+                Ok(()) => {
+                    return Ok(Some(Self {
+                        socket,
+                        parent,
+                        lock: ManuallyDrop::new(lock),
+                        is_released: Cell::default(),
+                    }));
+                }
                 Err(TryLockError::Error(error)) => return Err(error).with_context(failed),
                 Err(TryLockError::WouldBlock) if UnixStream::connect(&socket).is_ok() => return Ok(None),
                 Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL),
@@ -144,6 +153,14 @@ impl Attachment {
         while tokio::time::timeout(STORE_POLL, parent.changed()).await.is_err() && !is_removed() {}
     }
 
+    /// Leaves the socket to the next server while this one still drains, which only a shared store allows.
+    pub(crate) fn release(&self) {
+        if let Err(error) = self.remove_socket().and_then(|()| self.lock.unlock()) {
+            tracing::warn!(%error, socket = %self.socket.display(), "cannot release the socket");
+        }
+        self.is_released.set(true);
+    }
+
     /// Removes this server's socket, or the one that a crashed server left. Other kinds of files stay.
     fn remove_socket(&self) -> io::Result<()> {
         let is_socket = fs::symlink_metadata(&self.socket).is_ok_and(|found| found.file_type().is_socket());
@@ -153,7 +170,9 @@ impl Attachment {
 
 impl Drop for Attachment {
     fn drop(&mut self) {
-        if let Err(error) = self.remove_socket() {
+        if !self.is_released.get()
+            && let Err(error) = self.remove_socket()
+        {
             tracing::warn!(%error, socket = %self.socket.display(), "cannot remove the socket");
         }
     }

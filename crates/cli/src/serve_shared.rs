@@ -71,9 +71,11 @@ pub(crate) async fn serve_attached(
         Status::Listening.report().context(CANNOT_ANNOUNCE)?;
         Ok(listener.into())
     };
-    serve_candidate(settings, (database, Role::Attached), listen, attachment.detached(&|| false))
-        .await
-        .map(drop)
+    let detached = async {
+        attachment.detached(&|| false).await;
+        attachment.release();
+    };
+    serve_candidate(settings, (database, Role::Attached), listen, detached).await.map(drop)
 }
 
 struct Server<'a> {

@@ -39,7 +39,8 @@ pub struct Server {
     pub url: String,
     /// Its version of Millpond.
     pub version: String,
-    /// `active`, `joining` while it waits for its environments, or `overdue` after a missed heartbeat.
+    /// `active`, `joining` while it waits for its environments, `forwarding` for an attached server that is not the
+    /// owner, or `overdue` after a missed heartbeat.
     pub state: String,
     /// The number of environments that it has in memory.
     pub open_environments: u32,

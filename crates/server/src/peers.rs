@@ -192,12 +192,14 @@ impl Peers {
                 ),
             ),
             (_, Standing::Excluded(name)) => (EXCLUDED, name),
+            (_, Standing::OtherVersion) => (OTHER_VERSION, OTHER_VERSION.to_owned()),
             (_, standing) => ("no server has taken over the environment yet", format!("{standing:?}")),
         };
         ApiError::retryable(ErrorCode::StorageUnavailable, detail.to_owned()).with_cause(cause)
     }
 }
 
+pub(crate) const OTHER_VERSION: &str = "the schema belongs to another version of Millpond, and no server of that version is running: start one, or use that version here";
 pub(crate) const EXCLUDED: &str = "the store is held by a process that accepts no forwarded requests";
 
 /// The error for a forwarded request that reached a server other than the one it was meant for.

@@ -40,6 +40,8 @@ pub enum Standing {
     CutOff,
     /// It can read the store but has not renewed its ownership lease.
     Lapsed,
+    /// It only forwards, because the store is in the format of another version, and no server of that one is running.
+    OtherVersion,
     /// The store is held by a process without an address or a relay, such as an import, an embedded engine or a server of
     /// release 0.1.0. The text is its host and process ID.
     Excluded(String),

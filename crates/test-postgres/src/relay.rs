@@ -34,6 +34,7 @@ struct Shared {
     vanishes: AtomicBool,
     loss: Mutex<Loss>,
     lost: AtomicU64,
+    lost_channels: Mutex<Vec<String>>,
     vanished: AtomicU64,
     ended: AtomicBool,
     open: Mutex<Vec<TcpStream>>,
@@ -69,6 +70,7 @@ impl Relay {
             vanishes: AtomicBool::new(false),
             loss: Mutex::new(Loss::Nothing),
             lost: AtomicU64::new(0),
+            lost_channels: Mutex::default(),
             vanished: AtomicU64::new(0),
             ended: AtomicBool::new(false),
             open: Mutex::default(),
@@ -122,6 +124,11 @@ impl Relay {
     /// How many messages were lost by themselves ([`Relay::lose`]).
     pub fn lost(&self) -> u64 {
         self.shared.lost.load(Ordering::SeqCst)
+    }
+
+    /// Returns the channel of each notification that was lost.
+    pub fn lost_channels(&self) -> Vec<String> {
+        self.shared.lost_channels.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -233,6 +240,11 @@ impl Link {
         };
         if !is_lost {
             return Loss::Nothing;
+        }
+        if *loss == Loss::Notifications {
+            // The channel follows the message's type, its length and the sender's process ID.
+            let channel = message.iter().skip(9).take_while(|byte| **byte != 0).map(|byte| char::from(*byte));
+            self.shared.lost_channels.lock().unwrap_or_else(PoisonError::into_inner).push(channel.collect());
         }
         self.shared.lost.fetch_add(1, Ordering::SeqCst);
         match *loss {

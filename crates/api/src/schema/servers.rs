@@ -13,13 +13,13 @@ fn server() -> Value {
     answer(vec![
         ("server_id", about(string(), "Unique to one run of the server.")),
         ("process", about(string(), "The host name and process id.")),
-        ("url", about(string(), "Where the other servers reach it.")),
+        ("url", about(string(), "Where the other servers reach it: `relay:ID` if through the database.")),
         ("version", string()),
         (
             "state",
             about(
-                words(["active", "joining", "overdue"]),
-                "`joining` waits for its environments, and `overdue` has missed a heartbeat.",
+                words(["active", "joining", "forwarding", "overdue"]),
+                "`joining` waits for its environments, `forwarding` is an attached server or dashboard that is not the owner, and `overdue` has missed a heartbeat.",
             ),
         ),
         (

@@ -38,6 +38,7 @@ pub(crate) fn readiness(
         Standing::Ready => return Ok(alive),
         Standing::CutOff => "the server cannot reach the database",
         Standing::Lapsed => "the server cannot renew its ownership lease",
+        Standing::OtherVersion => crate::peers::OTHER_VERSION,
         Standing::Excluded(_) => crate::peers::EXCLUDED,
     };
     Err(ApiError::retryable(ErrorCode::StorageUnavailable, detail.to_owned()))

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tokio_postgres::{AsyncMessage, Client, Statement};
 
 use super::connections::Connections;
-use super::frames::{self, CHANNEL, Frame, Frames};
+use super::frames::{self, BATCH_BYTES, CHANNEL, Frame, Frames};
 use super::registry::{RENEW, Registry};
 use super::stream::Stream;
 use super::{Command, Shared, lock, random};
@@ -34,7 +34,6 @@ const RETRY_EVERY: Duration = Duration::from_millis(200);
 const RENEWAL_GAP: Duration = Duration::from_millis(10);
 /// How often frames are read without a notification, in case one was missed.
 const POLL_EVERY: Duration = Duration::from_secs(2);
-const BATCH_BYTES_MAX: usize = 1 << 20;
 /// The owner vacuums after it has read and written about this many bytes, and otherwise at this interval.
 const VACUUM_AFTER_BYTES: usize = 16 << 20;
 const VACUUM_EVERY: Duration = Duration::from_secs(300);
@@ -65,11 +64,17 @@ pub(super) async fn run(
             Ok(Some(mut term)) => {
                 had_tables = true;
                 shared.is_dropped.store(false, Ordering::Release);
-                let _: Option<Duration> = outage.over(begun.elapsed());
                 term.refreshes = std::mem::take(&mut refreshes);
                 let Err(error) = term.run(&mut commands).await else { return };
-                tracing::info!(%error, "the relay's connections have ended");
-                None
+                if shared.registry.borrow().was_read() {
+                    let _: Option<Duration> = outage.over(begun.elapsed());
+                    tracing::info!(%error, "the relay's connections have ended");
+                    None
+                } else {
+                    // The database accepts connections but no registration, as when it is read-only.
+                    pause = RENEW_EVERY;
+                    Some(error)
+                }
             }
             Ok(None) => {
                 shared.is_dropped.store(had_tables, Ordering::Release);
@@ -181,7 +186,7 @@ impl<'a> Term<'a> {
                     drop(timeout(RENEW_EVERY, self.leave()).await);
                     return Ok(());
                 }
-                if self.connections.outbox_bytes() >= BATCH_BYTES_MAX {
+                if self.connections.outbox_bytes() >= BATCH_BYTES {
                     break;
                 }
             }
@@ -284,6 +289,9 @@ impl<'a> Term<'a> {
         }
         let size = |frame: &Frame| FRAME_BYTES + frame.data.as_ref().map_or(0, Vec::len);
         self.dead_bytes = self.dead_bytes.saturating_add(outgoing.iter().chain(&incoming).map(size).sum());
+        if incoming.iter().map(size).sum::<usize>() >= BATCH_BYTES {
+            self.notifications.frames_arrived();
+        }
         let Some(commands) = self.handle.upgrade() else { return Ok(()) };
         for frame in incoming {
             self.connections.receive(frame, |connection| {

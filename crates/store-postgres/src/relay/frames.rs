@@ -17,11 +17,16 @@ const WRITE: &str = "with written as (insert into relay_frame (recipient, sender
      from unnest($2::bigint[], $3::bigint[], $4::bigint[], $5::bytea[]) f(peer, connection, number, data) \
      returning recipient) select pg_notify($6::text || recipient, '') from (select distinct recipient from written) r";
 
+/// One statement stops adding frames at this size, so that on a slow link it ends before the registration expires. For a
+/// read it applies to each connection.
+pub(super) const BATCH_BYTES: usize = 512 << 10;
+
 const READ: &str = "delete from relay_frame where ctid = any (array(\
      select ctid from relay_frame where recipient = $1 and opens union all \
-     select f.ctid from unnest($2::bigint[], $3::bigint[]) c(connection, next), lateral (select ctid from relay_frame \
-     where recipient = $1 and not opens and connection = c.connection and number >= c.next offset 0) f)) \
-     returning sender, connection, number, data";
+     select f.ctid from unnest($2::bigint[], $3::bigint[]) c(connection, next), lateral (select ctid, \
+     sum(octet_length(data)) over (order by number rows between unbounded preceding and 1 preceding) as bytes_before \
+     from relay_frame where recipient = $1 and not opens and connection = c.connection and number >= c.next) f \
+     where coalesce(f.bytes_before, 0) < $4)) returning sender, connection, number, data";
 
 /// A running server reads its frames within seconds, so older ones belong to connections that have ended.
 const SWEEP: &str = "delete from relay_frame where written_at < clock_timestamp() - interval '1 minute'; \
@@ -62,13 +67,14 @@ impl Frames {
     }
 
     /// Removes and returns the frames that open a connection, and those from each connection's next number on.
+    /// If they amount to [`BATCH_BYTES`], more may be waiting.
     pub(super) async fn read(
         &self,
         client: &Client,
         term: i64,
         (connections, next): (Vec<i64>, Vec<i64>),
     ) -> Result<Vec<Frame>, StoreError> {
-        let rows = client.query(&self.read, &[&term, &connections, &next]).await;
+        let rows = client.query(&self.read, &[&term, &connections, &next, &(BATCH_BYTES as i64)]).await;
         let mut frames = Vec::new();
         for row in &rows.map_err(before_commit("reading from the relay"))? {
             frames.push(Frame {

@@ -116,6 +116,10 @@ impl Registry {
         Ok(registry)
     }
 
+    pub(super) fn was_read(&self) -> bool {
+        self.read_at.is_some()
+    }
+
     pub(super) fn is_current(&self) -> bool {
         self.read_at.is_some_and(|read_at| read_at.elapsed() < HELD_FOR)
     }
@@ -153,6 +157,7 @@ impl Registry {
         match self.holders(own_id).next() {
             _ if !self.is_current() => Standing::CutOff,
             Some(holder) if !self.holder_has_relay(own_id) => Standing::Excluded(holder.name.clone()),
+            None if !self.servers.iter().any(|server| self.can_serve(server)) => Standing::OtherVersion,
             _ => Standing::Ready,
         }
     }
@@ -274,6 +279,7 @@ mod tests {
         assert_eq!(takers(&servers, None), [1]);
         assert!(!registry(&servers, Some((1, 0.0))).should_yield("1", true));
         assert!(!registry(&[(Attached, 9)], None).expects_other_holder("0"));
+        assert_eq!(registry(&[(Attached, 9)], None).standing("0"), Standing::OtherVersion);
     }
 
     #[test]

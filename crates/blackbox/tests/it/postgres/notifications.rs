@@ -35,7 +35,9 @@ fn what_sql_sends_is_found_by_polling_when_no_notification_arrives() {
         let came = take(&mut client, LONG);
         assert_eq!(came.event["data"], round);
     }
-    assert_eq!(relay.lost(), ROUNDS, "each was notified of");
+    let of_intake =
+        relay.lost_channels().into_iter().filter(|channel| !channel.starts_with("millpond_relay_"));
+    assert_eq!(of_intake.count() as u64, ROUNDS, "each was notified of");
 }
 
 #[test]

@@ -138,19 +138,29 @@ fn a_frozen_server_is_replaced_despite_its_locks_and_then_rejoins() {
     assert_eq!(get(&first, "/v1/cache/k", &[]).status, 404, "the other server may have changed it");
 }
 
+/// Drops what the migrations from the relay's on have created. Object IDs increase, and the relay's table comes first.
+const DROP_LATER_OBJECTS: &str = "do $$ declare first oid := 'millpond.relay_server'::regclass; one text; begin \
+    for one in select format('%s if exists %s', case relkind when 'v' then 'view' when 'i' then 'index' else 'table' end, \
+    oid::regclass) from pg_class where relnamespace = 'millpond'::regnamespace and oid >= first \
+    and oid not in (select conindid from pg_constraint) \
+    union all select 'function if exists ' || oid::regprocedure from pg_proc \
+    where pronamespace = 'millpond'::regnamespace and oid > first \
+    loop execute 'drop ' || one || ' cascade'; end loop; end $$";
+
 #[test]
 fn a_server_forwards_to_an_earlier_version_and_migrates_only_after_that_has_stopped() {
     let (world, earlier) = World::with_queue();
     let mut session = world.session();
-    let forget = "delete from millpond.migration where name = 'sharing'";
+    let forget = "delete from millpond.migration where number >= 9";
     session.batch_execute(forget).expect("the schema seems to need a migration");
     let later = world.launch.start();
     send(&mut later.client(), "kept");
     assert_eq!(get(&later, "/readyz", &[]).status, 200);
     assert_eq!(number(&mut session, "select count(*) from millpond.server"), 1);
 
-    // The migration can run again once its columns are gone. Without them the row is that of release 0.1.0.
+    // The migrations can run again once what they added is gone. Without its columns the row is that of release 0.1.0.
     earlier.signal(Signal::STOP);
+    session.batch_execute(DROP_LATER_OBJECTS).expect("they are dropped");
     let columns = ["url", "version", "term", "yielded_to", "open_environments", "restored_timeline"];
     let drops = columns.map(|column| format!("drop column {column}")).join(", ");
     let renew = "update millpond.server set process = 'elsewhere', seen_at = clock_timestamp()";
