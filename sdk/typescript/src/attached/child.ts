@@ -14,7 +14,7 @@ import { binaryPath } from '../binary.js'
 const STOP_TIMEOUT_MS = 20_000
 /** Variables for a separate server, which conflict with an attached one. */
 const NOT_INHERITED =
-  /^MILLPOND_(LISTEN|DATA_DIR|DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC|MAX_CLIENT_|UNAUTHENTICATED_)/
+  /^MILLPOND_(LISTEN|DATA_DIR|(DIRECT_)?DATABASE_|ADMIN_KEY|TLS_|OIDC_|ALLOW_HOST|ADVERTISE|REQUIRE_SYNC|MAX_CLIENT_|UNAUTHENTICATED_)/
 
 /** `served`: another process's server listens on the socket, and this one has exited. */
 export type Status = { status: 'listening' | 'served' } | { status: 'failed'; message: string }

@@ -36,12 +36,13 @@ const FORWARDED = [
   'target_session_attrs'
 ]
 
-/** Free connections under each limit, not counting this session or those whose name starts with `$1`. */
+/** Free connections under each limit, not counting this session or a server named `$1…` that is just starting. */
 const FREE_CONNECTIONS = `
   with used as (
     select datid, usesysid from pg_catalog.pg_stat_activity
     where datid is not null and usesysid is not null and pid <> pg_backend_pid()
-      and not (datname = current_database() and starts_with(application_name, $1))
+      and not (datname = current_database() and starts_with(application_name, $1)
+        and backend_start > now() - interval '10 seconds')
   )
   select setting, free::int from pg_catalog.pg_roles r, pg_catalog.pg_database d, lateral (values
     ('max_connections', current_setting('max_connections')::int - (select count(*) from used)
