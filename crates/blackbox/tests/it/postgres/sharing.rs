@@ -139,12 +139,14 @@ fn a_frozen_server_is_replaced_despite_its_locks_and_then_rejoins() {
 }
 
 /// Drops what the migrations from the relay's on have created. Object IDs increase, and the relay's table comes first.
+/// The names are collected before the first drop, because an object that a cascade has dropped has no name.
 const DROP_LATER_OBJECTS: &str = "do $$ declare first oid := 'millpond.relay_server'::regclass; one text; begin \
-    for one in select format('%s if exists %s', case relkind when 'v' then 'view' when 'i' then 'index' else 'table' end, \
-    oid::regclass) from pg_class where relnamespace = 'millpond'::regnamespace and oid >= first \
+    foreach one in array array(select format('%s if exists %s', \
+    case relkind when 'v' then 'view' when 'i' then 'index' else 'table' end, oid::regclass) \
+    from pg_class where relnamespace = 'millpond'::regnamespace and oid >= first \
     and oid not in (select conindid from pg_constraint) \
     union all select 'function if exists ' || oid::regprocedure from pg_proc \
-    where pronamespace = 'millpond'::regnamespace and oid > first \
+    where pronamespace = 'millpond'::regnamespace and oid > first) \
     loop execute 'drop ' || one || ' cascade'; end loop; end $$";
 
 #[test]
