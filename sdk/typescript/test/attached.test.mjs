@@ -19,7 +19,7 @@ import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
 import { Workpool } from 'millpond/workpool'
 
-import { POOLER_TIME_ZONE, query, startPooler, startPostgres, unprivileged } from './support/postgres.mjs'
+import { POOLER_TIME_ZONE, dropSchema, query, startPooler, startPostgres, unprivileged } from './support/postgres.mjs'
 import { commandLine, serversOf } from './support/processes.mjs'
 import { binary, startServer, temporaryDirectory } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
@@ -145,7 +145,7 @@ describe('an attached server', () => {
     })
 
     const remove = async ({ database, dataDir }) =>
-      database ? query(database, 'drop schema millpond cascade') : rmSync(dataDir, { recursive: true })
+      database ? dropSchema(database) : rmSync(dataDir, { recursive: true })
 
     for (const owner of ['this', 'another']) {
       test(`on ${name} starts empty for a new client when the store of ${owner} process was removed`, async (t) => {

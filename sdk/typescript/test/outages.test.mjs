@@ -6,6 +6,7 @@ import { Millpond } from 'millpond'
 import { PgBoss } from 'millpond/pg-boss'
 
 import { collect, untilState, useClient } from './support/client.mjs'
+import { halt } from './support/processes.mjs'
 import { startProxy } from './support/proxy.mjs'
 import { startServer, uniqueEnvironment } from './support/server.mjs'
 import { beforeTimers, eventually } from './support/wait.mjs'
@@ -222,7 +223,7 @@ for (const [state, signal] of Object.entries({ down: 'SIGKILL', frozen: 'SIGSTOP
       }
     }
     await eventually('every handler starts', () => cases.every(({ gated }) => gated.runs))
-    process.kill(server.pid(), signal)
+    await halt(server.pid(), signal)
     const stop = async ({ gated, reports, worker, finishes }) => {
       if (finishes) gated.finish()
       const pending = worker.send().catch((error) => error)
@@ -251,7 +252,7 @@ for (const [state, signal] of Object.entries({ down: 'SIGKILL', frozen: 'SIGSTOP
         boss.stop({ graceful: false })
       ])
     )
-    process.kill(server.pid(), signal)
+    await halt(server.pid(), signal)
     const calls = [
       () => patient.jobQueue('q').send(1, { requestTimeoutMs: 500 }),
       () => patient.jobQueue('q').sendAll([{}], { requestTimeoutMs: 500 }),

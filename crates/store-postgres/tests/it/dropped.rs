@@ -6,7 +6,7 @@ use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_wait::eventually;
 
 use crate::factory;
-use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, sending, sql};
+use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, sending, sql, sql_despite_deadlocks};
 
 #[test]
 fn an_owner_in_the_dropped_schema_cannot_write_to_the_new_one() {
@@ -17,7 +17,7 @@ fn an_owner_in_the_dropped_schema_cannot_write_to_the_new_one() {
     drop(PostgresFactory::open(&cluster.url(DATABASE), other).expect("it opens").open(ENVIRONMENT));
     // One transaction, so that the old server most likely still counts on its lease when it commits. The environment
     // has the same number and the same next commit in both schemas.
-    sql(
+    sql_despite_deadlocks(
         &cluster,
         "drop schema millpond cascade; alter schema other rename to millpond; \
          update millpond.server set process = 'elsewhere 7 7', seen_at = now() + interval '1 hour'",
@@ -35,7 +35,7 @@ fn a_server_notices_the_drop_and_serves_again_once_another_has_created_the_schem
     let cluster = cluster();
     let old = factory(&cluster.url(DATABASE));
     assert!(commit(&mut Owner::open_named(&old, ENVIRONMENT)).expect("it works"));
-    sql(&cluster, "drop schema millpond cascade");
+    sql_despite_deadlocks(&cluster, "drop schema millpond cascade");
     eventually("the drop is noticed", || old.is_dropped());
     assert_eq!(old.hold(), None);
     assert!(sql(&cluster, "select 1 from pg_namespace where nspname = 'millpond'").is_empty());

@@ -23,6 +23,12 @@ pub(crate) fn sql(cluster: &Cluster, text: &str) -> Vec<Vec<Option<String>>> {
     cluster.sql(DATABASE, text).expect("the server runs")
 }
 
+/// Runs `text` under a running server, and again if PostgreSQL aborts it to end a deadlock with that server.
+pub(crate) fn sql_despite_deadlocks(cluster: &Cluster, text: &str) {
+    let attempt = format!("begin {text}; exit; exception when deadlock_detected then null; end");
+    sql(cluster, &format!("do $$ begin loop {attempt}; end loop; end $$"));
+}
+
 /// Asks until the database says so.
 pub(crate) fn wait_for(cluster: &Cluster, condition: &str) {
     eventually("the query returns true", || {

@@ -7,7 +7,7 @@ use millpond_test_wait::{eventually, eventually_async};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::runtime::Runtime;
 
-use crate::failures::{DATABASE, ENVIRONMENT, cluster, sql, wait_for};
+use crate::failures::{DATABASE, ENVIRONMENT, cluster, sql, sql_despite_deadlocks, wait_for};
 
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -159,7 +159,7 @@ fn the_lease_passes_on_when_its_holder_leaves_and_a_dropped_schema_is_noticed() 
     pair.runtime.block_on(pair.owner.relay().leave());
     assert_eq!(pair.rest(&mut near), b"");
     eventually("the lease is free", || pair.forwarder.should_take());
-    sql(&pair.cluster, "drop schema millpond cascade");
+    sql_despite_deadlocks(&pair.cluster, "drop schema millpond cascade");
     eventually("the forwarder notices", || pair.forwarder.is_dropped());
     assert!(!pair.forwarder.should_take());
 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { after, before, test } from 'node:test'
 
-import { query, startPooler, startPostgres } from '../support/postgres.mjs'
+import { dropSchema, query, startPooler, startPostgres } from '../support/postgres.mjs'
 import { eventually } from '../support/wait.mjs'
 import { connectHost, isOwner, untilOwner } from './support.mjs'
 
@@ -78,7 +78,7 @@ test('no host creates a removed schema again, until a new client does', async (t
   const options = { database, onWarning: (text) => warnings.push(text) }
   const hosts = [await connectHost(t, options), await connectHost(t, options)]
   await hosts[1].jobQueue('q').create()
-  await query(database, 'drop schema millpond cascade')
+  await dropSchema(database)
   await eventually('both report the removal', () => warnings.filter((text) => /was removed/.test(text)).length === 2)
   assert.deepEqual(await query(database, "select from pg_namespace where nspname = 'millpond'"), [])
   await (await connectHost(t, options)).jobQueue('q').create()

@@ -53,6 +53,17 @@ export async function query(url, text, values) {
   }
 }
 
+/** Drops the schema under a running server. PostgreSQL may abort the drop to end a deadlock with that server. */
+export async function dropSchema(url) {
+  for (;;) {
+    try {
+      return await query(url, 'drop schema millpond cascade')
+    } catch (error) {
+      if (error.code !== '40P01') throw error
+    }
+  }
+}
+
 /**
  * Starts a cluster with further `settings` as in postgresql.conf. Returns `{ url, port, createDatabase(), stop() }`
  * and `restart`; `createDatabase` returns the URL of a new, empty database.

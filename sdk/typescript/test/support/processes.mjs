@@ -1,6 +1,8 @@
-// Finds the processes that a test has started, through /proc.
+// Finds and halts the processes that a test has started, through /proc.
 
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
+
+import { eventually } from './wait.mjs'
 
 /** Returns the empty string for a process that has ended. */
 function read(pid, file) {
@@ -22,4 +24,12 @@ export function childrenOf(pid) {
 /** Returns the process IDs of the attached servers that are children of a process. */
 export function serversOf({ pid }) {
   return childrenOf(pid).filter((child) => commandLine(child).endsWith('/millpond serve --attached'))
+}
+
+/** Sends SIGSTOP or SIGKILL and waits for every thread, since a server can still respond after `kill` returns. */
+export async function halt(pid, signal) {
+  const threads = readdirSync(`/proc/${pid}/task`)
+  process.kill(pid, signal)
+  const isHalted = (thread) => /^$|\) [TZX] /.test(read(pid, `task/${thread}/stat`))
+  await eventually('every thread halts', () => threads.every(isHalted))
 }
