@@ -1,11 +1,17 @@
 //! Serves the requests that other servers forward through the database.
 
+use std::time::Duration;
+
 use axum::Router;
 use millpond_server::{DRAIN_MAX, ShutdownWatch, serve_relayed};
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::wiring::{Relay, RelayListener};
+
+/// How long a drain waits for a TLS handshake. The other server finishes its side first and sends a request at once, so
+/// dropping the connection would leave that request's outcome unknown.
+const HANDSHAKE_GRACE: Duration = Duration::from_secs(1);
 
 /// The task that accepts relayed connections. Dropping it closes them.
 pub(crate) struct Relaying(JoinSet<()>);
@@ -37,9 +43,13 @@ async fn accept(mut listener: RelayListener, router: Router, mut shutdown: Shutd
         };
         let (router, mut shutdown) = (router.clone(), shutdown.clone());
         connections.spawn(async move {
+            let abandoned = async {
+                shutdown.draining().await;
+                sleep(HANDSHAKE_GRACE).await;
+            };
             let stream = tokio::select! {
                 stream = handshake => stream,
-                () = shutdown.draining() => return,
+                () = abandoned => return,
             };
             match stream {
                 Ok(stream) => serve_relayed(stream, router, shutdown).await,
