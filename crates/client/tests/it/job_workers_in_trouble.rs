@@ -47,6 +47,17 @@ async fn a_fetch_whose_response_is_lost_is_abandoned_and_costs_no_attempt() {
 }
 
 #[tokio::test]
+async fn a_fetch_is_retried_after_a_proxy_error_page() {
+    let server = server(|_| {}).await;
+    for status in [408, 500, 522] {
+        send(&server, 1).await;
+        let proxy = Proxy::start(&server, once("fetch", Route::Page(status))).await;
+        let tally = worker(&proxy.client).until_empty().run(never(), async |_| Handled::Ok(())).await;
+        assert_eq!(counts(tally), [1, 0, 0, 0], "{status}");
+    }
+}
+
+#[tokio::test]
 async fn a_fetch_that_is_in_flight_at_a_stop_returns_its_job() {
     let server = server(|_| {}).await;
     let (id, stop) = (send(&server, 1).await, never());

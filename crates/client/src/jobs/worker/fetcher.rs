@@ -80,6 +80,8 @@ impl<'a> Fetcher<'a> {
                         continue;
                     }
                     Err(error) if error.is_retryable() => error,
+                    // Proxies report outages with many statuses. A 404 page means a wrong URL, which ends the run.
+                    Err(error) if matches!(error.status(), Some(408 | 500..)) => error,
                     Err(error) => return self.run.fail(error),
                 },
             };
