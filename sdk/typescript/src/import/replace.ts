@@ -20,6 +20,13 @@ const BYSTANDERS = `
   from inside join pg_depend d on d.refclassid = 'pg_class'::regclass and d.refobjid = inside.oid and d.deptype = 'n'
   where d.classid in ('pg_rewrite'::regclass, 'pg_proc'::regclass) or d.classid = 'pg_constraint'::regclass
     and (select connamespace from pg_constraint where oid = d.objid) <> inside.relnamespace
+  union
+  select pg_describe_object('pg_trigger'::regclass, t.oid, 0)
+  from inside join pg_trigger t on t.tgrelid = inside.oid and not t.tgisinternal and t.tgparentid = 0
+  union
+  select pg_describe_object('pg_class'::regclass, a.attrelid, a.attnum)
+  from pg_attribute a join pg_type t on t.oid = a.atttypid join pg_namespace n on n.oid = t.typnamespace
+  where n.nspname = $1 and a.attrelid in (select oid from pg_class where relkind = 'r' and relnamespace <> n.oid)
   order by 1`
 
 export class Replacement {

@@ -117,6 +117,11 @@ test("pg-boss's tables cause a warning until the import replaces them", async (t
   await refuses(1, /needs a server that stores its jobs/, '--database-schema', 'other')
   await sql(`create view report as select * from ${schema}.job`)
   await refuses(1, /would affect rule _RETURN on view report/)
+  await sql(`create table mine (state ${schema}.job_state);
+    create trigger audit before update on ${schema}.job
+    for each row execute function suppress_redundant_updates_trigger()`)
+  await refuses(1, /would affect .*column state of table mine.*trigger audit on table switched.job/)
+  await sql(`drop table mine; drop trigger audit on ${schema}.job`)
   await sql(`drop view report; create schema ${schema}_old`)
   await refuses(1, /"switched_old" already exists/)
   await sql(`drop schema ${schema}_old`)
