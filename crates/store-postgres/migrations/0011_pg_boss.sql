@@ -9,17 +9,71 @@
 create index record_job_id on record (environment, left(key, 12), (case when key like 'job/________/id/%' then right(key, 36)::uuid end))
     where key like 'job/________/id/%';
 
--- A job command now records its time, which is the creation time of a job that is still in the intake.
+-- Returns the commands in the intake that change a job. The ID is compared as a range, so that only `intake_job` gives the
+-- order, also in a plan that was made for an empty intake.
+create function pending_changes(target integer, id text) returns table (number bigint, transaction xid8, queue text, command jsonb)
+language plpgsql volatile as $$
+begin
+    return query select i.id, i.transaction, i.queue, convert_from(i.data, 'UTF8')::jsonb from intake i
+        where i.environment = target and i.kind in (6, 7) and i.key >= pending_changes.id and i.key <= pending_changes.id order by i.key;
+end $$;
+
+-- Returns the last command in the intake that deletes a job. `is_reused` tells whether a send has already taken the ID again.
+create function pending_deletion(target integer, queue text, id text, out number bigint, out transaction xid8, out is_reused boolean)
+language plpgsql volatile as $$
+begin
+    select c.number, c.transaction, c.command ? 'settle' into number, transaction, is_reused from pending_changes(target, id) c
+        where c.queue = pending_deletion.queue and c.command @@ '$.*[1].action == "delete"' order by c.number desc limit 1;
+end $$;
+
+-- Prepares a command that sends jobs under the IDs of jobs that a statement has deleted. That deletion is skipped if the old
+-- job starts first, and the new job would then be dropped as a duplicate, so this adds an unconditional one. Returns the intake
+-- row that the command must follow, if any.
+create function free_job_ids(target integer, data bytea) returns bigint
+language plpgsql volatile as $$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    sent pg_catalog.record;
+    deletion pg_catalog.record;
+    behind bigint;
+    latest pg_catalog.xid8 := own;
+begin
+    for sent in select c.queue, c.job ->> 'id' as id from command_jobs(data) c loop
+        deletion := pending_deletion(target, sent.queue, sent.id);
+        if deletion.transaction > latest then
+            latest := deletion.transaction;
+            behind := deletion.number;
+        end if;
+        continue when deletion.is_reused is not false;
+        perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(sent.queue,
+            jsonb_build_object('action', 'delete', 'jobs', jsonb_build_array(jsonb_build_object('id', sent.id))))),
+            behind => case when deletion.transaction > own then deletion.number end);
+    end loop;
+    return behind;
+end $$;
+
+-- A job command now records its time, which is the creation time of a job that is still in the intake. One that edits, cancels
+-- or deletes a job without holding its lease also records the queue, and the job's ID as `key`.
 create or replace function put_job_command(target integer, command jsonb, jobs integer default 1, delivery bigint default null,
                                            generation bigint default null, behind bigint default null) returns void
 language plpgsql volatile as $$
 declare
     own pg_catalog.xid8 := pg_current_xact_id();
+    encoded pg_catalog.bytea := convert_to(command::text, 'UTF8');
+    edited pg_catalog.text := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
+        and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end);
 begin
+    if command ?| array['send', 'flow', 'publish'] then
+        perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
+        if found then
+            behind := free_job_ids(target, encoded);
+        end if;
+    end if;
     -- An import waits only for transactions that have an ID, so check again now that this one has.
-    insert into intake (id, environment, transaction, kind, sequence, sent_at, data_kind, data, delivery, generation)
-    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end, behind, now_millis(), jobs,
-           convert_to(command::text, 'UTF8'), put_job_command.delivery, put_job_command.generation
+    insert into intake (id, environment, transaction, kind, queue, key, sequence, sent_at, data_kind, data, delivery, generation)
+    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end,
+           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}') end, edited,
+           behind, now_millis(), jobs, encoded, put_job_command.delivery, put_job_command.generation
         from environment e where e.number = target and not e.importing;
     if not found then
         raise exception using errcode = '55000', message = 'the environment is being imported or was deleted';
@@ -53,26 +107,19 @@ begin
     perform put_job_command(target, jsonb_build_object('publish', jsonb_build_array(event, made, ids)));
 end $$;
 
--- Returns the last intake row that names a job, among those of transactions from `since` on whose command starts with `prefix`.
-create function last_job_command(target integer, id uuid, since xid8, prefix text, out number bigint, out transaction xid8, out data bytea)
-language plpgsql volatile as $$
-begin
-    select i.id, i.transaction, i.data into number, transaction, data from intake i
-        where i.environment = target and i.transaction >= since and i.kind in (6, 7)
-            and substr(i.data, 1, length(prefix)) = convert_to(prefix, 'UTF8')
-            and position(convert_to(format(': "%s"', last_job_command.id), 'UTF8') in i.data) > 0
-        order by i.transaction desc, i.id desc limit 1;
-end $$;
-
 -- Returns the intake row that a command on a job must follow, if any. The intake is read in transaction order, so the
--- command would overtake a waiting send of a transaction that began later.
-create function job_send_ahead(target integer, queue bigint, id uuid) returns bigint
+-- command would overtake a waiting send or edit of a transaction that began later.
+create function job_command_ahead(target integer, queue bigint, id uuid) returns bigint
 language plpgsql volatile as $$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
 begin
-    if job_delivery(target, queue, id) is not null then
+    if job_delivery(target, queue, id) is not null and not exists (select from pending_changes(target, id::text)) then
         return null;
     end if;
-    return (last_job_command(target, id, (pg_current_xact_id()::text::bigint + 1)::text::xid8, '')).number;
+    return (select i.id from intake i where i.environment = target and i.transaction > own and i.kind in (6, 7)
+            and position(convert_to(format(': "%s"', job_command_ahead.id), 'UTF8') in i.data) > 0
+        order by i.transaction desc, i.id desc limit 1);
 end $$;
 
 create or replace function cancel_job(queue text, id uuid, options jsonb default '{}') returns void
@@ -85,7 +132,7 @@ begin
     perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(queue,
         jsonb_build_object('action', case when option_boolean(options, 'finish_active') then 'stop' else 'cancel' end,
             'jobs', jsonb_build_array(jsonb_build_object('id', id))))),
-        behind => job_send_ahead(target, (job_queue(target, queue, 'queue')).number, id));
+        behind => job_command_ahead(target, (job_queue(target, queue, 'queue')).number, id));
 end $$;
 
 -- Reading
@@ -168,22 +215,45 @@ offset 0;
 -- of `id` down to the index. `order by` keeps the subquery from being merged into the join, so the same scan always has the
 -- conditions on the environment and the queue, and `explain analyze` counts no other rows.
 create view allowed_pg_boss_ids with (security_barrier) as
-select q.environment, q.environment_name, q.number, q.name, q.policy, i.id, i.value
+select q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, i.id, i.value
 from allowed_pg_boss_queues q
 cross join lateral (select case when r.key like 'job/________/id/%' then right(r.key, 36)::uuid end as id, r.value from record r
     where r.environment = q.environment and left(r.key, 12) = 'job/' || lpad(to_hex(q.number), 8, '0') and r.key like 'job/________/id/%'
     order by r.environment) i;
 
+-- Granted to nobody. What the intake will do to each job: the number of the last command of each kind, with its value.
+-- Readers compare `id` as a range, as `pending_changes` does.
+create view pending_job_edits as
+select i.environment, i.queue, i.key as id, max(i.id) filter (where c.action = '"delete"') as deleted,
+       max(array[i.id, i.sent_at]) filter (where c.action = '"cancel"') as cancelled,
+       max(array[i.id, c.priority]) filter (where c.priority is not null) as priority,
+       max(array[i.id, c.start_at]) filter (where c.start_at is not null) as start_at
+from intake i
+cross join lateral (select a.action, (a.action #>> '{update,priority}')::bigint as priority, (a.action #>> '{update,start_at}')::bigint as start_at
+    from (select jsonb_path_query_first(convert_from(i.data, 'UTF8')::jsonb, '$.*[1].action') as action offset 0) a) c
+where i.kind in (6, 7) and i.key is not null
+group by i.environment, i.key, i.queue;
+
+-- Granted to nobody. The IDs in `pending_job_edits`, as the keys of one object that a statement builds once. A statement
+-- that was planned on an empty intake would otherwise scan, for each job, all the commands that it has written itself.
+create view pending_job_ids as
+select jsonb_object_agg(i.key, true) as ids from intake i
+where i.environment = any (array(select allowed_environments(current_user))) and i.kind in (6, 7) and i.key is not null;
+
 -- Not a barrier, so that a condition on `state` or `singleton_key` saves reading the rest of a job. Every table is read behind
--- `offset 0`, by the keys of a row that the reader may see.
+-- `offset 0`, by the keys of a row that the reader may see. Edits in the intake are shown as if they had been applied, or
+-- a statement would act again on jobs that an earlier one has deleted or changed.
 create view pg_boss_job as
-select i.environment_name as environment, i.id, i.name, d.priority,
+select i.environment_name as environment, i.id, i.name, coalesce(n.priority[2]::integer, d.priority) as priority,
        (select case m.data_kind when 1 then payload_jsonb(t.data) when 2 then to_jsonb(t.data) end from message m
             cross join lateral (select data_text(m.data_kind, case when m.chunks = 0 then m.data else (select string_agg(c.data, '' order by c.number)
                 from chunk c where c.environment = m.environment and c.sequence = m.sequence) end) as data offset 0) t
             where m.environment = i.environment and m.sequence = e.delivery) as data,
-       d.state, r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max, r.expire_seconds, r.deletion_seconds,
-       k.singleton_key, r.singleton_on, r.group_id, r.group_tier, r.start_after, d.created_on, d.started_on, d.completed_on, r.keep_until,
+       case when x.cancelled_on is null then d.state else 'cancelled' end as state,
+       r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max, r.expire_seconds, r.deletion_seconds,
+       k.singleton_key, r.singleton_on, r.group_id, r.group_tier, coalesce(at(n.start_at[2]), r.start_after) as start_after,
+       d.created_on, d.started_on, coalesce(x.cancelled_on, d.completed_on) as completed_on,
+       coalesce(at(n.start_at[2]) + (r.keep_until - r.start_after), r.keep_until) as keep_until,
        (select payload_jsonb(embedded_json(record_json(o.value) #>> '{job,1,text}')::text) from record o
             where o.environment = i.environment and o.key = job_key(i.number, 'output', e.entered)) as output,
        r.dead_letter, i.policy,
@@ -194,6 +264,8 @@ select i.environment_name as environment, i.id, i.name, d.priority,
             where r.source_id is not null and o.environment = i.environment and o.key = job_key(i.number, 'source', e.entered)) as source_output,
        r.source_root_id, null::jsonb as trace_context, null::boolean as upsert_by_key
 from allowed_pg_boss_ids i
+left join lateral (select t.* from pending_job_edits t where (select ids from pending_job_ids) ? i.id::text
+    and t.environment = i.environment and t.queue = i.queue and t.id between i.id::text and i.id::text offset 0) n on true
 cross join lateral (select lpad(to_hex((t.ref ->> 0)::bigint), 12, '0') as entered, (t.ref ->> 1)::bigint as delivery
     from (select i.value::jsonb #> '{job,1,ref}' as ref offset 0) t offset 0) e
 -- The searches for a field's name save parsing the rows that lack it.
@@ -207,6 +279,7 @@ cross join lateral (
            (-t.priority_descending)::integer as priority, greatest(t.delivery_count - 1, 0)::integer as retry_count, at(t.sent_at) as created_on,
            case when t.delivery_count > 0 then at(t.leased_at) end as started_on, case when t.state >= 3 then at(t.due_at) end as completed_on
     from delivery t where t.environment = i.environment and t.sequence = e.delivery offset 0) d
+cross join lateral (select case when n.cancelled is not null and d.completed_on is null then at(n.cancelled[2]) end as cancelled_on) x
 cross join lateral (
     select (s.stored #>> '{settings,retry_limit}')::integer as retry_limit, pg_boss_seconds(s.stored #>> '{settings,retry_delay}') as retry_delay,
            (s.stored #>> '{settings,retry_backoff}')::boolean as retry_backoff,
@@ -226,24 +299,31 @@ cross join lateral (
     from (select (select record_json(t.value) #> '{job,1,row}' from record t
         where t.environment = i.environment and t.key = job_key(i.number, 'job', e.entered)) as stored offset 0) s
     offset 0) r
+where n.deleted is null
 union all
--- Sends in the intake. The server drops one whose ID is taken, so that one is not shown.
+-- Sends in the intake. The server drops one whose ID is taken, so only the first since the ID's last deletion is shown.
 select e.name, p.*
 from (select t.number, t.name from environment t where t.number = any (array(select allowed_environments(current_user))) offset 0) e
 cross join lateral (
     select s.* from (
-        select distinct on (c.queue, c.job ->> 'id') c.queue, c.job, coalesce(i.sent_at, (extract(epoch from now()) * 1000)::bigint) as sent_at
+        select c.queue, c.job, coalesce(i.sent_at, (extract(epoch from now()) * 1000)::bigint) as sent_at, i.id as number,
+               lag(i.id) over (partition by c.queue, c.job ->> 'id' order by i.id) as previous
         from intake i cross join lateral command_jobs(i.data) c
         where i.environment = e.number and i.kind in (6, 7) and substr(i.data, 3, 4) in ('send', 'flow', 'publ')
             -- Starts behind the index entries of consumed commands, which stay until the next vacuum.
             and i.transaction >= coalesce((select least(n.since, n.earlier[1]) from intake_reach n where n.environment = e.number
-                order by n.since desc limit 1), 0)::text::xid8
-        order by c.queue, c.job ->> 'id', i.id) w
+                order by n.since desc limit 1), 0)::text::xid8) w
+    left join lateral (select t.* from pending_job_edits t where (select ids from pending_job_ids) ? (w.job ->> 'id')
+        and t.environment = e.number and t.queue = w.queue and t.id between w.job ->> 'id' and w.job ->> 'id' offset 0) n on true
     cross join lateral (select t.number from queue t
         where t.environment = e.number and t.name = w.queue and not t.deleted and not starts_with(t.name, '__millpond__') offset 0) q
     cross join lateral (select record_json(t.value) -> 'job_queue' as stored from record t
         where t.environment = e.number and t.key = 'job_queue/' || lpad(to_hex(q.number), 8, '0') offset 0) j
-    cross join lateral jsonb_to_record(pg_boss_sent(w.queue, j.stored, w.job, w.sent_at)) s(
+    cross join lateral jsonb_to_record(pg_boss_sent(w.queue, j.stored, w.job
+            || case when n.priority[1] > w.number then jsonb_build_object('priority', n.priority[2]) else '{}' end
+            || case when n.start_at[1] > w.number then jsonb_build_object('start', jsonb_build_object('at', n.start_at[2])) else '{}' end,
+            w.sent_at)
+        || case when n.cancelled[1] > w.number then jsonb_build_object('state', 'cancelled', 'completed_on', at(n.cancelled[2])) else '{}' end) s(
         id uuid, name text, priority integer, data jsonb, state text, retry_limit integer, retry_count integer, retry_delay integer,
         retry_backoff boolean, retry_delay_max integer, expire_seconds integer, deletion_seconds integer, singleton_key text,
         singleton_on timestamp, group_id text, group_tier text, start_after timestamptz, created_on timestamptz, started_on timestamptz,
@@ -251,9 +331,10 @@ cross join lateral (
         heartbeat_seconds integer, blocked boolean, blocking boolean, pending_dependencies integer, source_name text, source_id uuid,
         source_created_on timestamptz, source_retry_count integer, source_output jsonb, source_root_id uuid, trace_context jsonb,
         upsert_by_key boolean)
-    where (select true from record t where t.environment = e.number and t.key = job_key(q.number, 'id', w.job ->> 'id')) is null
+    where case when n.deleted is not null then n.deleted between coalesce(w.previous, 0) and w.number else w.previous is null
+        and (select true from record t where t.environment = e.number and t.key = job_key(q.number, 'id', w.job ->> 'id')) is null end
     offset 0) p;
-comment on view pg_boss_job is 'Jobs, including sends in the intake, with the columns of pg-boss''s table job.';
+comment on view pg_boss_job is 'Jobs, including sends and edits in the intake, with the columns of pg-boss''s table job.';
 
 -- Here and in `pg_boss_schedule`, `distinct on` makes `for update` an error. It would lock rows that the server writes.
 create view pg_boss_queue with (security_barrier) as
@@ -382,31 +463,24 @@ declare
     found_queue pg_catalog.record := job_queue(target, queue, 'queue');
     made pg_catalog.jsonb := pg_boss_new_job(job, found_queue.policy);
     id pg_catalog.uuid := made ->> 'id';
-    edit pg_catalog.record;
-    behind bigint;
 begin
     perform check_job_fits(target, queue, found_queue.policy, made);
-    if job ->> 'id' is not null and job_delivery(target, found_queue.number, id) is not null then
-        -- A job that is being deleted frees its ID. The second lookup covers a deletion that was applied meanwhile.
-        edit := last_job_command(target, id, '0', format('{"edit": [%s', to_json(queue)));
-        if convert_from(edit.data, 'UTF8')::jsonb #>> '{edit,1,action}' is distinct from 'delete'
-            and job_delivery(target, found_queue.number, id) is not null then
-            return null;
-        end if;
-        behind := case when edit.transaction > pg_current_xact_id() then edit.number end;
+    -- The intake is read first, so that a deletion which the server applies between the two lookups is not missed.
+    if job ->> 'id' is not null
+        and coalesce((pending_deletion(target, queue, id::text)).is_reused, job_delivery(target, found_queue.number, id) is not null) then
+        return null;
     end if;
-    perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(made))), behind => behind);
+    perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(made))));
     return pg_boss_sent(queue, (select record_json(r.value) -> 'job_queue' from record r
         where r.environment = target and r.key = 'job_queue/' || lpad(to_hex(found_queue.number), 8, '0')), made, now_millis());
 end $$;
 
--- Returns the core's `EditAction` for an update, or null if it requests nothing. `assigned` lists columns of the SET clause. They
--- count even if they keep their value, because `old` does not show an earlier write that is still in the intake.
-create function pg_boss_action(target integer, old jsonb, new jsonb, assigned text[]) returns jsonb
+-- Returns the core's `EditAction` for an update, or null if it changes nothing.
+create function pg_boss_action(old jsonb, new jsonb) returns jsonb
 language plpgsql volatile as $$
 declare
     changed pg_catalog.text[] := array(select c.key from jsonb_each(new) c where c.value is distinct from old -> c.key);
-    is_cancel boolean := new ->> 'state' = 'cancelled' and (changed || assigned) && array['state'];
+    is_cancel boolean := new ->> 'state' = 'cancelled' and changed && array['state', 'completed_on'];
     other pg_catalog.text;
 begin
     select c into other from unnest(changed) c
@@ -425,9 +499,6 @@ begin
                 'Add state < ''completed'' to the condition, or use cancel().');
         end if;
         return '"cancel"';
-    elsif 'state' = any (assigned) and convert_from((last_job_command(target, (old ->> 'id')::uuid, '0',
-            format('{"edit": [%s', to_json(replace(old ->> 'name', '/', '~'))))).data, 'UTF8')::jsonb #>> '{edit,1,action}' = 'cancel' then
-        perform pg_boss_refuse(format('setting the state of job %s, which is being cancelled', old ->> 'id'), 'Use resume().');
     elsif old ->> 'state' not in ('created', 'retry') then
         if changed <> '{}' then
             perform pg_boss_refuse(format('changing the %s of job %s, which is %s', changed[1], old ->> 'id', old ->> 'state'),
@@ -437,22 +508,21 @@ begin
     elsif new ->> 'priority' is null or new ->> 'start_after' is null then
         raise exception using errcode = '23502', message = 'priority and start_after of a job cannot be null';
     end if;
-    changed := changed || assigned;
-    return case when changed && array['priority', 'start_after'] then jsonb_build_object('update', jsonb_build_object(
+    return case when changed <> '{}' then jsonb_build_object('update', jsonb_build_object(
         'priority', case when 'priority' = any (changed) then option_integer(new, 'priority', -2147483648, 2147483647) end,
         'start_at', case when 'start_after' = any (changed) then pg_boss_start(new) end)) end;
 end $$;
 
 -- Requests an update of a row, or its deletion if `new` is null.
-create function pg_boss_edit(environment text, old jsonb, new jsonb, assigned text[]) returns void
+create function pg_boss_edit(environment text, old jsonb, new jsonb) returns void
 language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
 declare
     target integer := environment_number(environment);
     queue pg_catalog.text := replace(old ->> 'name', '/', '~');
     id pg_catalog.uuid := old ->> 'id';
-    behind bigint := job_send_ahead(target, (job_queue(target, queue, 'queue')).number, id);
+    behind bigint := job_command_ahead(target, (job_queue(target, queue, 'queue')).number, id);
     state pg_catalog.text := old ->> 'state';
-    action pg_catalog.jsonb := case when new is null then '"delete"' else pg_boss_action(target, old, new, assigned) end;
+    action pg_catalog.jsonb := case when new is null then '"delete"' else pg_boss_action(old, new) end;
     attempts bigint := case when old ->> 'started_on' is not null then option_integer(old, 'retry_count', 0, 2147483647) + 1 end;
 begin
     if state is null or state not in ('created', 'retry', 'active', 'completed', 'cancelled', 'failed') then
@@ -463,19 +533,14 @@ begin
     end if;
 end $$;
 
--- The function of all triggers on an application's views. Their first argument is the environment. It runs with the caller's
+-- The function of all triggers on an application's views. Their argument is the environment. It runs with the caller's
 -- rights, because converting a row to JSON can call casts that the caller has defined.
 create function pg_boss_trigger() returns trigger
 language plpgsql volatile set search_path = @schema@, pg_temp as $$
 declare
-    assigned pg_catalog.text := coalesce(current_setting('millpond.assigned', true), '');
     inserted pg_catalog.jsonb;
 begin
-    if tg_level = 'STATEMENT' then
-        -- A row trigger cannot see the SET clause. These triggers record its columns, after one without a column has cleared them.
-        perform set_config('millpond.assigned', case when tg_nargs = 1 then '' else assigned || ' ' || tg_argv[1] end, true);
-        return null;
-    elsif tg_table_name = 'queue' then
+    if tg_table_name = 'queue' then
         perform pg_boss_refuse(format('%s on %I.queue', tg_op, tg_table_schema),
             'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
     elsif tg_table_name = 'schedule' then
@@ -487,10 +552,10 @@ begin
         end if;
         return jsonb_populate_record(new, inserted);
     elsif tg_op = 'DELETE' then
-        perform pg_boss_edit(tg_argv[0], to_jsonb(old), null, '{}');
+        perform pg_boss_edit(tg_argv[0], to_jsonb(old), null);
         return old;
     end if;
-    perform pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new), string_to_array(assigned, ' '));
+    perform pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new));
     return new;
 end $$;
 
@@ -500,8 +565,6 @@ language plpgsql volatile set search_path = @schema@, pg_temp set lock_timeout =
 declare
     relation pg_catalog.text;
     columns pg_catalog.text;
-    assigned pg_catalog.text;
-    trigger_call pg_catalog.text := format('execute function pg_boss_trigger(%L', environment);
 begin
     perform check_environment(environment);
     if to_regnamespace(quote_ident(schema)) is null then
@@ -519,13 +582,8 @@ begin
             from pg_attribute a where a.attrelid = ('pg_boss_' || relation)::regclass and a.attnum > 1;
         execute format('create view %I.%I as select %s from %I where environment = %L and check_environment(%5$L)',
             schema, relation, columns, 'pg_boss_' || relation, environment);
-        execute format('create trigger millpond instead of insert or update or delete on %I.%I for each row %s)', schema, relation, trigger_call);
-        continue when relation <> 'job';
-        -- Triggers fire in the order of their names.
-        execute format('create trigger millpond_set before update on %I.job %s)', schema, trigger_call);
-        foreach assigned in array array['priority', 'start_after', 'state'] loop
-            execute format('create trigger %I before update of %I on %I.job %s, %2$L)', 'millpond_set_' || assigned, assigned, schema, trigger_call);
-        end loop;
+        execute format('create trigger millpond instead of insert or update or delete on %I.%I for each row execute function pg_boss_trigger(%L)',
+            schema, relation, environment);
     end loop;
 end $$;
 comment on function create_pg_boss_views(name, text) is
@@ -543,7 +601,7 @@ language sql immutable as $$
                  'job_key(bigint, text, text)', 'record_json(text)', 'embedded_json(text)', 'duration(bigint)', 'queue_uid(bytea)',
                  'cancel_all_jobs(text, jsonb)',
                  'check_environment(text)', 'command_jobs(bytea)', 'create_pg_boss_views(name, text)', 'payload_jsonb(text)',
-                 'pg_boss_edit(text, jsonb, jsonb, text[])', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
+                 'pg_boss_edit(text, jsonb, jsonb)', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
                  'pg_boss_sent(text, jsonb, jsonb, bigint)', 'pg_boss_trigger()']
 $$;
 
@@ -562,11 +620,16 @@ end $$;
 
 revoke all on all functions in schema @schema@ from public;
 -- Only the new objects: what was granted on older ones stays.
-select revoke_defaults('allowed_pg_boss_ids, allowed_pg_boss_queues, environments, pg_boss_job, pg_boss_queue, pg_boss_schedule');
-select revoke_defaults('function check_environment, command_jobs, create_pg_boss_views, job_send_ahead, last_job_command, payload_jsonb, '
-    || 'pg_boss_action, pg_boss_edit, pg_boss_insert, pg_boss_new_job, pg_boss_refuse, pg_boss_seconds, pg_boss_sent, pg_boss_start, pg_boss_trigger');
+select revoke_defaults('allowed_pg_boss_ids, allowed_pg_boss_queues, environments, pending_job_edits, pending_job_ids, pg_boss_job, '
+    || 'pg_boss_queue, pg_boss_schedule');
+select revoke_defaults('function check_environment, command_jobs, create_pg_boss_views, free_job_ids, job_command_ahead, payload_jsonb, '
+    || 'pending_changes, pending_deletion, pg_boss_action, pg_boss_edit, pg_boss_insert, pg_boss_new_job, pg_boss_refuse, pg_boss_seconds, '
+    || 'pg_boss_sent, pg_boss_start, pg_boss_trigger');
 
 -- Roles that already have access to an environment get the new functions and views.
 select grant_objects(r.rolname) from pg_roles r where r.oid in (select a.grantee from pg_type t, aclexplode(t.typacl) a
     where t.typnamespace = (select n.oid from pg_namespace n where n.nspname = @name@) and t.typname ~ '^environment_[0-9]+$'
         and a.grantee <> t.typowner);
+
+-- Finds the commands in the intake that change a job. It comes last because it blocks sends from SQL until the commit.
+create index intake_job on intake (environment, key) where kind in (6, 7) and key is not null;

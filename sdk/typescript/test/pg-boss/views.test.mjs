@@ -228,6 +228,107 @@ test('sends in the intake are shown once, and can be changed', async (t) => {
   assert.deepEqual((await sql(select)).rows, pending)
 })
 
+test('a transaction sees its own deletions and changes as the server will apply them', async (t) => {
+  const { boss, begin } = await start(t)
+  const stored = await boss.insert('q', Array(4).fill({ startAfter: HOUR }), { returnId: true })
+  const { sql, db } = await begin()
+  const sent = await boss.insert('q', Array(4).fill({ startAfter: HOUR }), { returnId: true, db })
+  const [deleted, cancelled, byCall, changed] = stored.map((id, index) => [id, sent[index]])
+  await sql('delete from pgboss.job where id = any($1)', [deleted])
+  await sql("update pgboss.job set state = 'cancelled' where id = any($1)", [cancelled])
+  await boss.cancel('q', byCall, { db })
+  await sql("update pgboss.job set start_after = '2099-01-01Z' where id = any($1)", [changed])
+  const raise = "update pgboss.job set priority = priority + 1 where state = 'created'"
+  assert.deepEqual([(await sql(raise)).rowCount, (await sql(raise)).rowCount], [2, 2])
+
+  const select = `select id, state, priority, completed_on is null as is_open, keep_until - start_after as retention,
+    start_after = '2099-01-01Z' as is_moved from pgboss.job where state = 'created'
+    union all select id, state, priority, completed_on is null, null, null from pgboss.job where state > 'created'
+    order by id`
+  const pending = (await sql(select)).rows
+  await sql('commit')
+  assert.deepEqual(
+    (await boss.findJobs('q')).map(({ state, priority }) => `${state} ${priority}`).sort(),
+    [...Array(4).fill('cancelled 0'), 'created 2', 'created 2']
+  )
+  assert.deepEqual((await sql(select)).rows, pending)
+})
+
+test('a loop that moves jobs in pages moves each once, before the server has applied any page', async (t) => {
+  const { boss, sql } = await start(t, { q: {}, other: {} })
+  await boss.insert('q', Array(50).fill({}))
+  const move = `with moved as (delete from pgboss.job where name = 'q'
+      and id in (select id from pgboss.job where name = 'q' limit 20) returning data)
+    insert into pgboss.job (name, data) select 'other', data from moved`
+  const counts = []
+  process.kill(server.pid(), 'SIGSTOP')
+  try {
+    while (counts.length < 4) counts.push((await sql(move)).rowCount)
+  } finally {
+    process.kill(server.pid(), 'SIGCONT')
+  }
+  assert.deepEqual(counts, [20, 20, 10, 0])
+  assert.deepEqual([(await boss.findJobs('q')).length, (await boss.findJobs('other')).length], [0, 50])
+})
+
+test('a job that is deleted and inserted if absent is replaced', async (t) => {
+  const { boss, begin } = await start(t)
+  await boss.send('q', { n: 1 }, { singletonKey: 'k' })
+  const { sql } = await begin()
+  await sql("delete from pgboss.job where singleton_key = 'k'")
+  const insert = `insert into pgboss.job (name, singleton_key, data) select 'q', 'k', '{"n": 2}'
+    where not exists (select from pgboss.job where singleton_key = 'k')`
+  assert.deepEqual([(await sql(insert)).rowCount, (await sql(insert)).rowCount], [1, 0])
+  await sql('commit')
+  assert.deepEqual(
+    (await boss.findJobs('q')).map((job) => job.data),
+    [{ n: 2 }]
+  )
+})
+
+test('a job that takes the ID of a deleted one is stored, although the old job starts before the commit', async (t) => {
+  const { boss, begin } = await start(t)
+  const ids = await boss.insert('q', Array(4).fill({ data: { n: 1 } }), { returnId: true })
+  const { sql, db } = await begin()
+  await sql('delete from pgboss.job')
+  const insert = async (data) =>
+    (await sql("insert into pgboss.job (id, name, data) values ($1, 'q', $2)", [ids[0], data])).rowCount
+  assert.deepEqual([await insert({ n: 2 }), await insert({ n: 3 })], [1, 0])
+  for (const n of [2, 3]) await boss.send('q', { n }, { id: ids[1], db })
+  const step = (id, dependsOn) => ({ ref: id, name: 'q', data: { n: 2 }, options: { id }, dependsOn })
+  await boss.flow([step(ids[2]), step(ids[3], [ids[2]])], { db })
+  assert.deepEqual(column(await sql('select data from pgboss.job')), Array(4).fill({ n: 2 }))
+  assert.deepEqual(await fetchIds(boss, 'q'), ids)
+  await sql('commit')
+  assert.deepEqual(
+    (await boss.findJobs('q')).map(({ id, state, data }) => [id, state, data]),
+    ids.map((id) => [id, 'created', { n: 2 }])
+  )
+})
+
+test('writes to many jobs read each command of the intake a bounded number of times', async (t) => {
+  const { boss, sql, begin } = await start(t)
+  const count = 300
+  const ids = await boss.insert('q', Array(count).fill({}), { returnId: true })
+  await sql('vacuum analyze millpond.intake')
+  const tx = await begin()
+  const read = "select (seq_tup_read + idx_tup_fetch)::int from pg_stat_xact_user_tables where relname = 'intake'"
+  const statements = [
+    ['update pgboss.job set state = state, priority = 1'],
+    ['update pgboss.job set state = state, priority = 2'],
+    ['delete from pgboss.job'],
+    ["insert into pgboss.job (id, name) select unnest($1::uuid[]), 'q'", [ids]],
+    ["update pgboss.job set state = 'cancelled'"]
+  ]
+  for (const [statement, values] of statements) {
+    const [before] = column(await tx.sql(read))
+    assert.equal((await tx.sql(statement, values)).rowCount, count)
+    const rows = column(await tx.sql(read))[0] - before
+    assert.ok(rows < 50 * count, `${statement} read ${rows} rows`)
+  }
+  await tx.sql('rollback')
+})
+
 test('a write follows a waiting send of a transaction that began later', async (t) => {
   const { boss, sql, begin } = await start(t)
   const early = await begin()
@@ -300,7 +401,7 @@ test('every other write raises an error that names the alternative', async (t) =
   for (const [statement, message] of cases) await assert.rejects(sql(statement), message, statement)
   const tx = await begin()
   await tx.sql(update("state = 'cancelled'"))
-  await assert.rejects(tx.sql(update("state = 'created'")), /being cancelled.*resume\(\)/)
+  await assert.rejects(tx.sql(update("state = 'created'")), /state to "created".*resume\(\)/)
   assert.deepEqual(await boss.findJobs('q'), before)
 })
 
