@@ -28,8 +28,9 @@ export interface Rules<J extends LeasedJob> extends Holder {
   /** Default: a third of the shortest heartbeat. */
   heartbeatIntervalMs?: number
   /**
-   * `call`: one signal, which aborts when the attempt ends before the handler does, as it does once every lease is
-   * lost. `job`: a signal per job, which aborts when its lease is lost and when the attempt ends in any way.
+   * A job's signal aborts when its lease is lost or it times out before the rest of its batch. `call`: all signals
+   * also abort when the attempt ends before the handler does, as it does once every lease is lost. `job`: they also
+   * abort when the attempt ends in any way.
    */
   signals: 'call' | 'job'
 }
@@ -81,14 +82,9 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
 
   /** Returns the signal of the call, or of one job. It is created on first use, since that costs more than a short job. */
   signal(lease?: Lease<J>): AbortSignal {
-    // Without heartbeats, no job can be found lost before the others.
-    const key = this.#heartbeatMs < Infinity ? lease : undefined
-    let controller = this.#controllers.get(key)
-    if (!controller) {
-      this.#controllers.set(key, (controller = new AbortController()))
-      if (this.#abortReason) controller.abort(this.#abortReason)
-    }
-    return controller.signal
+    // Jobs that have no heartbeats and share a timeout cannot end before each other.
+    const isShared = this.#rules.signals === 'job' && this.#heartbeatMs === Infinity
+    return this.#controller(isShared ? undefined : lease).signal
   }
 
   /** Aborts a handler that is still running, because a stop's timeout has passed. */
@@ -103,6 +99,15 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     this.interrupt()
     clearTimeout(this.#heartbeat)
     for (const lease of this.leases) lease.giveUp()
+  }
+
+  #controller(lease: Lease<J> | undefined): AbortController {
+    let controller = this.#controllers.get(lease)
+    if (!controller) {
+      this.#controllers.set(lease, (controller = new AbortController()))
+      if (this.#abortReason) controller.abort(this.#abortReason)
+    }
+    return controller
   }
 
   /** Returns whether `share` of the shortest lease may have passed, if it was granted or renewed at `since`. */
@@ -164,9 +169,20 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
       const due = rest.filter(({ job }) => this.#rules.timeoutMs(job) <= timeoutMs)
       const hasTimeLeft = (lease: Lease<J>) => this.#rules.timeoutMs(lease.job) > timeoutMs
       if (!this.#held().some(hasTimeLeft)) return this.#end(() => failure, error)
-      for (const lease of due) this.#early.set(lease, lease.settle(failure))
+      for (const lease of due) this.#early.set(lease, this.#failEarly(lease, failure, error))
       this.#scheduleTimeout(startedAt)
+      for (const lease of due) this.#controller(lease).abort(error)
     })
+  }
+
+  /** The job can be retried while the handler still runs and its result is discarded, so this is a lost lease. */
+  async #failEarly(lease: Lease<J>, failure: Settlement, cause: Error): Promise<void> {
+    await lease.settle(failure)
+    // The lease reports a settlement that was not stored.
+    if (!lease.stored) return
+    const { id } = lease.job
+    const message = `lost the lease of job ${id}: it timed out while the handler of its batch kept running`
+    this.#rules.report(new MillpondError('lease_lost', message, { value: id, cause }))
   }
 
   /** Heartbeats continue until the jobs are settled, because a settlement can be held up for longer than a lease. */
@@ -187,8 +203,8 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
   #onLost(lease: Lease<J>): void {
     if (this.#state !== 'running' || lease.state !== 'ended' || this.#early.has(lease)) return
     const reason = leaseLost(lease.job.id)
-    if (this.#rules.signals === 'job') this.#controllers.get(lease)?.abort(reason)
-    else if (!this.leases.some(({ state }) => state === 'held')) this.#end(() => RELEASE, reason)
+    this.#controller(lease).abort(reason)
+    if (this.#rules.signals === 'call' && this.#held().length === 0) this.#end(() => RELEASE, reason)
   }
 
   #end(settlementOf: (lease: Lease<J>) => Settlement, abortReason?: Error): void {
@@ -198,7 +214,7 @@ export class Attempt<J extends LeasedJob = LeasedJob> {
     clearTimeout(this.#timeout)
     this.#resolve(settlementOf)
     if (this.#rules.signals === 'job') for (const controller of this.#controllers.values()) controller.abort()
-    else if (abortReason) this.#controllers.get(undefined)?.abort(abortReason)
+    else if (abortReason) for (const controller of this.#controllers.values()) controller.abort(abortReason)
   }
 
   async #settle(settlementOf: (lease: Lease<J>) => Settlement): Promise<void> {

@@ -17,6 +17,7 @@ export type * from './types.js'
 export { Worker } from './worker.js'
 export type {
   BatchHandler,
+  BatchHandlerContext,
   BatchWorkerOptions,
   Handler,
   HandlerContext,

@@ -28,6 +28,14 @@ export interface HandlerContext {
   readonly signal: AbortSignal
 }
 
+export interface BatchHandlerContext extends HandlerContext {
+  /**
+   * Returns the signal of one job of the batch. It aborts with `signal`, and earlier if that job times out or loses
+   * its lease while others go on. The job can then run elsewhere, and the handler's result for it is discarded.
+   */
+  readonly signalOf: (job: { id: string }) => AbortSignal
+}
+
 /** Returning completes the job with that output; throwing fails the attempt and stores the error. */
 export type Handler<Data, Output> = (
   job: ActiveJob<Data>,
@@ -40,7 +48,7 @@ export type Handler<Data, Output> = (
  */
 export type BatchHandler<Data, Output> = (
   jobs: ActiveJob<Data>[],
-  context: HandlerContext
+  context: BatchHandlerContext
 ) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
 
 export interface WorkerOptions extends JobFilter {
@@ -129,7 +137,7 @@ export class Worker {
     checkFunction('handler', handler)
     const run: Program['run'] = async (leases, attempt) => {
       const jobs = leases.map(({ job }) => job as ActiveJob<Data>)
-      return settlementsOf(await handler(jobs, contextOf(attempt)), leases)
+      return settlementsOf(await handler(jobs, batchContextOf(attempt)), leases)
     }
     return Worker.start(session, queue, { run }, options)
   }
@@ -322,6 +330,16 @@ function contextOf(attempt: Attempt<ActiveJob>): HandlerContext {
       return attempt.signal()
     }
   }
+}
+
+function batchContextOf(attempt: Attempt<ActiveJob>): BatchHandlerContext {
+  let leases: Map<string, Lease<ActiveJob>> | undefined
+  const signalOf: BatchHandlerContext['signalOf'] = (job) => {
+    const lease = (leases ??= new Map(attempt.leases.map((lease) => [lease.job.id, lease]))).get(job?.id)
+    if (!lease) throw invalidField('job', job?.id ?? job, 'a job of this batch')
+    return attempt.signal(lease)
+  }
+  return Object.assign(contextOf(attempt), { signalOf })
 }
 
 function checkFunction(field: string, value: unknown): void {

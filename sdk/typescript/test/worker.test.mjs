@@ -204,6 +204,44 @@ describe('a worker', () => {
     assert.equal(aborted, false)
   })
 
+  test('aborts the signal of a job that times out before its batch, and reports its lease', async () => {
+    const queue = await newQueue({ retryLimit: 0 })
+    const [short, long] = await queue.sendAll([{ expireInMs: 1000 }, { expireInMs: 600_000 }])
+    const errors = []
+    let reasons
+    const handler = async (jobs, { signal, signalOf }) => {
+      assert.throws(() => signalOf({ id: 'other' }), { field: 'job' })
+      await untilState(queue, short.id, 'failed')
+      await eventually('the job is aborted', () => signalOf(short).aborted)
+      reasons = [...jobs.map(signalOf), signal].map(({ reason }) => reason?.code)
+    }
+    const onError = (error) => errors.push([error.code, error.value])
+    const worker = await queue.workBatches(handler, { batchSize: 2, onError })
+    await worker.stop({ timeoutMs: 120_000 })
+    await eventually('the loss is reported', () => errors.length > 0)
+    assert.deepEqual(reasons, ['handler_timeout', undefined, undefined])
+    assert.deepEqual(errors, [['lease_lost', short.id]])
+    assert.equal((await queue.getJob(long.id)).state, 'completed')
+  })
+
+  test('aborts the signal of a job whose lease is lost, and those of its batch on a stop', async () => {
+    const queue = await newQueue()
+    const [lost] = await queue.sendAll([{ heartbeatMs: 3000 }, {}])
+    let signals
+    const handler = (jobs, { signal, signalOf }) => {
+      signals = [...jobs.map(signalOf), signal]
+      return once(signal, 'abort').then(() => {})
+    }
+    const worker = await queue.workBatches(handler, { batchSize: 2, onError() {} })
+    await eventually('the handler starts', () => signals)
+    await queue.cancelJobs(lost.id)
+    await eventually('the job is aborted', () => signals[0].aborted)
+    const reasons = () => signals.map(({ reason }) => reason?.code)
+    assert.deepEqual(reasons(), ['lease_lost', undefined, undefined])
+    await worker.stop({ timeoutMs: 0 })
+    assert.deepEqual(reasons(), ['lease_lost', 'worker_stopped', 'worker_stopped'])
+  })
+
   test('reports a lost lease, unless the handler settled the job itself', async () => {
     const queue = await newQueue()
     const operator = await Millpond.connect({ url: fixture.server.url })
