@@ -6,17 +6,20 @@
 import { randomUUID } from 'node:crypto'
 import { hostname } from 'node:os'
 
-import { now, setTimer } from './clock.js'
+import { clearTimeout, now, setDeadline, setTimer } from './clock.js'
 import { isTransient, type Connection, type RequestOptions } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
+import { FetchTimeouts } from './fetch-timeouts.js'
 import { jobQueuePath } from './paths.js'
 import { isOutage, pauseBeforeRetry, RETRY_MS, TRY_TIMEOUT_MS, tryTimeoutMs } from './retry.js'
-import type { FetchedJob, FetchRequest, WorkerIdentity } from './wire.js'
+import type { FetchedJob, FetchRequest, JobQueue, WorkerIdentity } from './wire.js'
 
 /** How long a server without the worker protocol is not asked again. */
 export const PROBE_INTERVAL_MS = 60_000
 const NUMBERS_PER_REQUEST = 1000
 const HOST_LENGTH_MAX = 63
+/** How long a fetch waits before it reads the heartbeat of an unknown queue. It is half of the shortest heartbeat. */
+const LOOKUP_DELAY_MS = 500
 
 export interface Fetched<Job = FetchedJob> {
   jobs: Job[]
@@ -36,6 +39,7 @@ export class Fetcher {
   readonly worker: WorkerIdentity
   readonly #connection: Connection
   readonly #identity: string
+  readonly #timeouts = new FetchTimeouts()
   readonly #abandoned: number[] = []
   #abandoning: Promise<void> | undefined
   #number = 0
@@ -66,14 +70,17 @@ export class Fetcher {
     const fields = JSON.stringify(request).slice(1, -1)
     const waitMs = parseFloat(request.wait ?? '0') * 1000
     const last = this.#connection.deadline() + waitMs
-    // The timeout doubles, so that a large response gets through a slow link.
-    for (let timeoutMs = TRY_TIMEOUT_MS; ;) {
-      const deadline = waitMs > 0 ? last : Math.min(now() + timeoutMs, last)
+    let leastMs = 0
+    const timeoutMs = () => Math.max(this.#timeoutMs(queue), leastMs)
+    for (;;) {
+      const sentAt = now()
+      const deadline = waitMs > 0 ? last : Math.min(sentAt + timeoutMs(), last)
       try {
-        return await this.#send(queue, fields, waitMs === 0, { deadline, signal })
+        return await this.#send(queue, request, fields, waitMs === 0, { deadline, signal })
       } catch (error) {
         if (!isTransient(error)) throw error
-        if (now() >= deadline) timeoutMs *= 2
+        // The timeout doubles, so that a large response gets through a slow link.
+        if (now() >= sentAt + timeoutMs()) leastMs = timeoutMs() * 2
         await pauseBeforeRetry(stopping ?? signal)
         ;(stopping ?? signal)?.throwIfAborted()
         if (now() >= last) throw error
@@ -84,7 +91,8 @@ export class Fetcher {
   /** Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
   completeAndFetch(queue: string, completions: string[], request: FetchRequest): Promise<Fetched> {
     const fields = `"complete":[${completions.join()}],${JSON.stringify(request).slice(1, -1)}`
-    return this.#send(queue, fields, true, { deadline: now() + tryTimeoutMs(fields.length) })
+    const deadline = now() + tryTimeoutMs(fields.length, this.#timeoutMs(queue))
+    return this.#send(queue, request, fields, true, { deadline })
   }
 
   /** Resolves when the server knows of every abandoned fetch. */
@@ -92,27 +100,71 @@ export class Fetcher {
     await this.#abandoning
   }
 
-  async #send(queue: string, fields: string, mayNumber: boolean, options: RequestOptions): Promise<Fetched> {
+  /** A fetch that cannot be abandoned gains nothing from a short timeout, and would lose its jobs. */
+  #timeoutMs(queue: string): number {
+    return this.supported ? this.#timeouts.of(queue) : TRY_TIMEOUT_MS
+  }
+
+  async #send(
+    queue: string,
+    request: FetchRequest,
+    fields: string,
+    mayNumber: boolean,
+    options: RequestOptions
+  ): Promise<Fetched> {
     const number = mayNumber && this.supported ? ++this.#number : undefined
     const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
     const json = `{${fields}${fields && numbering && ','}${numbering}}`
     const sentAt = now()
     try {
-      const response = await this.#connection.request<{ jobs: FetchedJob[]; completed_ids?: string[] }>(
+      const sending = this.#connection.request<{ jobs: FetchedJob[]; completed_ids?: string[] }>(
         'POST',
         `${jobQueuePath(queue)}:fetch`,
         { ...options, json, retry: false }
       )
+      const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
+      const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
+      this.#timeouts.noteLeases(queue, response.jobs, request)
+      if (number !== undefined) this.#timeouts.noteLatency(queue, now() - sentAt)
       return { jobs: response.jobs, sentAt, completedIds: response.completed_ids }
     } catch (error) {
       if (number === undefined) throw error
       if (hasCode(error, 'unknown_field') && (error.field === 'worker' || error.field === 'fetch_number')) {
         this.markUnsupported()
-        return this.#send(queue, fields, false, options)
+        return this.#send(queue, request, fields, false, options)
       }
       if (!isRefusal(error)) this.#abandon(number)
       throw error
     }
+  }
+
+  /**
+   * Times out a fetch from a queue that has returned no job yet by the queue's own options. They are read only once
+   * the fetch is slow, so that the usual fetch costs no second request.
+   */
+  #withLookup<T>(sending: Promise<T>, queue: string, request: FetchRequest, sentAt: number): Promise<T> {
+    let isPending = true
+    let clearDeadline: (() => void) | undefined
+    let expire!: (error: Error) => void
+    const overdue = new Promise<never>((_, reject) => (expire = reject))
+    const lookUp = async () => {
+      const options = { deadline: sentAt + TRY_TIMEOUT_MS, retry: false }
+      const { spec } = await this.#connection.request<JobQueue>('GET', jobQueuePath(queue), options)
+      this.#timeouts.noteLeases(queue, [spec], request)
+      const timeoutMs = this.#timeouts.of(queue)
+      if (!isPending || timeoutMs >= TRY_TIMEOUT_MS) return
+      const message = `no response to a fetch from ${queue} within ${Math.round(timeoutMs)} ms`
+      clearDeadline = setDeadline(sentAt + timeoutMs, () =>
+        expire(new MillpondError('connection_lost', message, { retryable: true, effect: 'unknown' }))
+      )
+    }
+    // The worker's key need not allow reads. The fetch then keeps its deadline.
+    const timer = setTimer(sentAt + LOOKUP_DELAY_MS, () => void lookUp().catch(() => {}))
+    return Promise.race([sending, overdue]).finally(() => {
+      isPending = false
+      clearTimeout(timer)
+      clearDeadline?.()
+    })
   }
 
   #abandon(number: number): void {

@@ -11,8 +11,8 @@ export const TRY_TIMEOUT_MS = 5000
 export const STOP_MARGIN_MS = 1000
 
 /** Returns the timeout of one try with a body of this length, which allows for 100 kB per second. */
-export function tryTimeoutMs(bodyLength: number): number {
-  return TRY_TIMEOUT_MS + Math.floor(bodyLength / 100_000) * 1000
+export function tryTimeoutMs(bodyLength: number, baseMs = TRY_TIMEOUT_MS): number {
+  return baseMs + Math.floor(bodyLength / 100_000) * 1000
 }
 
 /** Waits until the next retry. All retries of a process fall on the same ticks, so that they can share requests. */

@@ -290,6 +290,8 @@ describe('a worker on a mock server', () => {
   async function work(t, handler, respond, onWatch) {
     const calls = []
     const { url } = await startMock(t, (request, response) => {
+      // A slow fetch reads its queue's heartbeat.
+      if (request.method === 'GET' && request.url.endsWith('/q')) return problem(response, 403, 'forbidden')
       const verb = request.url.split(':')[1]
       if (verb === 'watch')
         return onWatch ? onWatch(request.body, response) : request.body.queues[0] ? undefined : { ready: [] }

@@ -1,0 +1,51 @@
+/**
+ * How long a fetch waits for its response. A lost response must be noticed, and the fetch abandoned, before the leases
+ * in it expire, or its jobs use an attempt without running.
+ */
+
+import { TRY_TIMEOUT_MS } from './retry.js'
+import type { FetchedJob, FetchRequest } from './wire.js'
+
+const QUEUES_MAX = 10_000
+/** A fetch may take this many times as long as the previous one, so that a slow server is not sent each one twice. */
+const LATENCY_FACTOR = 3
+
+export class FetchTimeouts {
+  /** The shortest lease seen on each queue, and how long its last fetch took. */
+  readonly #queues = new Map<string, { leaseMs: number; latencyMs: number }>()
+
+  /** Returns the timeout of a fetch's first try. */
+  of(queue: string): number {
+    const seen = this.#queues.get(queue)
+    if (!seen) return TRY_TIMEOUT_MS
+    return Math.min(Math.max(seen.leaseMs / 2, seen.latencyMs * LATENCY_FACTOR), TRY_TIMEOUT_MS)
+  }
+
+  knows(queue: string): boolean {
+    return this.#queues.has(queue)
+  }
+
+  /** Records the leases that `request` gets for jobs with these options. */
+  noteLeases(
+    queue: string,
+    jobs: readonly Pick<FetchedJob, 'expire_in' | 'heartbeat'>[],
+    request: FetchRequest
+  ): void {
+    if (jobs.length === 0) return
+    let seen = this.#queues.get(queue)
+    if (!seen) {
+      if (this.#queues.size >= QUEUES_MAX) this.#queues.delete(this.#queues.keys().next().value as string)
+      this.#queues.set(queue, (seen = { leaseMs: Infinity, latencyMs: 0 }))
+    }
+    const grace = parseFloat(request.grace ?? '0')
+    for (const { expire_in, heartbeat } of jobs) {
+      const seconds = Math.min(parseFloat(expire_in) + grace, heartbeat ? parseFloat(heartbeat) : Infinity)
+      if (seconds * 1000 < seen.leaseMs) seen.leaseMs = seconds * 1000
+    }
+  }
+
+  noteLatency(queue: string, latencyMs: number): void {
+    const seen = this.#queues.get(queue)
+    if (seen) seen.latencyMs = latencyMs
+  }
+}
