@@ -122,6 +122,8 @@ export type LeaseResponse = (LeasedBatch | { batch?: undefined }) & {
   text: string
   /** The monotonic time at which the request was sent. */
   sentAt: number
+  /** The monotonic time at which the server's wait had ended. It is `sentAt` for a request that does not wait. */
+  waitedUntil: number
 }
 
 export interface Settlement {
@@ -174,11 +176,13 @@ export class AppApi {
   /** Leases a batch. It waits up to `wait` for one, unless `version` is not the current one. */
   async lease(queue: string, version: number, wait: string, signal?: AbortSignal): Promise<LeaseResponse> {
     const sentAt = now()
-    const deadline = this.#connection.deadline() + parseFloat(wait) * 1000
+    const waitMs = parseFloat(wait) * 1000
+    const deadline = this.#connection.deadline() + waitMs
     const request = { body: { version, wait }, raw: true, signal, deadline, retry: false }
     const body = await this.#connection.request<Buffer>('POST', `${queuePath(queue)}:lease`, request)
     const text = body.toString()
-    return { ...(JSON.parse(text) as LeaseResponse), text, sentAt }
+    const waitedUntil = Math.min(sentAt + waitMs, now())
+    return { ...(JSON.parse(text) as LeaseResponse), text, sentAt, waitedUntil }
   }
 
   download(dataUrl: string, signal?: AbortSignal): Promise<Buffer> {

@@ -166,7 +166,9 @@ test('a batch that ends during a server outage is settled afterwards, and the ou
 
   assert.deepEqual((await app.ended(2)).map(summary), Array(2).fill(['ok', 1, 0, 0]))
   await app.stderr.until(/reconnected to the server$/)
-  assert.equal(app.stderr.lines.length, 2, app.stderr.text)
+  // The kill can interrupt a lease call.
+  const lines = app.stderr.lines.filter((line) => !line.includes('unknown outcome'))
+  assert.equal(lines.length, 2, app.stderr.text)
 })
 
 test('a host waits without leasing, so one that is cut off behind a proxy takes no batch', async (t) => {

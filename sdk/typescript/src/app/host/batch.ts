@@ -1,10 +1,10 @@
 /** Runs one leased batch in a thread, and settles it. */
 
-import { now, until } from '../../clock.js'
-import { messageOf } from '../../errors.js'
+import { clearTimeout as clearTimer, now, setTimer, until } from '../../clock.js'
+import { hasCode, messageOf } from '../../errors.js'
 import { persist, STOP_MARGIN_MS } from '../../retry.js'
 import { redactText } from '../../stored-error.js'
-import type { AppApi, LeasedBatch, Settlement } from '../api.js'
+import type { AppApi, Batch, LeasedBatch, LeaseResponse, Settlement } from '../api.js'
 import { Decisions } from './decisions.js'
 import { oneLine, type Log } from './log.js'
 import type { BatchInput, Ending, RuntimeMethods } from './protocol.js'
@@ -12,6 +12,12 @@ import type { Pool } from './thread/pool.js'
 
 /** How much longer than the handler's timeout a lease lasts. */
 const LEASE_MARGIN_MS = 5000
+/** How long before the end of its lease a handler is ended, so that its acks can still be stored. */
+const SETTLE_MARGIN_MS = 1000
+const TOO_LATE: Ending = {
+  outcome: 'skipped',
+  reason: 'the lease may have ended before the handler could start'
+}
 /** In characters, of up to 3 bytes each. The server accepts 4,096 bytes. */
 const REASON_MAX = 1024
 
@@ -28,15 +34,19 @@ export class BatchRun {
   readonly #lease: LeasedBatch & { text: string }
   readonly #decisions: Decisions
   readonly #timeoutMs: number
-  /** The earliest time at which the lease can end. */
-  readonly #leaseEnd: number
+  /** Until this time, the lease is certainly held. */
+  readonly #startBy: number
+  /** It comes before the handler's timeout only if the response with the lease was late. */
+  readonly #endBy: number
 
-  constructor(context: BatchContext, lease: LeasedBatch & { text: string; sentAt: number }) {
+  constructor(context: BatchContext, lease: LeasedBatch & LeaseResponse) {
     this.#context = context
     this.#lease = lease
     this.#decisions = Decisions.forMessages(lease.messages.length)
     this.#timeoutMs = parseFloat(lease.timeout) * 1000
-    this.#leaseEnd = lease.sentAt + this.#timeoutMs + LEASE_MARGIN_MS
+    const usableMs = this.#timeoutMs + LEASE_MARGIN_MS - SETTLE_MARGIN_MS
+    this.#startBy = lease.sentAt + usableMs
+    this.#endBy = lease.waitedUntil + usableMs
   }
 
   /** Runs the handler in a thread of its own, so that ending the thread affects no other batch. */
@@ -50,6 +60,9 @@ export class BatchRun {
     }
     const timeout = { outcome: 'timeout', reason: `still running after ${this.#timeoutMs / 1000} s` } as const
     const timer = setTimeout(() => interrupt(timeout), this.#timeoutMs)
+    // A batch's lease cannot be extended, and the server delivers its messages again once it has ended.
+    const expiry = { outcome: 'lost', reason: 'the lease was ending before the handler finished' } as const
+    const leaseTimer = setTimer(this.#endBy, () => interrupt(expiry))
     const abandon = () => interrupt({ outcome: 'lost', reason: 'the host stopped' })
     abandoned.addEventListener('abort', abandon)
 
@@ -57,19 +70,20 @@ export class BatchRun {
     try {
       await thread.loaded
       const downloads = await this.#download(interrupted.signal)
-      if (now() >= this.#leaseEnd)
-        return { outcome: 'skipped', reason: 'the lease may have ended before the handler could start' }
+      if (now() >= this.#startBy) return TOO_LATE
       dispatched = true
       const input = { lease: this.#lease.text, downloads, decisions: this.#decisions.memory }
       return await thread.call('queue', input, [...downloads.values()])
     } catch (error) {
       const ending = interrupted.signal.reason as Ending | undefined
       if (this.#decisions.started) return ending ?? { outcome: 'lost', reason: messageOf(error) }
+      if (ending === expiry) return TOO_LATE
       // The messages are not to blame if the handler never saw them.
       const outcome = dispatched || abandoned.aborted ? 'skipped' : 'error'
       return { outcome, reason: messageOf(error) }
     } finally {
       clearTimeout(timer)
+      clearTimer(leaseTimer)
       abandoned.removeEventListener('abort', abandon)
       pool.put(thread)
     }
@@ -82,9 +96,14 @@ export class BatchRun {
     const name = `batch ${batch.batch} of ${batch.queue}`
     reason &&= oneLine(redactText(reason).slice(0, REASON_MAX))
     if (reason !== undefined) log(`${name}: ${outcome}: ${reason}`)
+    const lists = this.#decisions.lists(messages)
+    const logLoss = () => log(`lost the lease of ${name}, so its messages will be delivered again`)
     try {
-      await this.#post({ outcome, reason, ...this.#decisions.lists(messages) })
+      const { acked } = await this.#post({ outcome, reason, ...lists })
+      // The server takes `lost` for a repeat if the lease has expired, and then ignores the acks.
+      if (outcome === 'lost' && acked < lists.acks.length) logLoss()
     } catch (error) {
+      if (hasCode(error, 'lease_stale')) return logLoss()
       log(`${name} was not settled, so its messages will be delivered again: ${messageOf(error)}`)
     }
   }
@@ -103,7 +122,7 @@ export class BatchRun {
   }
 
   /** Retries until the server responds, or until shortly after a stopping host has abandoned its handlers. */
-  async #post(settlement: Settlement): Promise<void> {
+  async #post(settlement: Settlement): Promise<Batch> {
     const { api, abandoned } = this.#context
     let givenUp = false
     const posting = persist(
@@ -120,6 +139,7 @@ export class BatchRun {
       await Promise.race([posting, hurried])
       givenUp = !(await until(now() + STOP_MARGIN_MS, posting))
       if (givenUp) throw new Error('the host stopped before the server responded')
+      return await posting
     } finally {
       abandoned.removeEventListener('abort', hurry)
     }

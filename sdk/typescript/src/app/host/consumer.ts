@@ -14,6 +14,7 @@ import { BatchRun, type BatchContext } from './batch.js'
 const PAUSE_MS = 1000
 /** The pause after a crash doubles between these, so that a crash loop does not dead-letter a backlog in seconds. */
 const CRASH_PAUSE_MS = { first: 250, last: 60_000 }
+const LOST_RESPONSE = 'has an unknown outcome; if it took a batch, that is delivered again when its lease expires'
 
 export interface ConsumerContext extends BatchContext {
   version: number
@@ -52,6 +53,16 @@ export async function consume(context: ConsumerContext, { queue, max_concurrency
     wake?.()
   }
 
+  /** A batch's lease call cannot be abandoned, so the log has to explain why the queue may stall. */
+  function noteLostResponse(error: unknown): never {
+    const isUnknown = error instanceof MillpondError && error.retryable && error.effect === 'unknown'
+    if (isUnknown && lastFailure !== LOST_RESPONSE) {
+      lastFailure = LOST_RESPONSE
+      log(`a lease from ${queue} ${LOST_RESPONSE}`)
+    }
+    throw error
+  }
+
   while (!retired.aborted) {
     if (running >= max_concurrency) {
       await new Promise<void>((resolve) => (wake = resolve))
@@ -60,7 +71,8 @@ export async function consume(context: ConsumerContext, { queue, max_concurrency
     try {
       if (!backlog && !(await watch.wait(1))) continue
       backlog = false
-      const lease = await api.lease(queue, version, watch.fetcher.supported ? '0s' : LONG_POLL, retired)
+      const wait = watch.fetcher.supported ? '0s' : LONG_POLL
+      const lease = await api.lease(queue, version, wait, retired).catch(noteLostResponse)
       backlog = lease.batch !== undefined
       lastFailure = undefined
       if (lease.batch) {
