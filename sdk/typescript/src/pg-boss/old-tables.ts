@@ -1,5 +1,6 @@
-/** The warnings about pg-boss's own tables, which Millpond neither reads nor writes. */
+/** What an earlier pg-boss installation has left: its tables, which Millpond does not use, and their import. */
 
+import { hasCode } from '../errors.js'
 import { unless } from './errors.js'
 import { LEDGER_QUEUE, quoteIdentifier } from './names.js'
 import type { Session } from './session.js'
@@ -7,6 +8,23 @@ import { resolveSchema } from './validation/config.js'
 
 /** The annotation of the ledger queue that holds the source database's time at the last import. */
 export const IMPORTED_AT = 'imported-at'
+
+/** How long an import counts as recent: a schedule's look-back of one minute, and a margin for clock skew. */
+const RECENT_IMPORT_MS = 600_000
+
+/** Returns whether pg-boss may have fired this environment's schedules within the past minute. */
+export async function mayFollowPgBoss(session: Session): Promise<boolean> {
+  try {
+    // An import creates the ledger before its first schedule, and updates it when it finishes.
+    const ledger = await session.readQueue(LEDGER_QUEUE)
+    return Date.now() < Date.parse(ledger.update_time) + RECENT_IMPORT_MS
+  } catch (error) {
+    if (hasCode(error, 'queue_not_found')) return session.hasOldTables
+    // A key that can set schedules but not read queues cannot rule out an import.
+    if (hasCode(error, 'credential_scope')) return true
+    throw error
+  }
+}
 
 export async function warnOfOldTables(session: Session): Promise<void> {
   const { schema } = session.host.config

@@ -6,6 +6,7 @@ import type * as wire from '../wire.js'
 import { unless } from './errors.js'
 import { toJobInput } from './job-mapping.js'
 import { queueId, queueName } from './names.js'
+import { mayFollowPgBoss } from './old-tables.js'
 import { collect } from './paging.js'
 import { checkTimeZone, previewSchedule } from './preview.js'
 import { isRecurrenceRule } from './recurrence-rule.js'
@@ -58,7 +59,9 @@ export async function schedule(
 ): Promise<void> {
   refuseDb('schedule', options)
   const input = toScheduleInput(expression, data, options)
-  const body = input.every_occurrence ? input : { ...input, look_back: MINUTE }
+  // A look-back would repeat an occurrence that pg-boss has sent, since the server has no record of it.
+  const looksBack = !input.every_occurrence && !(await mayFollowPgBoss(session))
+  const body = looksBack ? { ...input, look_back: MINUTE } : input
   await session.post(name, 'schedule', body, true).catch((cause) => {
     throw hasCode(cause, 'queue_not_found') ? new Error(`Queue ${name} not found`, { cause }) : cause
   })

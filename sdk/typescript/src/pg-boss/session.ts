@@ -24,6 +24,8 @@ export class Session extends ClientSession {
   readonly host: Host
   /** The last warning about each paused queue. */
   readonly pauseWarnings = new Map<string, { pausedAt: number; warnedAt: number }>()
+  /** Whether `start()` found pg-boss's tables in the schema. */
+  hasOldTables = false
   readonly #queues = new Map<string, { queue: wire.JobQueue; expires: number }>()
 
   static async open(host: Host): Promise<Session> {

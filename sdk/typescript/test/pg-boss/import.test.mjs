@@ -5,7 +5,7 @@ import { after, before, test } from 'node:test'
 import { PgBoss } from 'millpond/pg-boss'
 
 import { query, startPostgres } from '../support/postgres.mjs'
-import { fetchIds, like, onReference, runImport, useServer } from './support.mjs'
+import { fetchIds, HOUR, like, onReference, runImport, uniqueSchema, useServer } from './support.mjs'
 
 const start = useServer()
 let postgres
@@ -101,6 +101,50 @@ test('skipped jobs are reported with the reason, and imported once that is resol
   assert.equal((await runImport(...args)).code, 0)
   assert.deepEqual([await fetchIds(boss, 'q'), await fetchIds(boss, 'fifo')], [[ids.child], [ids.behind]])
   assert.equal((await boss.getJobById('stately', ids.second)).state, 'created')
+})
+
+/** Returns a daily rule whose first occurrence has just passed, so that only a look-back can send a job today. */
+function justPassed() {
+  const time = new Date(Date.now() - 1000).toISOString().replace(/[-:]|\.\d+/g, '')
+  return `DTSTART:${time}\nRRULE:FREQ=DAILY`
+}
+
+/** Returns the distinct data of the jobs that schedules have sent, once all due work is done. */
+async function fired(boss) {
+  await boss.supervise()
+  return [...new Set((await boss.findJobs('q')).map((job) => job.data?.key))]
+}
+
+test('schedule() does not repeat an occurrence from before the import', async (t) => {
+  const [schema, rule] = [uniqueSchema(), justPassed()]
+  await onReference('installation', 'writeSchedules', postgres.url, schema, rule, ['same', 'changed', 'recreated'])
+  const boss = await start(t, {}, { schema })
+  assert.equal((await runImport('--database-url', postgres.url, '--schema', schema, '--url', start.url)).code, 0)
+
+  // Each of the application's processes sets the schedules when it starts.
+  for (let starts = 0; starts < 2; starts++) {
+    await boss.schedule('q', rule, { key: 'same' }, { key: 'same' })
+    await boss.schedule('q', `${rule};INTERVAL=2`, { key: 'changed' }, { key: 'changed' })
+    await boss.unschedule('q', 'recreated')
+    await boss.schedule('q', rule, { key: 'recreated' }, { key: 'recreated' })
+  }
+  assert.deepEqual(await fired(boss), [])
+
+  const later = Date.now() + HOUR * 1000
+  t.mock.method(Date, 'now', () => later)
+  await boss.schedule('q', '* * * * *', { key: 'later' }, { key: 'later' })
+  assert.deepEqual(await fired(boss), ['later'])
+})
+
+test("schedule() does not repeat an occurrence while pg-boss's tables await their import", async (t) => {
+  const [schema, rule] = [uniqueSchema(), justPassed()]
+  await onReference('installation', 'writeSchedules', postgres.url, schema, rule, [''])
+  const boss = new PgBoss({ url: start.url, connectionString: postgres.url, schema }).on('warning', () => {})
+  t.after(() => boss.stop())
+  await boss.start()
+  await boss.createQueue('q')
+  await boss.schedule('q', rule)
+  assert.deepEqual(await fired(boss), [])
 })
 
 test('invalid arguments and missing schemas are reported', async () => {

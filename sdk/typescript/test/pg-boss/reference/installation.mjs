@@ -76,6 +76,15 @@ export function writeClean(library, url, schema) {
   })
 }
 
+/** Writes a queue `q` with a schedule for each key. */
+export function writeSchedules(library, url, schema, expression, keys) {
+  return withBoss(library, url, schema, async (boss) => {
+    await boss.createQueue('q')
+    for (const key of keys) await boss.schedule('q', expression, null, { key })
+    return keys
+  })
+}
+
 /** Writes jobs that must stay behind, and returns their IDs. */
 export function writeObstacles(library, url, schema) {
   return withBoss(library, url, schema, async (boss) => {
