@@ -203,7 +203,7 @@ fn refusal_advice(code: &ErrorCode) -> &'static str {
         }
         ErrorCode::QueueAlreadyExists => "change it with `millpond queue update`",
         ErrorCode::QueueNotFound => {
-            "list queues with `millpond queue list`, or create one with `millpond queue create QUEUE`"
+            "list queues with `millpond queue list`, create one with `millpond queue create QUEUE`, or select another --environment"
         }
         ErrorCode::ServerOverloaded | ErrorCode::ShuttingDown | ErrorCode::StorageUnavailable => {
             "try again in a moment"

@@ -93,7 +93,7 @@ fn failure_advice(error: &Error) -> Option<&'static str> {
         ErrorCode::JobNotFound => "check the queue and ID; the job may have been deleted or have expired",
         ErrorCode::QueueAlreadyExists => "change it with `millpond job-queue update`, or choose another ID",
         ErrorCode::QueueNotFound => {
-            "list job queues with `millpond job-queue list`, or create one with `millpond job-queue create QUEUE`"
+            "list job queues with `millpond job-queue list`, create one with `millpond job-queue create QUEUE`, or select another --environment"
         }
         ErrorCode::UnsuitedResource => "list job queues and their policies with `millpond job-queue list`",
         _ => return None,
