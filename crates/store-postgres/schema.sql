@@ -267,6 +267,7 @@ create table millpond.intake (
     PRIMARY KEY (id)
 ) with (autovacuum_vacuum_scale_factor=0, autovacuum_vacuum_threshold=5000, autovacuum_vacuum_insert_threshold=100000);
 CREATE INDEX intake_environment ON millpond.intake USING btree (environment, transaction, id);
+CREATE INDEX intake_job ON millpond.intake USING btree (environment, key) WHERE ((kind = ANY (ARRAY[6, 7])) AND (key IS NOT NULL));
 CREATE INDEX intake_transaction ON millpond.intake USING btree (transaction, environment);
 
 create table millpond.intake_reach (
@@ -478,7 +479,7 @@ begin
     perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(queue,
         jsonb_build_object('action', case when option_boolean(options, 'finish_active') then 'stop' else 'cancel' end,
             'jobs', jsonb_build_array(jsonb_build_object('id', id))))),
-        behind => job_send_ahead(target, (job_queue(target, queue, 'queue')).number, id));
+        behind => job_command_ahead(target, (job_queue(target, queue, 'queue')).number, id));
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.check_environment(wanted text)
@@ -634,8 +635,6 @@ AS $function$
 declare
     relation pg_catalog.text;
     columns pg_catalog.text;
-    assigned pg_catalog.text;
-    trigger_call pg_catalog.text := format('execute function pg_boss_trigger(%L', environment);
 begin
     perform check_environment(environment);
     if to_regnamespace(quote_ident(schema)) is null then
@@ -653,13 +652,8 @@ begin
             from pg_attribute a where a.attrelid = ('pg_boss_' || relation)::regclass and a.attnum > 1;
         execute format('create view %I.%I as select %s from %I where environment = %L and check_environment(%5$L)',
             schema, relation, columns, 'pg_boss_' || relation, environment);
-        execute format('create trigger millpond instead of insert or update or delete on %I.%I for each row %s)', schema, relation, trigger_call);
-        continue when relation <> 'job';
-        -- Triggers fire in the order of their names.
-        execute format('create trigger millpond_set before update on %I.job %s)', schema, trigger_call);
-        foreach assigned in array array['priority', 'start_after', 'state'] loop
-            execute format('create trigger %I before update of %I on %I.job %s, %2$L)', 'millpond_set_' || assigned, assigned, schema, trigger_call);
-        end loop;
+        execute format('create trigger millpond instead of insert or update or delete on %I.%I for each row execute function pg_boss_trigger(%L)',
+            schema, relation, environment);
     end loop;
 end $function$;
 
@@ -946,6 +940,31 @@ begin
     return (select jsonb_object_agg(r.name, r.number - 1) from unnest(refs) with ordinality r(name, number));
 end $function$;
 
+CREATE OR REPLACE FUNCTION millpond.free_job_ids(target integer, data bytea)
+ RETURNS bigint
+ LANGUAGE plpgsql
+AS $function$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+    sent pg_catalog.record;
+    deletion pg_catalog.record;
+    behind bigint;
+    latest pg_catalog.xid8 := own;
+begin
+    for sent in select c.queue, c.job ->> 'id' as id from command_jobs(data) c loop
+        deletion := pending_deletion(target, sent.queue, sent.id);
+        if deletion.transaction > latest then
+            latest := deletion.transaction;
+            behind := deletion.number;
+        end if;
+        continue when deletion.is_reused is not false;
+        perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(sent.queue,
+            jsonb_build_object('action', 'delete', 'jobs', jsonb_build_array(jsonb_build_object('id', sent.id))))),
+            behind => case when deletion.transaction > own then deletion.number end);
+    end loop;
+    return behind;
+end $function$;
+
 CREATE OR REPLACE FUNCTION millpond.grant_access(role name, environment text DEFAULT NULL::text)
  RETURNS void
  LANGUAGE plpgsql
@@ -1008,6 +1027,21 @@ CREATE OR REPLACE FUNCTION millpond.is_operator(role name)
 AS $function$
 begin
     return pg_has_role(role, (select nspowner from pg_namespace where nspname = 'millpond'), 'usage');
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_command_ahead(target integer, queue bigint, id uuid)
+ RETURNS bigint
+ LANGUAGE plpgsql
+AS $function$
+declare
+    own pg_catalog.xid8 := pg_current_xact_id();
+begin
+    if job_delivery(target, queue, id) is not null and not exists (select from pending_changes(target, id::text)) then
+        return null;
+    end if;
+    return (select i.id from intake i where i.environment = target and i.transaction > own and i.kind in (6, 7)
+            and position(convert_to(format(': "%s"', job_command_ahead.id), 'UTF8') in i.data) > 0
+        order by i.transaction desc, i.id desc limit 1);
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.job_delivery(target integer, queue bigint, id uuid)
@@ -1148,17 +1182,6 @@ begin
         where q.environment = target and q.name = job_queue_uid.queue and not q.deleted);
 end $function$;
 
-CREATE OR REPLACE FUNCTION millpond.job_send_ahead(target integer, queue bigint, id uuid)
- RETURNS bigint
- LANGUAGE plpgsql
-AS $function$
-begin
-    if job_delivery(target, queue, id) is not null then
-        return null;
-    end if;
-    return (last_job_command(target, id, (pg_current_xact_id()::text::bigint + 1)::text::xid8, '')).number;
-end $function$;
-
 CREATE OR REPLACE FUNCTION millpond.job_start(job jsonb)
  RETURNS jsonb
  LANGUAGE plpgsql
@@ -1195,18 +1218,6 @@ begin
         raise exception using errcode = '22023', message = format('%s is %s: it must not contain U+0001 or U+10FFFF', field, value);
     end if;
     return given;
-end $function$;
-
-CREATE OR REPLACE FUNCTION millpond.last_job_command(target integer, id uuid, since xid8, prefix text, OUT number bigint, OUT transaction xid8, OUT data bytea)
- RETURNS record
- LANGUAGE plpgsql
-AS $function$
-begin
-    select i.id, i.transaction, i.data into number, transaction, data from intake i
-        where i.environment = target and i.transaction >= since and i.kind in (6, 7)
-            and substr(i.data, 1, length(prefix)) = convert_to(prefix, 'UTF8')
-            and position(convert_to(format(': "%s"', last_job_command.id), 'UTF8') in i.data) > 0
-        order by i.transaction desc, i.id desc limit 1;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.may_be_odd(data jsonb, written text)
@@ -1378,13 +1389,31 @@ CREATE OR REPLACE FUNCTION millpond.payload_jsonb(value text)
  IMMUTABLE PARALLEL SAFE STRICT
 RETURN (CASE WHEN (strpos(value, '\u'::text) = 0) THEN value ELSE regexp_replace(replace(replace(value, '\\'::text, '\u005c'::text), '\u0000'::text, (chr(1114111) || '0'::text)), '\\ud[89ab]..(?!\\ud[c-f])|(?<!\\ud[89ab]..)\\ud[c-f]..'::text, chr(65533), 'gi'::text) END)::jsonb;
 
-CREATE OR REPLACE FUNCTION millpond.pg_boss_action(target integer, old jsonb, new jsonb, assigned text[])
+CREATE OR REPLACE FUNCTION millpond.pending_changes(target integer, id text)
+ RETURNS TABLE(number bigint, transaction xid8, queue text, command jsonb)
+ LANGUAGE plpgsql
+AS $function$
+begin
+    return query select i.id, i.transaction, i.queue, convert_from(i.data, 'UTF8')::jsonb from intake i
+        where i.environment = target and i.kind in (6, 7) and i.key >= pending_changes.id and i.key <= pending_changes.id order by i.key;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pending_deletion(target integer, queue text, id text, OUT number bigint, OUT transaction xid8, OUT is_reused boolean)
+ RETURNS record
+ LANGUAGE plpgsql
+AS $function$
+begin
+    select c.number, c.transaction, c.command ? 'settle' into number, transaction, is_reused from pending_changes(target, id) c
+        where c.queue = pending_deletion.queue and c.command @@ '$.*[1].action == "delete"' order by c.number desc limit 1;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.pg_boss_action(old jsonb, new jsonb)
  RETURNS jsonb
  LANGUAGE plpgsql
 AS $function$
 declare
     changed pg_catalog.text[] := array(select c.key from jsonb_each(new) c where c.value is distinct from old -> c.key);
-    is_cancel boolean := new ->> 'state' = 'cancelled' and (changed || assigned) && array['state'];
+    is_cancel boolean := new ->> 'state' = 'cancelled' and changed && array['state', 'completed_on'];
     other pg_catalog.text;
 begin
     select c into other from unnest(changed) c
@@ -1403,9 +1432,6 @@ begin
                 'Add state < ''completed'' to the condition, or use cancel().');
         end if;
         return '"cancel"';
-    elsif 'state' = any (assigned) and convert_from((last_job_command(target, (old ->> 'id')::uuid, '0',
-            format('{"edit": [%s', to_json(replace(old ->> 'name', '/', '~'))))).data, 'UTF8')::jsonb #>> '{edit,1,action}' = 'cancel' then
-        perform pg_boss_refuse(format('setting the state of job %s, which is being cancelled', old ->> 'id'), 'Use resume().');
     elsif old ->> 'state' not in ('created', 'retry') then
         if changed <> '{}' then
             perform pg_boss_refuse(format('changing the %s of job %s, which is %s', changed[1], old ->> 'id', old ->> 'state'),
@@ -1415,13 +1441,12 @@ begin
     elsif new ->> 'priority' is null or new ->> 'start_after' is null then
         raise exception using errcode = '23502', message = 'priority and start_after of a job cannot be null';
     end if;
-    changed := changed || assigned;
-    return case when changed && array['priority', 'start_after'] then jsonb_build_object('update', jsonb_build_object(
+    return case when changed <> '{}' then jsonb_build_object('update', jsonb_build_object(
         'priority', case when 'priority' = any (changed) then option_integer(new, 'priority', -2147483648, 2147483647) end,
         'start_at', case when 'start_after' = any (changed) then pg_boss_start(new) end)) end;
 end $function$;
 
-CREATE OR REPLACE FUNCTION millpond.pg_boss_edit(environment text, old jsonb, new jsonb, assigned text[])
+CREATE OR REPLACE FUNCTION millpond.pg_boss_edit(environment text, old jsonb, new jsonb)
  RETURNS void
  LANGUAGE plpgsql
  SECURITY DEFINER
@@ -1433,9 +1458,9 @@ declare
     target integer := environment_number(environment);
     queue pg_catalog.text := replace(old ->> 'name', '/', '~');
     id pg_catalog.uuid := old ->> 'id';
-    behind bigint := job_send_ahead(target, (job_queue(target, queue, 'queue')).number, id);
+    behind bigint := job_command_ahead(target, (job_queue(target, queue, 'queue')).number, id);
     state pg_catalog.text := old ->> 'state';
-    action pg_catalog.jsonb := case when new is null then '"delete"' else pg_boss_action(target, old, new, assigned) end;
+    action pg_catalog.jsonb := case when new is null then '"delete"' else pg_boss_action(old, new) end;
     attempts bigint := case when old ->> 'started_on' is not null then option_integer(old, 'retry_count', 0, 2147483647) + 1 end;
 begin
     if state is null or state not in ('created', 'retry', 'active', 'completed', 'cancelled', 'failed') then
@@ -1460,20 +1485,14 @@ declare
     found_queue pg_catalog.record := job_queue(target, queue, 'queue');
     made pg_catalog.jsonb := pg_boss_new_job(job, found_queue.policy);
     id pg_catalog.uuid := made ->> 'id';
-    edit pg_catalog.record;
-    behind bigint;
 begin
     perform check_job_fits(target, queue, found_queue.policy, made);
-    if job ->> 'id' is not null and job_delivery(target, found_queue.number, id) is not null then
-        -- A job that is being deleted frees its ID. The second lookup covers a deletion that was applied meanwhile.
-        edit := last_job_command(target, id, '0', format('{"edit": [%s', to_json(queue)));
-        if convert_from(edit.data, 'UTF8')::jsonb #>> '{edit,1,action}' is distinct from 'delete'
-            and job_delivery(target, found_queue.number, id) is not null then
-            return null;
-        end if;
-        behind := case when edit.transaction > pg_current_xact_id() then edit.number end;
+    -- The intake is read first, so that a deletion which the server applies between the two lookups is not missed.
+    if job ->> 'id' is not null
+        and coalesce((pending_deletion(target, queue, id::text)).is_reused, job_delivery(target, found_queue.number, id) is not null) then
+        return null;
     end if;
-    perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(made))), behind => behind);
+    perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(made))));
     return pg_boss_sent(queue, (select record_json(r.value) -> 'job_queue' from record r
         where r.environment = target and r.key = 'job_queue/' || lpad(to_hex(found_queue.number), 8, '0')), made, now_millis());
 end $function$;
@@ -1576,14 +1595,9 @@ CREATE OR REPLACE FUNCTION millpond.pg_boss_trigger()
  SET search_path TO 'millpond', 'pg_temp'
 AS $function$
 declare
-    assigned pg_catalog.text := coalesce(current_setting('millpond.assigned', true), '');
     inserted pg_catalog.jsonb;
 begin
-    if tg_level = 'STATEMENT' then
-        -- A row trigger cannot see the SET clause. These triggers record its columns, after one without a column has cleared them.
-        perform set_config('millpond.assigned', case when tg_nargs = 1 then '' else assigned || ' ' || tg_argv[1] end, true);
-        return null;
-    elsif tg_table_name = 'queue' then
+    if tg_table_name = 'queue' then
         perform pg_boss_refuse(format('%s on %I.queue', tg_op, tg_table_schema),
             'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
     elsif tg_table_name = 'schedule' then
@@ -1595,10 +1609,10 @@ begin
         end if;
         return jsonb_populate_record(new, inserted);
     elsif tg_op = 'DELETE' then
-        perform pg_boss_edit(tg_argv[0], to_jsonb(old), null, '{}');
+        perform pg_boss_edit(tg_argv[0], to_jsonb(old), null);
         return old;
     end if;
-    perform pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new), string_to_array(assigned, ' '));
+    perform pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new));
     return new;
 end $function$;
 
@@ -1625,7 +1639,7 @@ AS $function$
                  'job_key(bigint, text, text)', 'record_json(text)', 'embedded_json(text)', 'duration(bigint)', 'queue_uid(bytea)',
                  'cancel_all_jobs(text, jsonb)',
                  'check_environment(text)', 'command_jobs(bytea)', 'create_pg_boss_views(name, text)', 'payload_jsonb(text)',
-                 'pg_boss_edit(text, jsonb, jsonb, text[])', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
+                 'pg_boss_edit(text, jsonb, jsonb)', 'pg_boss_insert(text, jsonb)', 'pg_boss_refuse(text, text)', 'pg_boss_seconds(text)',
                  'pg_boss_sent(text, jsonb, jsonb, bigint)', 'pg_boss_trigger()']
 $function$;
 
@@ -1666,11 +1680,21 @@ CREATE OR REPLACE FUNCTION millpond.put_job_command(target integer, command json
 AS $function$
 declare
     own pg_catalog.xid8 := pg_current_xact_id();
+    encoded pg_catalog.bytea := convert_to(command::text, 'UTF8');
+    edited pg_catalog.text := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
+        and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end);
 begin
+    if command ?| array['send', 'flow', 'publish'] then
+        perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
+        if found then
+            behind := free_job_ids(target, encoded);
+        end if;
+    end if;
     -- An import waits only for transactions that have an ID, so check again now that this one has.
-    insert into intake (id, environment, transaction, kind, sequence, sent_at, data_kind, data, delivery, generation)
-    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end, behind, now_millis(), jobs,
-           convert_to(command::text, 'UTF8'), put_job_command.delivery, put_job_command.generation
+    insert into intake (id, environment, transaction, kind, queue, key, sequence, sent_at, data_kind, data, delivery, generation)
+    select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end,
+           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}') end, edited,
+           behind, now_millis(), jobs, encoded, put_job_command.delivery, put_job_command.generation
         from environment e where e.number = target and not e.importing;
     if not found then
         raise exception using errcode = '55000', message = 'the environment is being imported or was deleted';
@@ -2524,7 +2548,7 @@ create view millpond.allowed_pg_boss_queues with (security_barrier=true) as
  OFFSET 0;
 
 create view millpond.allowed_pg_boss_ids with (security_barrier=true) as
- SELECT q.environment, q.environment_name, q.number, q.name, q.policy, i.id, i.value
+ SELECT q.environment, q.environment_name, q.number, q.queue, q.name, q.policy, i.id, i.value
    FROM millpond.allowed_pg_boss_queues q
      CROSS JOIN LATERAL ( SELECT
                 CASE
@@ -2536,8 +2560,29 @@ create view millpond.allowed_pg_boss_ids with (security_barrier=true) as
           WHERE r.environment = q.environment AND "left"(r.key, 12) = ('job/'::text || lpad(to_hex(q.number), 8, '0'::text)) AND r.key ~~ 'job/________/id/%'::text
           ORDER BY r.environment) i;
 
+create view millpond.pending_job_edits as
+ SELECT i.environment, i.queue, i.key AS id,
+    max(i.id) FILTER (WHERE c.action = '"delete"'::jsonb) AS deleted,
+    max(ARRAY[i.id, i.sent_at]) FILTER (WHERE c.action = '"cancel"'::jsonb) AS cancelled,
+    max(ARRAY[i.id, c.priority]) FILTER (WHERE c.priority IS NOT NULL) AS priority,
+    max(ARRAY[i.id, c.start_at]) FILTER (WHERE c.start_at IS NOT NULL) AS start_at
+   FROM millpond.intake i
+     CROSS JOIN LATERAL ( SELECT a.action,
+            (a.action #>> '{update,priority}'::text[])::bigint AS priority,
+            (a.action #>> '{update,start_at}'::text[])::bigint AS start_at
+           FROM ( SELECT jsonb_path_query_first(convert_from(i.data, 'UTF8'::name)::jsonb, '$.*[1]."action"'::jsonpath) AS action
+                 OFFSET 0) a) c
+  WHERE (i.kind = ANY (ARRAY[6, 7])) AND i.key IS NOT NULL
+  GROUP BY i.environment, i.key, i.queue;
+
+create view millpond.pending_job_ids as
+ SELECT jsonb_object_agg(i.key, true) AS ids
+   FROM millpond.intake i
+  WHERE (i.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))) AND (i.kind = ANY (ARRAY[6, 7])) AND i.key IS NOT NULL;
+
 create view millpond.pg_boss_job as
- SELECT i.environment_name AS environment, i.id, i.name, d.priority,
+ SELECT i.environment_name AS environment, i.id, i.name,
+    COALESCE(n.priority[2]::integer, d.priority) AS priority,
     ( SELECT
                 CASE m.data_kind
                     WHEN 1 THEN millpond.payload_jsonb(t.data)
@@ -2554,9 +2599,15 @@ create view millpond.pg_boss_job as
                         END) AS data
                  OFFSET 0) t
           WHERE m.environment = i.environment AND m.sequence = e.delivery) AS data,
-    d.state, r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max,
+        CASE
+            WHEN x.cancelled_on IS NULL THEN d.state
+            ELSE 'cancelled'::text
+        END AS state,
+    r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max,
     r.expire_seconds, r.deletion_seconds, k.singleton_key, r.singleton_on, r.group_id, r.group_tier,
-    r.start_after, d.created_on, d.started_on, d.completed_on, r.keep_until,
+    COALESCE(millpond.at(n.start_at[2]), r.start_after) AS start_after, d.created_on, d.started_on,
+    COALESCE(x.cancelled_on, d.completed_on) AS completed_on,
+    COALESCE(millpond.at(n.start_at[2]) + (r.keep_until - r.start_after), r.keep_until) AS keep_until,
     ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
            FROM millpond.record o
           WHERE o.environment = i.environment AND o.key = millpond.job_key(i.number, 'output'::text, e.entered)) AS output,
@@ -2572,6 +2623,12 @@ create view millpond.pg_boss_job as
           WHERE r.source_id IS NOT NULL AND o.environment = i.environment AND o.key = millpond.job_key(i.number, 'source'::text, e.entered)) AS source_output,
     r.source_root_id, NULL::jsonb AS trace_context, NULL::boolean AS upsert_by_key
    FROM millpond.allowed_pg_boss_ids i
+     LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled, t.priority,
+            t.start_at
+           FROM millpond.pending_job_edits t
+          WHERE (( SELECT pending_job_ids.ids
+                   FROM millpond.pending_job_ids)) ? i.id::text AND t.environment = i.environment AND t.queue = i.queue AND t.id >= i.id::text AND t.id <= i.id::text
+         OFFSET 0) n ON true
      CROSS JOIN LATERAL ( SELECT lpad(to_hex((t.ref ->> 0)::bigint), 12, '0'::text) AS entered,
             (t.ref ->> 1)::bigint AS delivery
            FROM ( SELECT i.value::jsonb #> '{job,1,ref}'::text[] AS ref
@@ -2607,6 +2664,11 @@ create view millpond.pg_boss_job as
            FROM millpond.delivery t
           WHERE t.environment = i.environment AND t.sequence = e.delivery
          OFFSET 0) d
+     CROSS JOIN LATERAL ( SELECT
+                CASE
+                    WHEN n.cancelled IS NOT NULL AND d.completed_on IS NULL THEN millpond.at(n.cancelled[2])
+                    ELSE NULL::timestamp with time zone
+                END AS cancelled_on) x
      CROSS JOIN LATERAL ( SELECT (s.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
             millpond.pg_boss_seconds(s.stored #>> '{settings,retry_delay}'::text[]) AS retry_delay,
             (s.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
@@ -2633,6 +2695,7 @@ create view millpond.pg_boss_job as
                           WHERE t.environment = i.environment AND t.key = millpond.job_key(i.number, 'job'::text, e.entered)) AS stored
                  OFFSET 0) s
          OFFSET 0) r
+  WHERE n.deleted IS NULL
 UNION ALL
  SELECT e.name AS environment, p.id, p.name, p.priority, p.data, p.state, p.retry_limit,
     p.retry_count, p.retry_delay, p.retry_backoff, p.retry_delay_max, p.expire_seconds,
@@ -2653,16 +2716,23 @@ UNION ALL
             s.pending_dependencies, s.source_name, s.source_id, s.source_created_on,
             s.source_retry_count, s.source_output, s.source_root_id, s.trace_context,
             s.upsert_by_key
-           FROM ( SELECT DISTINCT ON (c.queue, (c.job ->> 'id'::text)) c.queue, c.job,
-                    COALESCE(i.sent_at, (EXTRACT(epoch FROM now()) * 1000::numeric)::bigint) AS sent_at
+           FROM ( SELECT c.queue, c.job,
+                    COALESCE(i.sent_at, (EXTRACT(epoch FROM now()) * 1000::numeric)::bigint) AS sent_at,
+                    i.id AS number,
+                    lag(i.id) OVER (PARTITION BY c.queue, (c.job ->> 'id'::text) ORDER BY i.id) AS previous
                    FROM millpond.intake i
                      CROSS JOIN LATERAL millpond.command_jobs(i.data) c(queue, job)
-                  WHERE i.environment = e.number AND (i.kind = ANY (ARRAY[6, 7])) AND (substr(i.data, 3, 4) = ANY (ARRAY['\x73656e64'::bytea, '\x666c6f77'::bytea, '\x7075626c'::bytea])) AND i.transaction >= COALESCE(( SELECT LEAST(n.since, n.earlier[1]) AS "least"
-                           FROM millpond.intake_reach n
-                          WHERE n.environment = e.number
-                          ORDER BY n.since DESC
-                         LIMIT 1), 0::bigint)::text::xid8
-                  ORDER BY c.queue, (c.job ->> 'id'::text), i.id) w
+                  WHERE i.environment = e.number AND (i.kind = ANY (ARRAY[6, 7])) AND (substr(i.data, 3, 4) = ANY (ARRAY['\x73656e64'::bytea, '\x666c6f77'::bytea, '\x7075626c'::bytea])) AND i.transaction >= COALESCE(( SELECT LEAST(n_1.since, n_1.earlier[1]) AS "least"
+                           FROM millpond.intake_reach n_1
+                          WHERE n_1.environment = e.number
+                          ORDER BY n_1.since DESC
+                         LIMIT 1), 0::bigint)::text::xid8) w
+             LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled,
+                    t.priority, t.start_at
+                   FROM millpond.pending_job_edits t
+                  WHERE (( SELECT pending_job_ids.ids
+                           FROM millpond.pending_job_ids)) ? (w.job ->> 'id'::text) AND t.environment = e.number AND t.queue = w.queue AND t.id >= (w.job ->> 'id'::text) AND t.id <= (w.job ->> 'id'::text)
+                 OFFSET 0) n ON true
              CROSS JOIN LATERAL ( SELECT t.number
                    FROM millpond.queue t
                   WHERE t.environment = e.number AND t.name = w.queue AND NOT t.deleted AND NOT starts_with(t.name, '__millpond__'::text)
@@ -2671,10 +2741,26 @@ UNION ALL
                    FROM millpond.record t
                   WHERE t.environment = e.number AND t.key = ('job_queue/'::text || lpad(to_hex(q.number), 8, '0'::text))
                  OFFSET 0) j
-             CROSS JOIN LATERAL jsonb_to_record(millpond.pg_boss_sent(w.queue, j.stored, w.job, w.sent_at)) s(id uuid, name text, priority integer, data jsonb, state text, retry_limit integer, retry_count integer, retry_delay integer, retry_backoff boolean, retry_delay_max integer, expire_seconds integer, deletion_seconds integer, singleton_key text, singleton_on timestamp without time zone, group_id text, group_tier text, start_after timestamp with time zone, created_on timestamp with time zone, started_on timestamp with time zone, completed_on timestamp with time zone, keep_until timestamp with time zone, output jsonb, dead_letter text, policy text, heartbeat_on timestamp with time zone, heartbeat_seconds integer, blocked boolean, blocking boolean, pending_dependencies integer, source_name text, source_id uuid, source_created_on timestamp with time zone, source_retry_count integer, source_output jsonb, source_root_id uuid, trace_context jsonb, upsert_by_key boolean)
-          WHERE (( SELECT true
-                   FROM millpond.record t
-                  WHERE t.environment = e.number AND t.key = millpond.job_key(q.number, 'id'::text, w.job ->> 'id'::text))) IS NULL
+             CROSS JOIN LATERAL jsonb_to_record(millpond.pg_boss_sent(w.queue, j.stored, (w.job ||
+                CASE
+                    WHEN n.priority[1] > w.number THEN jsonb_build_object('priority', n.priority[2])
+                    ELSE '{}'::jsonb
+                END) ||
+                CASE
+                    WHEN n.start_at[1] > w.number THEN jsonb_build_object('start', jsonb_build_object('at', n.start_at[2]))
+                    ELSE '{}'::jsonb
+                END, w.sent_at) ||
+                CASE
+                    WHEN n.cancelled[1] > w.number THEN jsonb_build_object('state', 'cancelled', 'completed_on', millpond.at(n.cancelled[2]))
+                    ELSE '{}'::jsonb
+                END) s(id uuid, name text, priority integer, data jsonb, state text, retry_limit integer, retry_count integer, retry_delay integer, retry_backoff boolean, retry_delay_max integer, expire_seconds integer, deletion_seconds integer, singleton_key text, singleton_on timestamp without time zone, group_id text, group_tier text, start_after timestamp with time zone, created_on timestamp with time zone, started_on timestamp with time zone, completed_on timestamp with time zone, keep_until timestamp with time zone, output jsonb, dead_letter text, policy text, heartbeat_on timestamp with time zone, heartbeat_seconds integer, blocked boolean, blocking boolean, pending_dependencies integer, source_name text, source_id uuid, source_created_on timestamp with time zone, source_retry_count integer, source_output jsonb, source_root_id uuid, trace_context jsonb, upsert_by_key boolean)
+          WHERE
+                CASE
+                    WHEN n.deleted IS NOT NULL THEN n.deleted >= COALESCE(w.previous, 0::bigint) AND n.deleted <= w.number
+                    ELSE w.previous IS NULL AND (( SELECT true
+                       FROM millpond.record t
+                      WHERE t.environment = e.number AND t.key = millpond.job_key(q.number, 'id'::text, w.job ->> 'id'::text))) IS NULL
+                END
          OFFSET 0) p;
 
 create view millpond.pg_boss_queue with (security_barrier=true) as
@@ -2811,7 +2897,7 @@ comment on view millpond.job_queues is 'Job queues with their defaults and exact
 comment on view millpond.job_schedules is 'Schedules, with their last and next occurrence.';
 comment on view millpond.jobs is 'Jobs in every state. Filter by queue: a lookup by id scans the ID entries of the queues that match.';
 comment on view millpond.messages is 'Messages with what was sent. data is JSON or text; data that is larger than 64 KiB is read over HTTP.';
-comment on view millpond.pg_boss_job is 'Jobs, including sends in the intake, with the columns of pg-boss''s table job.';
+comment on view millpond.pg_boss_job is 'Jobs, including sends and edits in the intake, with the columns of pg-boss''s table job.';
 comment on view millpond.pg_boss_queue is 'Job queues, with the columns of pg-boss''s table queue.';
 comment on view millpond.pg_boss_schedule is 'Schedules, with the columns of pg-boss''s table schedule.';
 comment on view millpond.queue_statistics is 'Samples of the counts and latencies of job queues, queues and groups.';
