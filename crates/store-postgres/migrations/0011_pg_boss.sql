@@ -9,47 +9,65 @@
 create index record_job_id on record (environment, left(key, 12), (case when key like 'job/________/id/%' then right(key, 36)::uuid end))
     where key like 'job/________/id/%';
 
+-- Returns whether this transaction looks for pending changes of jobs. Under `serializable` those reads would make unrelated
+-- transactions conflict, so there it looks only once it has written to a view, which has read them anyway.
+create function reads_pending_changes() returns boolean
+language sql stable
+return current_setting('transaction_isolation') <> 'serializable' or current_setting('millpond.writes_views', true) is not distinct from 'on';
+
 -- Returns the commands in the intake that change a job. The ID is compared as a range, so that only `intake_job` gives the
 -- order, also in a plan that was made for an empty intake.
-create function pending_changes(target integer, id text) returns table (number bigint, transaction xid8, queue text, command jsonb)
+create function pending_changes(target integer, id text) returns table (number bigint, queue text, command jsonb)
 language plpgsql volatile as $$
 begin
-    return query select i.id, i.transaction, i.queue, convert_from(i.data, 'UTF8')::jsonb from intake i
-        where i.environment = target and i.kind in (6, 7) and i.key >= pending_changes.id and i.key <= pending_changes.id order by i.key;
+    return query select i.id, i.queue, convert_from(i.data, 'UTF8')::jsonb from intake i
+        where reads_pending_changes() and i.environment = target and i.kind in (6, 7)
+            and i.key >= pending_changes.id and i.key <= pending_changes.id order by i.key;
 end $$;
 
 -- Returns the last command in the intake that deletes a job. `is_reused` tells whether a send has already taken the ID again.
-create function pending_deletion(target integer, queue text, id text, out number bigint, out transaction xid8, out is_reused boolean)
+create function pending_deletion(target integer, queue text, id text, out number bigint, out is_reused boolean)
 language plpgsql volatile as $$
 begin
-    select c.number, c.transaction, c.command ? 'settle' into number, transaction, is_reused from pending_changes(target, id) c
+    select c.number, c.command ? 'settle' into number, is_reused from pending_changes(target, id) c
         where c.queue = pending_deletion.queue and c.command @@ '$.*[1].action == "delete"' order by c.number desc limit 1;
 end $$;
 
--- Prepares a command that sends jobs under the IDs of jobs that a statement has deleted. That deletion is skipped if the old
--- job starts first, and the new job would then be dropped as a duplicate, so this adds an unconditional one. Returns the intake
--- row that the command must follow, if any.
-create function free_job_ids(target integer, data bytea) returns bigint
+-- Returns the intake row of a later transaction that this transaction's next command must follow, if any: the later of
+-- `wanted` and the row that its previous command follows. Otherwise the next command would overtake the previous one.
+create function follow_command(target integer, wanted bigint) returns bigint
 language plpgsql volatile as $$
 declare
-    own pg_catalog.xid8 := pg_current_xact_id();
+    setting pg_catalog.text := 'millpond.follows_' || target;
+    previous bigint := nullif(current_setting(setting, true), '');
+    latest bigint;
+begin
+    if wanted is null and previous is null then
+        return null;
+    end if;
+    select i.id into latest from unnest(array[wanted, previous]) n(id)
+        cross join lateral (select t.id, t.environment, t.transaction from intake t where t.id >= n.id and t.id <= n.id order by t.id offset 0) i
+        where i.environment = target and i.transaction > pg_current_xact_id() order by i.transaction desc limit 1;
+    perform set_config(setting, coalesce(latest::text, ''), true);
+    return latest;
+end $$;
+
+-- Prepares a command that sends jobs under the IDs of jobs that a statement has deleted. That deletion is skipped if the old
+-- job starts first, and the new job would then be dropped as a duplicate, so this adds an unconditional one.
+create function free_job_ids(target integer, data bytea) returns void
+language plpgsql volatile as $$
+declare
     sent pg_catalog.record;
     deletion pg_catalog.record;
-    behind bigint;
-    latest pg_catalog.xid8 := own;
 begin
     for sent in select c.queue, c.job ->> 'id' as id from command_jobs(data) c loop
         deletion := pending_deletion(target, sent.queue, sent.id);
-        if deletion.transaction > latest then
-            latest := deletion.transaction;
-            behind := deletion.number;
+        perform follow_command(target, deletion.number);
+        if not deletion.is_reused then
+            perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(sent.queue,
+                jsonb_build_object('action', 'delete', 'jobs', jsonb_build_array(jsonb_build_object('id', sent.id))))));
         end if;
-        continue when deletion.is_reused is not false;
-        perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(sent.queue,
-            jsonb_build_object('action', 'delete', 'jobs', jsonb_build_array(jsonb_build_object('id', sent.id))))),
-            behind => case when deletion.transaction > own then deletion.number end);
     end loop;
-    return behind;
 end $$;
 
 -- A job command now records its time, which is the creation time of a job that is still in the intake. One that edits, cancels
@@ -63,12 +81,13 @@ declare
     edited pg_catalog.text := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
         and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end);
 begin
-    if command ?| array['send', 'flow', 'publish'] then
+    if command ?| array['send', 'flow', 'publish'] and reads_pending_changes() then
         perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
         if found then
-            behind := free_job_ids(target, encoded);
+            perform free_job_ids(target, encoded);
         end if;
     end if;
+    behind := follow_command(target, behind);
     -- An import waits only for transactions that have an ID, so check again now that this one has.
     insert into intake (id, environment, transaction, kind, queue, key, sequence, sent_at, data_kind, data, delivery, generation)
     select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end,
@@ -545,7 +564,9 @@ begin
             'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
     elsif tg_table_name = 'schedule' then
         perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule() or unschedule().');
-    elsif tg_op = 'INSERT' then
+    end if;
+    perform set_config('millpond.writes_views', 'on', true);
+    if tg_op = 'INSERT' then
         inserted := pg_boss_insert(tg_argv[0], to_jsonb(new));
         if inserted is null then
             return null;
@@ -622,9 +643,9 @@ revoke all on all functions in schema @schema@ from public;
 -- Only the new objects: what was granted on older ones stays.
 select revoke_defaults('allowed_pg_boss_ids, allowed_pg_boss_queues, environments, pending_job_edits, pending_job_ids, pg_boss_job, '
     || 'pg_boss_queue, pg_boss_schedule');
-select revoke_defaults('function check_environment, command_jobs, create_pg_boss_views, free_job_ids, job_command_ahead, payload_jsonb, '
-    || 'pending_changes, pending_deletion, pg_boss_action, pg_boss_edit, pg_boss_insert, pg_boss_new_job, pg_boss_refuse, pg_boss_seconds, '
-    || 'pg_boss_sent, pg_boss_start, pg_boss_trigger');
+select revoke_defaults('function check_environment, command_jobs, create_pg_boss_views, follow_command, free_job_ids, job_command_ahead, '
+    || 'payload_jsonb, pending_changes, pending_deletion, pg_boss_action, pg_boss_edit, pg_boss_insert, pg_boss_new_job, pg_boss_refuse, '
+    || 'pg_boss_seconds, pg_boss_sent, pg_boss_start, pg_boss_trigger, reads_pending_changes');
 
 -- Roles that already have access to an environment get the new functions and views.
 select grant_objects(r.rolname) from pg_roles r where r.oid in (select a.grantee from pg_type t, aclexplode(t.typacl) a

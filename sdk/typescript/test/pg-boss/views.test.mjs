@@ -6,6 +6,7 @@ import { after, before, test } from 'node:test'
 import pg from 'pg'
 
 import { startPostgres } from '../support/postgres.mjs'
+import { halt } from '../support/processes.mjs'
 import { startServer } from '../support/server.mjs'
 import { eventually } from '../support/wait.mjs'
 import { fetchIds, HOUR, jobIn, like, onReference, startBoss, stateOf, uniqueSchema } from './support.mjs'
@@ -261,7 +262,7 @@ test('a loop that moves jobs in pages moves each once, before the server has app
       and id in (select id from pgboss.job where name = 'q' limit 20) returning data)
     insert into pgboss.job (name, data) select 'other', data from moved`
   const counts = []
-  process.kill(server.pid(), 'SIGSTOP')
+  await halt(server.pid(), 'SIGSTOP')
   try {
     while (counts.length < 4) counts.push((await sql(move)).rowCount)
   } finally {
@@ -345,6 +346,45 @@ test('a write follows a waiting send of a transaction that began later', async (
   }
   await eventually('the intake is empty', async () => (await sql('select from millpond.intake')).rowCount === 0)
   assert.deepEqual([(await boss.getQueue('q')).totalCount, await boss.findJobs('q', { key: 'late' })], [600, []])
+})
+
+test('the writes of a transaction keep their order when one of them follows a later transaction', async (t) => {
+  const { boss, sql, begin } = await start(t, { q: {}, filler: {} })
+  const id = await boss.send('q', { n: 1 })
+  const early = await begin()
+  await early.sql('select pg_current_xact_id()')
+  await halt(server.pid(), 'SIGSTOP')
+  try {
+    await sql("insert into pgboss.job (name) select 'filler' from generate_series(1, 600)")
+    await sql("update pgboss.job set priority = 5 where name = 'q'")
+    await early.sql("delete from pgboss.job where name = 'q'")
+    await early.sql("insert into pgboss.job (id, name, data) values ($1, 'q', '2'), (null, 'q', '3')", [id])
+    await early.sql("update pgboss.job set state = 'cancelled' where name = 'q' and data = '3'")
+    await early.sql('commit')
+  } finally {
+    process.kill(server.pid(), 'SIGCONT')
+  }
+  await eventually('the intake is empty', async () => (await sql('select from millpond.intake')).rowCount === 0)
+  assert.deepEqual(
+    (await boss.findJobs('q')).map(({ data, state }) => `${data} ${state}`),
+    ['2 created', '3 cancelled']
+  )
+})
+
+test('serializable transactions that cancel and send different jobs do not conflict', async (t) => {
+  const { boss, begin } = await start(t)
+  const ids = [await boss.send('q'), await boss.send('q')]
+  const transactions = [await begin(), await begin()]
+  for (const [index, { sql, db }] of transactions.entries()) {
+    await sql('set transaction isolation level serializable')
+    await boss.cancel('q', ids[index], { db })
+    await boss.send('q', null, { db })
+  }
+  for (const { sql } of transactions) await sql('commit')
+  assert.deepEqual(
+    (await boss.findJobs('q')).map((job) => job.state),
+    ['cancelled', 'cancelled', 'created', 'created']
+  )
 })
 
 test('a write to a job that has since moved on is skipped and counted', async (t) => {
