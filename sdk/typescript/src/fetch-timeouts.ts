@@ -48,4 +48,10 @@ export class FetchTimeouts {
     const seen = this.#queues.get(queue)
     if (seen) seen.latencyMs = latencyMs
   }
+
+  /** Doubles the timeout after a fetch that reached it, so that later calls get through a slow link too. */
+  noteFailure(queue: string, elapsedMs: number): void {
+    const timeoutMs = this.of(queue)
+    if (elapsedMs >= timeoutMs) this.noteLatency(queue, (2 * timeoutMs) / LATENCY_FACTOR)
+  }
 }

@@ -7,7 +7,7 @@ import { randomUUID } from 'node:crypto'
 import { hostname } from 'node:os'
 
 import { clearTimeout, now, setDeadline, setTimer } from './clock.js'
-import { isTransient, type Connection, type RequestOptions } from './connection.js'
+import { isTransient, type Connection } from './connection.js'
 import { hasCode, MillpondError } from './errors.js'
 import { FetchTimeouts } from './fetch-timeouts.js'
 import { jobQueuePath } from './paths.js'
@@ -71,16 +71,17 @@ export class Fetcher {
     const waitMs = parseFloat(request.wait ?? '0') * 1000
     const last = this.#connection.deadline() + waitMs
     let leastMs = 0
-    const timeoutMs = () => Math.max(this.#timeoutMs(queue), leastMs)
     for (;;) {
       const sentAt = now()
-      const deadline = waitMs > 0 ? last : Math.min(sentAt + timeoutMs(), last)
+      const timeoutMs = () => Math.max(this.#timeoutMs(queue), leastMs)
+      const deadline = () => (waitMs > 0 ? last : Math.min(sentAt + timeoutMs(), last))
+      const allowedMs = timeoutMs()
       try {
-        return await this.#send(queue, request, fields, waitMs === 0, { deadline, signal })
+        return await this.#send(queue, request, fields, waitMs === 0, deadline, signal)
       } catch (error) {
         if (!isTransient(error)) throw error
         // The timeout doubles, so that a large response gets through a slow link.
-        if (now() >= sentAt + timeoutMs()) leastMs = timeoutMs() * 2
+        if (now() >= sentAt + allowedMs) leastMs = allowedMs * 2
         await pauseBeforeRetry(stopping ?? signal)
         ;(stopping ?? signal)?.throwIfAborted()
         if (now() >= last) throw error
@@ -91,8 +92,8 @@ export class Fetcher {
   /** Completes jobs, each given as JSON text, and fetches in the same request. It is not retried. */
   completeAndFetch(queue: string, completions: string[], request: FetchRequest): Promise<Fetched> {
     const fields = `"complete":[${completions.join()}],${JSON.stringify(request).slice(1, -1)}`
-    const deadline = now() + tryTimeoutMs(fields.length, this.#timeoutMs(queue))
-    return this.#send(queue, request, fields, true, { deadline })
+    const deadline = () => now() + tryTimeoutMs(fields.length, this.#timeoutMs(queue))
+    return this.#send(queue, request, fields, true, deadline)
   }
 
   /** Resolves when the server knows of every abandoned fetch. */
@@ -105,12 +106,14 @@ export class Fetcher {
     return this.supported ? this.#timeouts.of(queue) : TRY_TIMEOUT_MS
   }
 
+  /** `deadline` is a function because the timeout is longer for the repeat that an older server needs. */
   async #send(
     queue: string,
     request: FetchRequest,
     fields: string,
     mayNumber: boolean,
-    options: RequestOptions
+    deadline: () => number,
+    signal?: AbortSignal
   ): Promise<Fetched> {
     const number = mayNumber && this.supported ? ++this.#number : undefined
     const numbering = number === undefined ? '' : `${this.#identity},"fetch_number":${number}`
@@ -120,7 +123,7 @@ export class Fetcher {
       const sending = this.#connection.request<{ jobs: FetchedJob[]; completed_ids?: string[] }>(
         'POST',
         `${jobQueuePath(queue)}:fetch`,
-        { ...options, json, retry: false }
+        { deadline: deadline(), signal, json, retry: false }
       )
       const isUnknown = number !== undefined && !this.#timeouts.knows(queue)
       const response = await (isUnknown ? this.#withLookup(sending, queue, request, sentAt) : sending)
@@ -131,9 +134,10 @@ export class Fetcher {
       if (number === undefined) throw error
       if (hasCode(error, 'unknown_field') && (error.field === 'worker' || error.field === 'fetch_number')) {
         this.markUnsupported()
-        return this.#send(queue, request, fields, false, options)
+        return this.#send(queue, request, fields, false, deadline, signal)
       }
       if (!isRefusal(error)) this.#abandon(number)
+      this.#timeouts.noteFailure(queue, now() - sentAt)
       throw error
     }
   }

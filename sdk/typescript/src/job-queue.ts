@@ -12,6 +12,7 @@ import { JOBS_PER_REQUEST, type FetchRequest, type JobInput, type SettleVerb } f
 import {
   Worker,
   type BatchHandler,
+  type BatchHandlerContext,
   type BatchWorkerOptions,
   type Handler,
   type WorkerOptions
@@ -120,7 +121,10 @@ export class JobQueue<Data = unknown, Output = unknown> {
   }
 
   /** Starts a worker that calls `handler` with up to `batchSize` jobs. */
-  workBatches(handler: BatchHandler<Data, Output>, options: BatchWorkerOptions): Promise<Worker> {
+  workBatches(
+    handler: BatchHandler<Data, Output, BatchHandlerContext>,
+    options: BatchWorkerOptions
+  ): Promise<Worker> {
     return Worker.forBatches(this.#session, this.name, handler, options)
   }
 

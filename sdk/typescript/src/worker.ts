@@ -44,11 +44,11 @@ export type Handler<Data, Output> = (
 
 /**
  * Returning nothing completes all jobs, and throwing fails all. To settle each job separately, return one result
- * per job, in order, as `Promise.allSettled` does.
+ * per job, in order, as `Promise.allSettled` does. Give `BatchHandlerContext` as `Context` to use `signalOf`.
  */
-export type BatchHandler<Data, Output> = (
+export type BatchHandler<Data, Output, Context = HandlerContext> = (
   jobs: ActiveJob<Data>[],
-  context: BatchHandlerContext
+  context: Context
 ) => void | PromiseSettledResult<Output>[] | Promise<void | PromiseSettledResult<Output>[]>
 
 export interface WorkerOptions extends JobFilter {
@@ -130,7 +130,7 @@ export class Worker {
   static async forBatches<Data>(
     session: Session,
     queue: string,
-    handler: BatchHandler<Data, unknown>,
+    handler: BatchHandler<Data, unknown, BatchHandlerContext>,
     options: BatchWorkerOptions
   ) {
     refuseUnknown(options, [...OPTIONS, 'batchSize'])

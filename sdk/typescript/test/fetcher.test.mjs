@@ -11,7 +11,7 @@ const job = (fields) => ({ id: 'a', expire_in: '900s', ...fields })
 
 /**
  * Stops the clock. `fetch(...tries)` returns the timeout of each try. A try is `{ jobs, takesMs }`, or `'hangs'`,
- * which moves the clock to its deadline.
+ * which moves the clock to its deadline, or `'old'`, which an older server refuses.
  */
 function onStoppedClock(t) {
   let time = 0
@@ -23,6 +23,7 @@ function onStoppedClock(t) {
       if (!path.endsWith(':fetch')) return {}
       timeouts.push(deadline - time)
       const next = tries.shift()
+      if (next === 'old') throw new MillpondError('unknown_field', 'unknown field', { field: 'worker' })
       time = next === 'hangs' ? deadline : time + (next.takesMs ?? 0)
       if (next !== 'hangs') return { jobs: next.jobs ?? [] }
       throw new MillpondError('connection_lost', 'timed out', { retryable: true, effect: 'unknown' })
@@ -66,6 +67,19 @@ test('a fetch that cannot be abandoned keeps the long timeout', async (t) => {
   await fetch({ jobs: [job({ heartbeat: '1s' })] })
   fetcher.markUnsupported()
   assert.deepEqual(await fetch({}), [5000])
+})
+
+test('a fetch that is repeated for an older server gets the long timeout', async (t) => {
+  const { fetch } = onStoppedClock(t)
+  await fetch({ jobs: [job({ heartbeat: '1s' })] })
+  assert.deepEqual(await fetch('old', {}), [500, 5000])
+})
+
+test('the next call has twice the timeout that a fetch has reached', async (t) => {
+  const { fetch, completeAndFetch } = onStoppedClock(t)
+  await fetch({ jobs: [job({ heartbeat: '3s' })] })
+  await assert.rejects(completeAndFetch('hangs'), { code: 'connection_lost' })
+  assert.deepEqual(await fetch({}), [3000])
 })
 
 test("a first fetch that hangs is abandoned by the queue's heartbeat", async () => {
