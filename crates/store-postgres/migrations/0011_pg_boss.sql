@@ -17,10 +17,10 @@ return current_setting('transaction_isolation') <> 'serializable' or current_set
 
 -- Returns the commands in the intake that change a job. The ID is compared as a range, so that only `intake_job` gives the
 -- order, also in a plan that was made for an empty intake.
-create function pending_changes(target integer, id text) returns table (number bigint, queue text, command jsonb)
+create function pending_changes(target integer, id text) returns table (number bigint, transaction xid8, queue text, command jsonb)
 language plpgsql volatile as $$
 begin
-    return query select i.id, i.queue, convert_from(i.data, 'UTF8')::jsonb from intake i
+    return query select i.id, i.transaction, i.queue, convert_from(i.data, 'UTF8')::jsonb from intake i
         where reads_pending_changes() and i.environment = target and i.kind in (6, 7)
             and i.key >= pending_changes.id and i.key <= pending_changes.id order by i.key;
 end $$;
@@ -71,7 +71,8 @@ begin
 end $$;
 
 -- A job command now records its time, which is the creation time of a job that is still in the intake. One that edits, cancels
--- or deletes a job without holding its lease also records the queue, and the job's ID as `key`.
+-- or deletes a job without holding its lease also records the queue, and the job's ID as `key`. So does a send of one job in a
+-- transaction that writes to a view, which may go on to change that job.
 create or replace function put_job_command(target integer, command jsonb, jobs integer default 1, delivery bigint default null,
                                            generation bigint default null, behind bigint default null) returns void
 language plpgsql volatile as $$
@@ -79,7 +80,8 @@ declare
     own pg_catalog.xid8 := pg_current_xact_id();
     encoded pg_catalog.bytea := convert_to(command::text, 'UTF8');
     edited pg_catalog.text := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
-        and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end);
+        and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
+        case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end);
 begin
     if command ?| array['send', 'flow', 'publish'] and reads_pending_changes() then
         perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
@@ -91,7 +93,7 @@ begin
     -- An import waits only for transactions that have an ID, so check again now that this one has.
     insert into intake (id, environment, transaction, kind, queue, key, sequence, sent_at, data_kind, data, delivery, generation)
     select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end,
-           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}') end, edited,
+           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}', command #>> '{send,0}') end, edited,
            behind, now_millis(), jobs, encoded, put_job_command.delivery, put_job_command.generation
         from environment e where e.number = target and not e.importing;
     if not found then
@@ -487,6 +489,11 @@ begin
     -- The intake is read first, so that a deletion which the server applies between the two lookups is not missed.
     if job ->> 'id' is not null
         and coalesce((pending_deletion(target, queue, id::text)).is_reused, job_delivery(target, found_queue.number, id) is not null) then
+        -- Skipping the second half of a move would lose the job.
+        if exists (select from pending_changes(target, id::text) c where c.transaction = pg_current_xact_id()
+            and c.command #>> '{edit,0}' <> replace(job ->> 'name', '/', '~') and c.command #>> '{edit,1,action}' = 'delete') then
+            raise exception using errcode = '23505', message = format('cannot move job %s: queue %s has a job with that ID', id, job ->> 'name');
+        end if;
         return null;
     end if;
     perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(made))));
@@ -532,24 +539,74 @@ begin
         'start_at', case when 'start_after' = any (changed) then pg_boss_start(new) end)) end;
 end $$;
 
--- Requests an update of a row, or its deletion if `new` is null.
-create function pg_boss_edit(environment text, old jsonb, new jsonb) returns void
+create unlogged table job_lock (
+    environment     integer     not null,
+    id              uuid        not null,
+    primary key (environment, id)
+);
+comment on table job_lock is 'Always empty. Makes the transactions that write to one job through pg-boss''s view wait for each other.';
+
+-- Waits for the other transactions that have written to a job, and makes later ones wait for this one. An insert waits for
+-- the transaction that inserted the same key, even if that has deleted it again. Advisory locks would fill PostgreSQL's lock
+-- table, and locks on the job's own rows would block the server.
+create function lock_job(target integer, id uuid) returns void
+language plpgsql volatile as $$
+declare
+    place pg_catalog.tid;
+begin
+    insert into job_lock values (target, lock_job.id) returning ctid into place;
+    delete from job_lock l where l.ctid = place;
+end $$;
+
+-- Returns whether a job has been deleted, cancelled or finished since a statement saw it in `state`.
+create function job_has_ended(target integer, queue text, number bigint, id uuid, state text) returns boolean
+language plpgsql volatile as $$
+declare
+    is_open boolean := state in ('created', 'retry', 'active');
+    latest pg_catalog.jsonb;
+    stored bigint;
+begin
+    select c.command into latest from pending_changes(target, id::text) c where c.queue = job_has_ended.queue order by c.number desc limit 1;
+    if found then
+        return latest #>> '{edit,1,action}' is not distinct from 'delete'
+            or is_open and coalesce(latest #>> '{edit,1,action}', latest #>> '{settle,1,action}', '') = 'cancel';
+    end if;
+    stored := job_delivery(target, number, id);
+    if stored is null then
+        perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is null
+            and position(convert_to(format(': "%s"', job_has_ended.id), 'UTF8') in i.data) > 0 limit 1;
+        -- The second lookup covers a send that was applied meanwhile.
+        return not found and job_delivery(target, number, id) is null;
+    end if;
+    return is_open and coalesce((select d.state >= 3 from delivery d where d.environment = target and d.sequence = stored), false);
+end $$;
+
+-- Requests an update of a row, or its deletion if `new` is null. Returns false, and requests nothing, if the job has ended since
+-- the statement saw it.
+create function pg_boss_edit(environment text, old jsonb, new jsonb) returns boolean
 language plpgsql volatile security definer set search_path = @schema@, pg_temp set enable_seqscan = off set jit = off as $$
 declare
     target integer := environment_number(environment);
     queue pg_catalog.text := replace(old ->> 'name', '/', '~');
+    number bigint := (job_queue(target, queue, 'queue')).number;
     id pg_catalog.uuid := old ->> 'id';
-    behind bigint := job_command_ahead(target, (job_queue(target, queue, 'queue')).number, id);
     state pg_catalog.text := old ->> 'state';
     action pg_catalog.jsonb := case when new is null then '"delete"' else pg_boss_action(old, new) end;
     attempts bigint := case when old ->> 'started_on' is not null then option_integer(old, 'retry_count', 0, 2147483647) + 1 end;
 begin
     if state is null or state not in ('created', 'retry', 'active', 'completed', 'cancelled', 'failed') then
         raise exception using errcode = '22023', message = format('state is %L: it has to be a job''s state', left(state, 100));
-    elsif action is not null then
-        perform put_job_command(target, jsonb_build_object('edit', jsonb_build_array(queue,
-            jsonb_build_object('id', id, 'state', state, 'attempts', coalesce(attempts, 0), 'action', action))), behind => behind);
+    elsif action is null then
+        return true;
     end if;
+    perform lock_job(target, id);
+    if job_has_ended(target, queue, number, id, state) then
+        return false;
+    end if;
+    perform put_job_command(target, jsonb_build_object('edit', jsonb_build_array(queue,
+        jsonb_build_object('id', id, 'state', state, 'attempts', coalesce(attempts, 0), 'action', action))),
+        behind => job_command_ahead(target, number, id));
+    return true;
 end $$;
 
 -- The function of all triggers on an application's views. Their argument is the environment. It runs with the caller's
@@ -573,11 +630,13 @@ begin
         end if;
         return jsonb_populate_record(new, inserted);
     elsif tg_op = 'DELETE' then
-        perform pg_boss_edit(tg_argv[0], to_jsonb(old), null);
-        return old;
+        if pg_boss_edit(tg_argv[0], to_jsonb(old), null) then
+            return old;
+        end if;
+    elsif pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new)) then
+        return new;
     end if;
-    perform pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new));
-    return new;
+    return null;
 end $$;
 
 -- Runs with the caller's rights, so the caller needs the right to create the objects, and owns them.
@@ -641,9 +700,10 @@ end $$;
 
 revoke all on all functions in schema @schema@ from public;
 -- Only the new objects: what was granted on older ones stays.
-select revoke_defaults('allowed_pg_boss_ids, allowed_pg_boss_queues, environments, pending_job_edits, pending_job_ids, pg_boss_job, '
+select revoke_defaults('allowed_pg_boss_ids, allowed_pg_boss_queues, environments, job_lock, pending_job_edits, pending_job_ids, pg_boss_job, '
     || 'pg_boss_queue, pg_boss_schedule');
 select revoke_defaults('function check_environment, command_jobs, create_pg_boss_views, follow_command, free_job_ids, job_command_ahead, '
+    || 'job_has_ended, lock_job, '
     || 'payload_jsonb, pending_changes, pending_deletion, pg_boss_action, pg_boss_edit, pg_boss_insert, pg_boss_new_job, pg_boss_refuse, '
     || 'pg_boss_seconds, pg_boss_sent, pg_boss_start, pg_boss_trigger, reads_pending_changes');
 

@@ -371,6 +371,38 @@ test('the writes of a transaction keep their order when one of them follows a la
   )
 })
 
+test('a write waits for another to the same job, and matches no row if that has ended the job', async (t) => {
+  const { boss, sql, begin } = await start(t, { q: {}, other: {} })
+  const move = `with moved as (delete from pgboss.job where name = 'q' and state < 'active' returning data)
+    insert into pgboss.job (name, data) select 'other', data from moved`
+  const cancel = "update pgboss.job set state = 'cancelled' where name = 'q' and state < 'active'"
+  const waiting = "select from pg_stat_activity where wait_event = 'transactionid'"
+  async function race(first, end, second) {
+    await boss.insert('q', Array(20).fill({}))
+    const tx = await begin()
+    assert.equal((await tx.sql(first)).rowCount, 20)
+    const later = sql(second)
+    await eventually('the second write waits', async () => (await sql(waiting)).rowCount === 1)
+    await tx.sql(end)
+    return (await later).rowCount
+  }
+  assert.equal(await race(move, 'commit', move), 0)
+  assert.equal(await race(move, 'commit', cancel), 0)
+  assert.equal(await race(cancel, 'commit', move), 0)
+  assert.equal(await race(cancel, 'rollback', move), 20)
+  assert.equal((await boss.findJobs('other')).length, 60)
+})
+
+test('a move to a queue that has the ID fails, and keeps the job', async (t) => {
+  const { boss, sql } = await start(t, { q: {}, other: {} })
+  const id = await boss.send('q')
+  await boss.send('other', null, { id })
+  const move = `with moved as (delete from pgboss.job where name = 'q' returning id)
+    insert into pgboss.job (id, name) select id, 'other' from moved`
+  await assert.rejects(sql(move), { code: '23505' })
+  assert.equal(await stateOf(boss, 'q', id), 'created')
+})
+
 test('serializable transactions that cancel and send different jobs do not conflict', async (t) => {
   const { boss, begin } = await start(t)
   const ids = [await boss.send('q'), await boss.send('q')]
