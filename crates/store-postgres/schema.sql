@@ -343,6 +343,12 @@ create unlogged table millpond.relay_frame (
 );
 alter table millpond.relay_frame alter column data set storage external;
 
+create unlogged table millpond.job_lock (
+    environment         integer not null,
+    id                  uuid not null,
+    PRIMARY KEY (environment, id)
+);
+
 CREATE OR REPLACE FUNCTION millpond.allow_sql_settle(queue text, options jsonb DEFAULT '{}'::jsonb)
  RETURNS void
  LANGUAGE plpgsql
@@ -940,29 +946,41 @@ begin
     return (select jsonb_object_agg(r.name, r.number - 1) from unnest(refs) with ordinality r(name, number));
 end $function$;
 
-CREATE OR REPLACE FUNCTION millpond.free_job_ids(target integer, data bytea)
+CREATE OR REPLACE FUNCTION millpond.follow_command(target integer, wanted bigint)
  RETURNS bigint
  LANGUAGE plpgsql
 AS $function$
 declare
-    own pg_catalog.xid8 := pg_current_xact_id();
+    setting pg_catalog.text := 'millpond.follows_' || target;
+    previous bigint := nullif(current_setting(setting, true), '');
+    latest bigint;
+begin
+    if wanted is null and previous is null then
+        return null;
+    end if;
+    select i.id into latest from unnest(array[wanted, previous]) n(id)
+        cross join lateral (select t.id, t.environment, t.transaction from intake t where t.id >= n.id and t.id <= n.id order by t.id offset 0) i
+        where i.environment = target and i.transaction > pg_current_xact_id() order by i.transaction desc limit 1;
+    perform set_config(setting, coalesce(latest::text, ''), true);
+    return latest;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.free_job_ids(target integer, data bytea)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+declare
     sent pg_catalog.record;
     deletion pg_catalog.record;
-    behind bigint;
-    latest pg_catalog.xid8 := own;
 begin
     for sent in select c.queue, c.job ->> 'id' as id from command_jobs(data) c loop
         deletion := pending_deletion(target, sent.queue, sent.id);
-        if deletion.transaction > latest then
-            latest := deletion.transaction;
-            behind := deletion.number;
+        perform follow_command(target, deletion.number);
+        if not deletion.is_reused then
+            perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(sent.queue,
+                jsonb_build_object('action', 'delete', 'jobs', jsonb_build_array(jsonb_build_object('id', sent.id))))));
         end if;
-        continue when deletion.is_reused is not false;
-        perform put_job_command(target, jsonb_build_object('settle', jsonb_build_array(sent.queue,
-            jsonb_build_object('action', 'delete', 'jobs', jsonb_build_array(jsonb_build_object('id', sent.id))))),
-            behind => case when deletion.transaction > own then deletion.number end);
     end loop;
-    return behind;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.grant_access(role name, environment text DEFAULT NULL::text)
@@ -1076,6 +1094,30 @@ begin
             'option group is %s: it has to be an object with id and, optionally, tier', left(given::text, 100));
     end if;
     return jsonb_build_object('id', job_text(given -> 'id', 'option group.id', 255), 'tier', job_text(given -> 'tier', 'option group.tier', 255));
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.job_has_ended(target integer, queue text, number bigint, id uuid, state text)
+ RETURNS boolean
+ LANGUAGE plpgsql
+AS $function$
+declare
+    is_open boolean := state in ('created', 'retry', 'active');
+    latest pg_catalog.jsonb;
+    stored bigint;
+begin
+    select c.command into latest from pending_changes(target, id::text) c where c.queue = job_has_ended.queue order by c.number desc limit 1;
+    if found then
+        return latest #>> '{edit,1,action}' is not distinct from 'delete'
+            or is_open and coalesce(latest #>> '{edit,1,action}', latest #>> '{settle,1,action}', '') = 'cancel';
+    end if;
+    stored := job_delivery(target, number, id);
+    if stored is null then
+        perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is null
+            and position(convert_to(format(': "%s"', job_has_ended.id), 'UTF8') in i.data) > 0 limit 1;
+        -- The second lookup covers a send that was applied meanwhile.
+        return not found and job_delivery(target, number, id) is null;
+    end if;
+    return is_open and coalesce((select d.state >= 3 from delivery d where d.environment = target and d.sequence = stored), false);
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.job_key(queue bigint, kind text, rest text)
@@ -1218,6 +1260,17 @@ begin
         raise exception using errcode = '22023', message = format('%s is %s: it must not contain U+0001 or U+10FFFF', field, value);
     end if;
     return given;
+end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.lock_job(target integer, id uuid)
+ RETURNS void
+ LANGUAGE plpgsql
+AS $function$
+declare
+    place pg_catalog.tid;
+begin
+    insert into job_lock values (target, lock_job.id) returning ctid into place;
+    delete from job_lock l where l.ctid = place;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.may_be_odd(data jsonb, written text)
@@ -1395,15 +1448,16 @@ CREATE OR REPLACE FUNCTION millpond.pending_changes(target integer, id text)
 AS $function$
 begin
     return query select i.id, i.transaction, i.queue, convert_from(i.data, 'UTF8')::jsonb from intake i
-        where i.environment = target and i.kind in (6, 7) and i.key >= pending_changes.id and i.key <= pending_changes.id order by i.key;
+        where reads_pending_changes() and i.environment = target and i.kind in (6, 7)
+            and i.key >= pending_changes.id and i.key <= pending_changes.id order by i.key;
 end $function$;
 
-CREATE OR REPLACE FUNCTION millpond.pending_deletion(target integer, queue text, id text, OUT number bigint, OUT transaction xid8, OUT is_reused boolean)
+CREATE OR REPLACE FUNCTION millpond.pending_deletion(target integer, queue text, id text, OUT number bigint, OUT is_reused boolean)
  RETURNS record
  LANGUAGE plpgsql
 AS $function$
 begin
-    select c.number, c.transaction, c.command ? 'settle' into number, transaction, is_reused from pending_changes(target, id) c
+    select c.number, c.command ? 'settle' into number, is_reused from pending_changes(target, id) c
         where c.queue = pending_deletion.queue and c.command @@ '$.*[1].action == "delete"' order by c.number desc limit 1;
 end $function$;
 
@@ -1447,7 +1501,7 @@ begin
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.pg_boss_edit(environment text, old jsonb, new jsonb)
- RETURNS void
+ RETURNS boolean
  LANGUAGE plpgsql
  SECURITY DEFINER
  SET search_path TO 'millpond', 'pg_temp'
@@ -1457,18 +1511,25 @@ AS $function$
 declare
     target integer := environment_number(environment);
     queue pg_catalog.text := replace(old ->> 'name', '/', '~');
+    number bigint := (job_queue(target, queue, 'queue')).number;
     id pg_catalog.uuid := old ->> 'id';
-    behind bigint := job_command_ahead(target, (job_queue(target, queue, 'queue')).number, id);
     state pg_catalog.text := old ->> 'state';
     action pg_catalog.jsonb := case when new is null then '"delete"' else pg_boss_action(old, new) end;
     attempts bigint := case when old ->> 'started_on' is not null then option_integer(old, 'retry_count', 0, 2147483647) + 1 end;
 begin
     if state is null or state not in ('created', 'retry', 'active', 'completed', 'cancelled', 'failed') then
         raise exception using errcode = '22023', message = format('state is %L: it has to be a job''s state', left(state, 100));
-    elsif action is not null then
-        perform put_job_command(target, jsonb_build_object('edit', jsonb_build_array(queue,
-            jsonb_build_object('id', id, 'state', state, 'attempts', coalesce(attempts, 0), 'action', action))), behind => behind);
+    elsif action is null then
+        return true;
     end if;
+    perform lock_job(target, id);
+    if job_has_ended(target, queue, number, id, state) then
+        return false;
+    end if;
+    perform put_job_command(target, jsonb_build_object('edit', jsonb_build_array(queue,
+        jsonb_build_object('id', id, 'state', state, 'attempts', coalesce(attempts, 0), 'action', action))),
+        behind => job_command_ahead(target, number, id));
+    return true;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.pg_boss_insert(environment text, job jsonb)
@@ -1490,6 +1551,11 @@ begin
     -- The intake is read first, so that a deletion which the server applies between the two lookups is not missed.
     if job ->> 'id' is not null
         and coalesce((pending_deletion(target, queue, id::text)).is_reused, job_delivery(target, found_queue.number, id) is not null) then
+        -- Skipping the second half of a move would lose the job.
+        if exists (select from pending_changes(target, id::text) c where c.transaction = pg_current_xact_id()
+            and c.command #>> '{edit,0}' <> replace(job ->> 'name', '/', '~') and c.command #>> '{edit,1,action}' = 'delete') then
+            raise exception using errcode = '23505', message = format('cannot move job %s: queue %s has a job with that ID', id, job ->> 'name');
+        end if;
         return null;
     end if;
     perform put_job_command(target, jsonb_build_object('send', jsonb_build_array(queue, jsonb_build_array(made))));
@@ -1602,18 +1668,22 @@ begin
             'Use createQueue(), updateQueue(), pauseQueue(), resumeQueue() or deleteQueue().');
     elsif tg_table_name = 'schedule' then
         perform pg_boss_refuse(format('%s on %I.schedule', tg_op, tg_table_schema), 'Use schedule() or unschedule().');
-    elsif tg_op = 'INSERT' then
+    end if;
+    perform set_config('millpond.writes_views', 'on', true);
+    if tg_op = 'INSERT' then
         inserted := pg_boss_insert(tg_argv[0], to_jsonb(new));
         if inserted is null then
             return null;
         end if;
         return jsonb_populate_record(new, inserted);
     elsif tg_op = 'DELETE' then
-        perform pg_boss_edit(tg_argv[0], to_jsonb(old), null);
-        return old;
+        if pg_boss_edit(tg_argv[0], to_jsonb(old), null) then
+            return old;
+        end if;
+    elsif pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new)) then
+        return new;
     end if;
-    perform pg_boss_edit(tg_argv[0], to_jsonb(old), to_jsonb(new));
-    return new;
+    return null;
 end $function$;
 
 CREATE OR REPLACE FUNCTION millpond.plain_attributes(id text)
@@ -1681,19 +1751,22 @@ AS $function$
 declare
     own pg_catalog.xid8 := pg_current_xact_id();
     encoded pg_catalog.bytea := convert_to(command::text, 'UTF8');
-    edited pg_catalog.text := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
-        and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end);
+    edited pg_catalog.text;
 begin
-    if command ?| array['send', 'flow', 'publish'] then
+    edited := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
+        and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
+        case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end);
+    if command ?| array['send', 'flow', 'publish'] and reads_pending_changes() then
         perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
         if found then
-            behind := free_job_ids(target, encoded);
+            perform free_job_ids(target, encoded);
         end if;
     end if;
+    behind := follow_command(target, behind);
     -- An import waits only for transactions that have an ID, so check again now that this one has.
     insert into intake (id, environment, transaction, kind, queue, key, sequence, sent_at, data_kind, data, delivery, generation)
     select nextval('external_sequence'), target, own, case when behind is null then 7 else 6 end,
-           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}') end, edited,
+           case when edited is not null then coalesce(command #>> '{edit,0}', command #>> '{settle,0}', command #>> '{send,0}') end, edited,
            behind, now_millis(), jobs, encoded, put_job_command.delivery, put_job_command.generation
         from environment e where e.number = target and not e.importing;
     if not found then
@@ -1788,6 +1861,12 @@ begin
     sequence := ((high & 15) << 44) | (middle >> 6);
     nonce := ((middle & 63) << 30) | part;
 end $function$;
+
+CREATE OR REPLACE FUNCTION millpond.reads_pending_changes()
+ RETURNS boolean
+ LANGUAGE sql
+ STABLE
+RETURN ((current_setting('transaction_isolation'::text) <> 'serializable'::text) OR (NOT (current_setting('millpond.writes_views'::text, true) IS DISTINCT FROM 'on'::text)));
 
 CREATE OR REPLACE FUNCTION millpond.record_json(value text)
  RETURNS jsonb
@@ -2560,7 +2639,7 @@ create view millpond.allowed_pg_boss_ids with (security_barrier=true) as
           WHERE r.environment = q.environment AND "left"(r.key, 12) = ('job/'::text || lpad(to_hex(q.number), 8, '0'::text)) AND r.key ~~ 'job/________/id/%'::text
           ORDER BY r.environment) i;
 
-create view millpond.pending_job_edits as
+create view millpond.allowed_job_edits as
  SELECT i.environment, i.queue, i.key AS id,
     max(i.id) FILTER (WHERE c.action = '"delete"'::jsonb) AS deleted,
     max(ARRAY[i.id, i.sent_at]) FILTER (WHERE c.action = '"cancel"'::jsonb) AS cancelled,
@@ -2572,17 +2651,16 @@ create view millpond.pending_job_edits as
             (a.action #>> '{update,start_at}'::text[])::bigint AS start_at
            FROM ( SELECT jsonb_path_query_first(convert_from(i.data, 'UTF8'::name)::jsonb, '$.*[1]."action"'::jsonpath) AS action
                  OFFSET 0) a) c
-  WHERE (i.kind = ANY (ARRAY[6, 7])) AND i.key IS NOT NULL
+  WHERE array_position(ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments), i.environment) IS NOT NULL AND (i.kind = ANY (ARRAY[6, 7])) AND i.key IS NOT NULL
   GROUP BY i.environment, i.key, i.queue;
 
-create view millpond.pending_job_ids as
+create view millpond.allowed_edited_ids as
  SELECT jsonb_object_agg(i.key, true) AS ids
    FROM millpond.intake i
   WHERE (i.environment = ANY ((ARRAY( SELECT millpond.allowed_environments(CURRENT_USER) AS allowed_environments)))) AND (i.kind = ANY (ARRAY[6, 7])) AND i.key IS NOT NULL;
 
 create view millpond.pg_boss_job as
- SELECT i.environment_name AS environment, i.id, i.name,
-    COALESCE(n.priority[2]::integer, d.priority) AS priority,
+ SELECT i.environment_name AS environment, i.id, i.name, d.priority,
     ( SELECT
                 CASE m.data_kind
                     WHEN 1 THEN millpond.payload_jsonb(t.data)
@@ -2599,14 +2677,10 @@ create view millpond.pg_boss_job as
                         END) AS data
                  OFFSET 0) t
           WHERE m.environment = i.environment AND m.sequence = e.delivery) AS data,
-        CASE
-            WHEN x.cancelled_on IS NULL THEN d.state
-            ELSE 'cancelled'::text
-        END AS state,
-    r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max,
+    d.state, r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max,
     r.expire_seconds, r.deletion_seconds, k.singleton_key, r.singleton_on, r.group_id, r.group_tier,
     COALESCE(millpond.at(n.start_at[2]), r.start_after) AS start_after, d.created_on, d.started_on,
-    COALESCE(x.cancelled_on, d.completed_on) AS completed_on,
+    d.completed_on,
     COALESCE(millpond.at(n.start_at[2]) + (r.keep_until - r.start_after), r.keep_until) AS keep_until,
     ( SELECT millpond.payload_jsonb(millpond.embedded_json(millpond.record_json(o.value) #>> '{job,1,text}'::text[])::text) AS payload_jsonb
            FROM millpond.record o
@@ -2625,9 +2699,9 @@ create view millpond.pg_boss_job as
    FROM millpond.allowed_pg_boss_ids i
      LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled, t.priority,
             t.start_at
-           FROM millpond.pending_job_edits t
-          WHERE (( SELECT pending_job_ids.ids
-                   FROM millpond.pending_job_ids)) ? i.id::text AND t.environment = i.environment AND t.queue = i.queue AND t.id >= i.id::text AND t.id <= i.id::text
+           FROM millpond.allowed_job_edits t
+          WHERE (( SELECT allowed_edited_ids.ids
+                   FROM millpond.allowed_edited_ids)) ? i.id::text AND t.environment = i.environment AND t.queue = i.queue AND t.id >= i.id::text AND t.id <= i.id::text
          OFFSET 0) n ON true
      CROSS JOIN LATERAL ( SELECT lpad(to_hex((t.ref ->> 0)::bigint), 12, '0'::text) AS entered,
             (t.ref ->> 1)::bigint AS delivery
@@ -2644,31 +2718,28 @@ create view millpond.pg_boss_job as
          OFFSET 0) k
      CROSS JOIN LATERAL ( SELECT
                 CASE
+                    WHEN t.state < 3 AND n.cancelled IS NOT NULL THEN 'cancelled'::text
                     WHEN t.state >= 2 THEN (ARRAY['active'::text, 'completed'::text, 'failed'::text, 'cancelled'::text])[t.state - 1]
                     WHEN ( SELECT strpos(j.value, '"retrying":true'::text) > 0
                        FROM millpond.record j
                       WHERE j.environment = i.environment AND j.key = millpond.job_key(i.number, 'job'::text, e.entered)) THEN 'retry'::text
                     ELSE 'created'::text
                 END AS state,
-            (- t.priority_descending)::integer AS priority,
+            COALESCE(n.priority[2], - t.priority_descending)::integer AS priority,
             GREATEST(t.delivery_count - 1, 0::bigint)::integer AS retry_count,
             millpond.at(t.sent_at) AS created_on,
                 CASE
                     WHEN t.delivery_count > 0 THEN millpond.at(t.leased_at)
                     ELSE NULL::timestamp with time zone
                 END AS started_on,
+            millpond.at(
                 CASE
-                    WHEN t.state >= 3 THEN millpond.at(t.due_at)
-                    ELSE NULL::timestamp with time zone
-                END AS completed_on
+                    WHEN t.state >= 3 THEN t.due_at
+                    ELSE n.cancelled[2]
+                END) AS completed_on
            FROM millpond.delivery t
           WHERE t.environment = i.environment AND t.sequence = e.delivery
          OFFSET 0) d
-     CROSS JOIN LATERAL ( SELECT
-                CASE
-                    WHEN n.cancelled IS NOT NULL AND d.completed_on IS NULL THEN millpond.at(n.cancelled[2])
-                    ELSE NULL::timestamp with time zone
-                END AS cancelled_on) x
      CROSS JOIN LATERAL ( SELECT (s.stored #>> '{settings,retry_limit}'::text[])::integer AS retry_limit,
             millpond.pg_boss_seconds(s.stored #>> '{settings,retry_delay}'::text[]) AS retry_delay,
             (s.stored #>> '{settings,retry_backoff}'::text[])::boolean AS retry_backoff,
@@ -2729,9 +2800,9 @@ UNION ALL
                          LIMIT 1), 0::bigint)::text::xid8) w
              LEFT JOIN LATERAL ( SELECT t.environment, t.queue, t.id, t.deleted, t.cancelled,
                     t.priority, t.start_at
-                   FROM millpond.pending_job_edits t
-                  WHERE (( SELECT pending_job_ids.ids
-                           FROM millpond.pending_job_ids)) ? (w.job ->> 'id'::text) AND t.environment = e.number AND t.queue = w.queue AND t.id >= (w.job ->> 'id'::text) AND t.id <= (w.job ->> 'id'::text)
+                   FROM millpond.allowed_job_edits t
+                  WHERE (( SELECT allowed_edited_ids.ids
+                           FROM millpond.allowed_edited_ids)) ? (w.job ->> 'id'::text) AND t.environment = e.number AND t.queue = w.queue AND t.id >= (w.job ->> 'id'::text) AND t.id <= (w.job ->> 'id'::text)
                  OFFSET 0) n ON true
              CROSS JOIN LATERAL ( SELECT t.number
                    FROM millpond.queue t
@@ -2883,6 +2954,7 @@ comment on table millpond.deleted_environment is 'Deleted environments whose row
 comment on table millpond.environment is 'One row an environment: its name, and where it was opened last.';
 comment on table millpond.head is 'One row an environment: its fence, which every commit moves, and what the owner needs at its next opening.';
 comment on table millpond.intake_reach is 'Of an environment: transactions of which something in the intake may not have been taken in. Brought up to date now and then.';
+comment on table millpond.job_lock is 'Always empty. Makes the transactions that write to one job through pg-boss''s view wait for each other.';
 comment on table millpond.low_water is 'Nothing that is of use sorts before these keys. Raised now and then, lowered in the commit that writes a row before one.';
 comment on table millpond.migration is 'Steps of the schema that were applied, in order. There is no way back.';
 comment on table millpond.record is 'Subscriptions, fan-outs, job queues and schedules, which the server loads in full, and job entries (keys under job/), which it reads by range.';

@@ -79,10 +79,11 @@ language plpgsql volatile as $$
 declare
     own pg_catalog.xid8 := pg_current_xact_id();
     encoded pg_catalog.bytea := convert_to(command::text, 'UTF8');
-    edited pg_catalog.text := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
+    edited pg_catalog.text;
+begin
+    edited := coalesce(command #>> '{edit,1,id}', case when put_job_command.delivery is null
         and command #>> '{settle,1,action}' in ('cancel', 'delete') then command #>> '{settle,1,jobs,0,id}' end,
         case when jobs = 1 and current_setting('millpond.writes_views', true) = 'on' then command #>> '{send,1,0,id}' end);
-begin
     if command ?| array['send', 'flow', 'publish'] and reads_pending_changes() then
         perform from intake i where i.environment = target and i.kind in (6, 7) and i.key is not null order by i.key limit 1;
         if found then
@@ -244,7 +245,7 @@ cross join lateral (select case when r.key like 'job/________/id/%' then right(r
 
 -- Granted to nobody. What the intake will do to each job: the number of the last command of each kind, with its value.
 -- Readers compare `id` as a range, as `pending_changes` does.
-create view pending_job_edits as
+create view allowed_job_edits as
 select i.environment, i.queue, i.key as id, max(i.id) filter (where c.action = '"delete"') as deleted,
        max(array[i.id, i.sent_at]) filter (where c.action = '"cancel"') as cancelled,
        max(array[i.id, c.priority]) filter (where c.priority is not null) as priority,
@@ -252,12 +253,13 @@ select i.environment, i.queue, i.key as id, max(i.id) filter (where c.action = '
 from intake i
 cross join lateral (select a.action, (a.action #>> '{update,priority}')::bigint as priority, (a.action #>> '{update,start_at}')::bigint as start_at
     from (select jsonb_path_query_first(convert_from(i.data, 'UTF8')::jsonb, '$.*[1].action') as action offset 0) a) c
-where i.kind in (6, 7) and i.key is not null
+-- Not `= any`, which would draw the planner to the index by environment.
+where array_position(array(select allowed_environments(current_user)), i.environment) is not null and i.kind in (6, 7) and i.key is not null
 group by i.environment, i.key, i.queue;
 
--- Granted to nobody. The IDs in `pending_job_edits`, as the keys of one object that a statement builds once. A statement
+-- Granted to nobody. The IDs in `allowed_job_edits`, as the keys of one object that a statement builds once. A statement
 -- that was planned on an empty intake would otherwise scan, for each job, all the commands that it has written itself.
-create view pending_job_ids as
+create view allowed_edited_ids as
 select jsonb_object_agg(i.key, true) as ids from intake i
 where i.environment = any (array(select allowed_environments(current_user))) and i.kind in (6, 7) and i.key is not null;
 
@@ -265,15 +267,14 @@ where i.environment = any (array(select allowed_environments(current_user))) and
 -- `offset 0`, by the keys of a row that the reader may see. Edits in the intake are shown as if they had been applied, or
 -- a statement would act again on jobs that an earlier one has deleted or changed.
 create view pg_boss_job as
-select i.environment_name as environment, i.id, i.name, coalesce(n.priority[2]::integer, d.priority) as priority,
+select i.environment_name as environment, i.id, i.name, d.priority,
        (select case m.data_kind when 1 then payload_jsonb(t.data) when 2 then to_jsonb(t.data) end from message m
             cross join lateral (select data_text(m.data_kind, case when m.chunks = 0 then m.data else (select string_agg(c.data, '' order by c.number)
                 from chunk c where c.environment = m.environment and c.sequence = m.sequence) end) as data offset 0) t
             where m.environment = i.environment and m.sequence = e.delivery) as data,
-       case when x.cancelled_on is null then d.state else 'cancelled' end as state,
-       r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max, r.expire_seconds, r.deletion_seconds,
+       d.state, r.retry_limit, d.retry_count, r.retry_delay, r.retry_backoff, r.retry_delay_max, r.expire_seconds, r.deletion_seconds,
        k.singleton_key, r.singleton_on, r.group_id, r.group_tier, coalesce(at(n.start_at[2]), r.start_after) as start_after,
-       d.created_on, d.started_on, coalesce(x.cancelled_on, d.completed_on) as completed_on,
+       d.created_on, d.started_on, d.completed_on,
        coalesce(at(n.start_at[2]) + (r.keep_until - r.start_after), r.keep_until) as keep_until,
        (select payload_jsonb(embedded_json(record_json(o.value) #>> '{job,1,text}')::text) from record o
             where o.environment = i.environment and o.key = job_key(i.number, 'output', e.entered)) as output,
@@ -285,7 +286,7 @@ select i.environment_name as environment, i.id, i.name, coalesce(n.priority[2]::
             where r.source_id is not null and o.environment = i.environment and o.key = job_key(i.number, 'source', e.entered)) as source_output,
        r.source_root_id, null::jsonb as trace_context, null::boolean as upsert_by_key
 from allowed_pg_boss_ids i
-left join lateral (select t.* from pending_job_edits t where (select ids from pending_job_ids) ? i.id::text
+left join lateral (select t.* from allowed_job_edits t where (select ids from allowed_edited_ids) ? i.id::text
     and t.environment = i.environment and t.queue = i.queue and t.id between i.id::text and i.id::text offset 0) n on true
 cross join lateral (select lpad(to_hex((t.ref ->> 0)::bigint), 12, '0') as entered, (t.ref ->> 1)::bigint as delivery
     from (select i.value::jsonb #> '{job,1,ref}' as ref offset 0) t offset 0) e
@@ -293,14 +294,16 @@ cross join lateral (select lpad(to_hex((t.ref ->> 0)::bigint), 12, '0') as enter
 cross join lateral (select (select case when strpos(t.value, '"key":') > 0 then record_json(t.value) #>> '{job,1,row,key}' end from record t
     where t.environment = i.environment and t.key = job_key(i.number, 'job', e.entered)) as singleton_key offset 0) k
 cross join lateral (
-    select case when t.state >= 2 then (array['active', 'completed', 'failed', 'cancelled'])[t.state - 1]
+    select case when t.state < 3 and n.cancelled is not null then 'cancelled'
+                when t.state >= 2 then (array['active', 'completed', 'failed', 'cancelled'])[t.state - 1]
                 when (select strpos(j.value, '"retrying":true') > 0 from record j
                     where j.environment = i.environment and j.key = job_key(i.number, 'job', e.entered)) then 'retry'
                 else 'created' end as state,
-           (-t.priority_descending)::integer as priority, greatest(t.delivery_count - 1, 0)::integer as retry_count, at(t.sent_at) as created_on,
-           case when t.delivery_count > 0 then at(t.leased_at) end as started_on, case when t.state >= 3 then at(t.due_at) end as completed_on
+           coalesce(n.priority[2], -t.priority_descending)::integer as priority,
+           greatest(t.delivery_count - 1, 0)::integer as retry_count, at(t.sent_at) as created_on,
+           case when t.delivery_count > 0 then at(t.leased_at) end as started_on,
+           at(case when t.state >= 3 then t.due_at else n.cancelled[2] end) as completed_on
     from delivery t where t.environment = i.environment and t.sequence = e.delivery offset 0) d
-cross join lateral (select case when n.cancelled is not null and d.completed_on is null then at(n.cancelled[2]) end as cancelled_on) x
 cross join lateral (
     select (s.stored #>> '{settings,retry_limit}')::integer as retry_limit, pg_boss_seconds(s.stored #>> '{settings,retry_delay}') as retry_delay,
            (s.stored #>> '{settings,retry_backoff}')::boolean as retry_backoff,
@@ -334,7 +337,7 @@ cross join lateral (
             -- Starts behind the index entries of consumed commands, which stay until the next vacuum.
             and i.transaction >= coalesce((select least(n.since, n.earlier[1]) from intake_reach n where n.environment = e.number
                 order by n.since desc limit 1), 0)::text::xid8) w
-    left join lateral (select t.* from pending_job_edits t where (select ids from pending_job_ids) ? (w.job ->> 'id')
+    left join lateral (select t.* from allowed_job_edits t where (select ids from allowed_edited_ids) ? (w.job ->> 'id')
         and t.environment = e.number and t.queue = w.queue and t.id between w.job ->> 'id' and w.job ->> 'id' offset 0) n on true
     cross join lateral (select t.number from queue t
         where t.environment = e.number and t.name = w.queue and not t.deleted and not starts_with(t.name, '__millpond__') offset 0) q
@@ -700,12 +703,12 @@ end $$;
 
 revoke all on all functions in schema @schema@ from public;
 -- Only the new objects: what was granted on older ones stays.
-select revoke_defaults('allowed_pg_boss_ids, allowed_pg_boss_queues, environments, job_lock, pending_job_edits, pending_job_ids, pg_boss_job, '
-    || 'pg_boss_queue, pg_boss_schedule');
+select revoke_defaults('allowed_edited_ids, allowed_job_edits, allowed_pg_boss_ids, allowed_pg_boss_queues, environments, job_lock, '
+    || 'pg_boss_job, pg_boss_queue, pg_boss_schedule');
 select revoke_defaults('function check_environment, command_jobs, create_pg_boss_views, follow_command, free_job_ids, job_command_ahead, '
-    || 'job_has_ended, lock_job, '
-    || 'payload_jsonb, pending_changes, pending_deletion, pg_boss_action, pg_boss_edit, pg_boss_insert, pg_boss_new_job, pg_boss_refuse, '
-    || 'pg_boss_seconds, pg_boss_sent, pg_boss_start, pg_boss_trigger, reads_pending_changes');
+    || 'job_has_ended, lock_job, payload_jsonb, pending_changes, pending_deletion, pg_boss_action, pg_boss_edit, '
+    || 'pg_boss_insert, pg_boss_new_job, pg_boss_refuse, pg_boss_seconds, pg_boss_sent, pg_boss_start, pg_boss_trigger, '
+    || 'reads_pending_changes');
 
 -- Roles that already have access to an environment get the new functions and views.
 select grant_objects(r.rolname) from pg_roles r where r.oid in (select a.grantee from pg_type t, aclexplode(t.typacl) a
