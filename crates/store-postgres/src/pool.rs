@@ -7,7 +7,7 @@ use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::connection::Target;
 use crate::row::get;
-use crate::session::Session;
+use crate::session::{Session, preparation};
 use crate::settings::PostgresSettings;
 
 /// The first key of the advisory lock that marks a server's connections: `mlpd` in ASCII.
@@ -60,9 +60,19 @@ impl Pool {
 
     /// The same, waiting no longer than this for any answer.
     pub(crate) fn connect_for(&self, answer_timeout: Duration) -> Result<Session, StoreError> {
+        self.prepare(self.connect_unprepared(answer_timeout)?)
+    }
+
+    /// Returns a new connection on which nothing has been changed.
+    pub(crate) fn connect_unprepared(&self, answer_timeout: Duration) -> Result<Session, StoreError> {
         let generation = self.lock_free().generation;
         let settings = PostgresSettings { answer_timeout, ..self.settings.clone() };
-        let session = Session::connect(&self.target, &settings)?.of_generation(generation);
+        Ok(Session::connect(&self.target, &settings)?.of_generation(generation))
+    }
+
+    /// Applies the session settings, and refuses a standby.
+    pub(crate) fn prepare(&self, session: Session) -> Result<Session, StoreError> {
+        session.batch(&preparation(&self.settings.schema), "preparing a connection")?;
         let context = "checking for a standby";
         // The lock blocks nobody. It marks the connection for `Pool::end_stalled_transactions`.
         let sql = "select pg_is_in_recovery(), pg_try_advisory_lock_shared($1, hashtext($2))";

@@ -19,16 +19,19 @@ const ROUNDS: u32 = 8;
 /// # Errors
 /// `Unavailable`: two connections were seen on the same process of the server, or one on two; or there is no second one.
 pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
-    let one = pool.connect()?;
-    let two = pool.connect_for(pool.settings().connect_timeout).map_err(|error| {
+    // A pooler would pass changed settings, such as `search_path`, on to the application's own transactions.
+    let one = pool.connect_unprepared(pool.settings().answer_timeout)?;
+    let own = process_of(&one)?;
+    // A pooler accepts a connection at once, and runs out of room only at its first statement.
+    let two = pool.connect_unprepared(pool.settings().connect_timeout);
+    let two = two.and_then(|two| process_of(&two).map(|_| two)).map_err(|error| {
         let what =
             "cannot open a second connection: the server needs about 14 (check the pooler's pool_size)";
         StoreError::new(error.kind, what).with_source(error)
     })?;
     let context = "comparing connections";
-    let own = process_of(&one)?;
     for _ in 0..ROUNDS {
-        two.batch("begin", context)?;
+        two.batch("begin; set local idle_in_transaction_session_timeout = 0", context)?;
         let other = process_of(&two)?;
         two.batch("rollback", context)?;
         // Behind the transaction: there may be room for one only.
@@ -38,7 +41,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }
     }
-    pool.give(one);
+    pool.give(pool.prepare(one)?);
     Ok(())
 }
 

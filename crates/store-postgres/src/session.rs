@@ -60,7 +60,7 @@ impl std::fmt::Debug for Session {
 }
 
 impl Session {
-    /// Connects and sets what every connection of ours relies on.
+    /// Connects without changing a setting. The caller applies [`preparation`].
     pub(crate) fn connect(target: &Target, settings: &PostgresSettings) -> Result<Self, StoreError> {
         let runtime = Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
@@ -77,9 +77,7 @@ impl Session {
         };
         let (statements, runtime) = (HashMap::new(), Some(runtime));
         let answer_timeout = settings.answer_timeout;
-        let session = Self { client, statements, heard, answer_timeout, generation: 0, runtime };
-        session.batch(&preparation(&settings.schema), "preparing a connection")?;
-        Ok(session)
+        Ok(Self { client, statements, heard, answer_timeout, generation: 0, runtime })
     }
 
     pub(crate) fn of_generation(mut self, generation: u64) -> Self {

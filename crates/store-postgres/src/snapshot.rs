@@ -19,7 +19,7 @@ use crate::row::{
     self, QUEUE_COLUMNS, dedup_columns, delivery_columns, get, known, narrow, newest_counters, sequence,
     text, unsigned,
 };
-use crate::session::Session;
+use crate::session::{Session, preparation};
 use crate::settings::PostgresSettings;
 use crate::{schema, text as texts};
 
@@ -56,10 +56,18 @@ impl PostgresSnapshots {
         Ok(snapshots)
     }
 
+    /// Returns a new connection in a read transaction.
     fn connect(&self) -> Result<Session, StoreError> {
         let session = Session::connect(&self.target, &self.settings)?;
-        session.batch(PREPARATION, "preparing a connection")?;
+        self.begin(&session)?;
         Ok(session)
+    }
+
+    /// Begins a read transaction. It is never committed, so its settings do not reach a pooler's other clients.
+    fn begin(&self, session: &Session) -> Result<(), StoreError> {
+        let settings = preparation(&self.settings.schema);
+        let sql = format!("begin isolation level repeatable read read only; {settings}; {PREPARATION}");
+        session.batch(&sql, "starting a read transaction")
     }
 }
 
@@ -75,7 +83,7 @@ impl Snapshots for PostgresSnapshots {
 
     fn snapshot(&self, environment: &str) -> Result<Box<dyn Snapshot>, StoreError> {
         let session = self.connect()?;
-        begin(&session, environment)?;
+        wait_for_empty_intake(self, &session, environment)?;
         let (number, head) = head(&session, environment)?;
         Ok(Box::new(PostgresSnapshot { session, number, head, at: Some((RowKind::Queue, None)) }))
     }
@@ -135,13 +143,16 @@ impl PostgresSnapshot {
     }
 }
 
-/// Begins to read at a moment at which nothing waits that SQL sent: it would be left behind.
-fn begin(session: &Session, name: &str) -> Result<(), StoreError> {
+/// Restarts the read transaction until it sees no pending SQL command, which a snapshot would leave behind.
+fn wait_for_empty_intake(
+    snapshots: &PostgresSnapshots,
+    session: &Session,
+    name: &str,
+) -> Result<(), StoreError> {
     let sql =
         "select count(*) from intake i join environment e on e.number = i.environment where e.name = $1";
     let begun = Instant::now();
     loop {
-        session.batch("begin isolation level repeatable read read only", "starting a read transaction")?;
         let rows = session.query(sql, &[&texts::stored(name)], "counting pending SQL commands")?;
         let waiting = rows.first().map_or(Ok(0), |row| unsigned(row, 0))?;
         if waiting == 0 {
@@ -156,6 +167,7 @@ fn begin(session: &Session, name: &str) -> Result<(), StoreError> {
         }
         session.batch("rollback", "starting a read transaction")?;
         std::thread::sleep(LOOK_AGAIN_AFTER);
+        snapshots.begin(session)?;
     }
 }
 

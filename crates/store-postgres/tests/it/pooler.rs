@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millpond_store::StoreErrorKind;
 use millpond_store_conformance::rows::Owner;
-use millpond_store_postgres::{PostgresFactory, PostgresSettings};
+use millpond_store_postgres::{PostgresFactory, PostgresSettings, PostgresSnapshots};
 use millpond_test_postgres::{Bouncer, Cluster, Loss, Relay};
 use millpond_test_wait::eventually;
 
@@ -49,6 +49,30 @@ fn a_pooler_that_shares_connections_between_transactions_is_refused() {
     }
     let said = refusal(&bouncer(&cluster, &[("pool_mode", "transaction"), ("default_pool_size", "1")]));
     assert!(said.contains("pool_mode = session"), "{said}");
+}
+
+#[test]
+fn a_refused_start_and_a_snapshot_leave_no_setting_on_a_poolers_connections() {
+    let cluster = cluster();
+    drop(factory(&cluster.url(DATABASE)));
+    let bouncer = bouncer(&cluster, &[("pool_mode", "transaction"), ("default_pool_size", "1")]);
+    let url = bouncer.url(DATABASE);
+    let mut application = postgres::Client::connect(&url, postgres::NoTls).expect("the pooler is running");
+    // PgBouncer itself sets `application_name` for each client.
+    let sql = "select name from pg_settings where source = 'session' and name <> 'application_name'";
+    let mut changed = || {
+        let rows = application.simple_query(sql);
+        let names = rows.expect("the query runs").into_iter().filter_map(|message| match message {
+            postgres::SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+            _ => None,
+        });
+        names.collect::<Vec<_>>()
+    };
+    let before = changed();
+    refusal(&bouncer);
+    assert_eq!(changed(), before);
+    drop(PostgresSnapshots::open(&url, PostgresSettings::default()).expect("a snapshot needs no session"));
+    assert_eq!(changed(), before);
 }
 
 #[test]
