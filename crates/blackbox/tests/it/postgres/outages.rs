@@ -71,13 +71,13 @@ fn what_was_answered_is_there_after_restarts_and_crashes_of_the_database() {
 /// must not hide who has them then.
 #[test]
 fn what_sql_committed_comes_after_a_crash_although_numbers_went_back() {
-    let went_back = (0..DATABASES_MOST).any(|_| went_back_and_all_came());
+    let went_back = (0..DATABASES_MOST).any(went_back_and_all_came);
     assert!(went_back, "no number went back");
 }
 
 /// Whether they did in any of the crashes. All that is committed comes in any case. On PostgreSQL 14 none did in 120 crashes: there it is
 /// not asked for.
-fn went_back_and_all_came() -> bool {
+fn went_back_and_all_came(database: u64) -> bool {
     // What was not committed stays where a crash loses it.
     let mut world =
         World::on(Cluster::start_with(&[("wal_writer_delay", "10s")]).expect("PostgreSQL is installed"));
@@ -93,7 +93,10 @@ fn went_back_and_all_came() -> bool {
         session.batch_execute(&send).expect("it is sent");
         receive(&mut client, round, 1);
         // It looks at each number now, and it has looked often enough once it sleeps.
-        let undone = format!("begin; {} rollback", format!("{send};").repeat(UNDONE));
+        // A crash loses only the last WAL page, and a sequence is logged once in 33 values. With a fixed count, the
+        // size of the schema would decide whether that record is ever on that page.
+        let count = UNDONE - ((database * CRASHES + round) * 7 % 33) as usize;
+        let undone = format!("begin; {} rollback", format!("{send};").repeat(count));
         session.batch_execute(&undone).expect("it is undone");
         let before = number(&mut session, drawn);
         until_asleep(&mut session);
