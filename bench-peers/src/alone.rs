@@ -1,4 +1,4 @@
-//! What only Millpond on PostgreSQL is asked.
+//! Benchmarks that apply only to Millpond on PostgreSQL.
 
 pub(crate) mod held;
 pub(crate) mod passed;
@@ -26,7 +26,7 @@ pub(crate) struct Binary {
 }
 
 impl Binary {
-    /// What was measured, and on what.
+    /// Renders the results, with the settings and the machine.
     pub(crate) fn report(&self, kind: &str, settings: &Value, measured: &Value) -> anyhow::Result<String> {
         let version = first_line(std::process::Command::new(&self.millpond).arg("--version"))?;
         let report = json!({
@@ -48,13 +48,13 @@ pub(crate) fn json_of(figures: &Figures) -> Map<String, Value> {
         .collect()
 }
 
-/// Tables and indexes of the schema with their bytes, the largest first.
+/// The schema's tables and indexes with their sizes in bytes, largest first.
 const SIZES: &str = "select c.relname, case c.relkind when 'i' then pg_relation_size(c.oid) else pg_table_size(c.oid) end as bytes, \
      c.relkind, coalesce(s.n_dead_tup, 0), coalesce(s.autovacuum_count, 0) from pg_class c \
      left join pg_stat_user_tables s on s.relid = c.oid \
      where c.relnamespace = 'millpond'::regnamespace and c.relkind in ('r', 'i') order by 2 desc, 1";
 
-/// One object for each of them.
+/// Returns a JSON object for each table and index.
 pub(crate) fn sizes(database: &Database) -> anyhow::Result<Value> {
     let rows = database.cluster().sql("postgres", SIZES)?;
     let relation = |row: Vec<Option<String>>| -> anyhow::Result<Value> {

@@ -1,4 +1,4 @@
-//! A server process with its own port and directory; both end with it.
+//! A server process with its own temporary port and directory.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -11,17 +11,17 @@ use anyhow::{Context as _, bail};
 use millpond_load::Processes;
 use rustix::process::{Pid, Signal, kill_process_group};
 
-/// How long a server may take until it can be used.
+/// The startup timeout.
 const READY_MAX: Duration = Duration::from_secs(90);
 const TRY_EVERY: Duration = Duration::from_millis(100);
 
-/// A server in a process group of its own. Dropped, all of the group is killed.
+/// A server in its own process group. Dropping it kills the group.
 pub(crate) struct Daemon {
     child: Child,
 }
 
 impl Daemon {
-    /// Starts it; what it says goes to a file of this name in `directory`.
+    /// Starts the server, with its output in the file `log` in `directory`.
     pub(crate) fn start(mut command: Command, directory: &Path, log: &str) -> anyhow::Result<Self> {
         let log = File::create(directory.join(log))?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
@@ -57,18 +57,18 @@ impl Daemon {
 
 impl Drop for Daemon {
     fn drop(&mut self) {
-        // What has ended need not be killed.
+        // The group may have exited already.
         let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
         let _ = self.child.wait();
     }
 }
 
-/// A port of 127.0.0.1 that was free a moment ago.
+/// Returns a port on 127.0.0.1 that was free a moment ago.
 pub(crate) fn free_port() -> anyhow::Result<u16> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
 }
 
-/// The first line that a command prints.
+/// Returns the first line that a command prints.
 pub(crate) fn first_line(command: &mut Command) -> anyhow::Result<String> {
     let output = command.output().with_context(|| format!("cannot run {:?}", command.get_program()))?;
     let text =

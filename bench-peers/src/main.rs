@@ -1,7 +1,7 @@
-//! The same work on Millpond and on what people use today, in one run and in turns.
+//! Runs the same workloads on Millpond and on other queue servers, interleaved in one run.
 //!
-//! `run` starts each server on a free port of 127.0.0.1 with a directory of its own, measures, stops it, and prints JSON;
-//! `render` makes one table of one or more such runs.
+//! `run` starts each server on a free port of 127.0.0.1 with its own directory, measures it, stops it and
+//! prints JSON. `render` merges one or more such runs into a table.
 
 mod alone;
 mod daemon;

@@ -1,4 +1,4 @@
-//! What is measured, and how each is made to do the same work.
+//! The servers under test, and the adapters that give each the same workload.
 
 pub(crate) mod beanstalkd;
 pub(crate) mod client;
@@ -71,7 +71,7 @@ impl Peer {
         }
     }
 
-    /// Whether what was answered is on disk, and what answers there are.
+    /// Describes whether acknowledged writes are on disk, and which operations are acknowledged.
     pub(crate) fn durability(self) -> &'static str {
         match self {
             Self::Millpond | Self::MillpondClient | Self::MillpondJobs => {
@@ -94,7 +94,7 @@ impl Peer {
         }
     }
 
-    /// How many clients there were and what they spoke.
+    /// Describes the number of clients and their protocol.
     pub(crate) fn client(self) -> &'static str {
         match self {
             Self::Millpond => "JSON over HTTP, a connection for each caller",
@@ -123,17 +123,17 @@ impl Peer {
 pub(crate) trait Server {
     type Queue: System;
 
-    /// What its processor time and memory are counted from.
+    /// Returns the processes whose CPU time and memory are measured.
     fn processes(&self) -> Processes;
 
-    /// The database that its messages are in, if it is one of ours.
+    /// Returns the PostgreSQL database that stores the messages, if the benchmark started one.
     fn database(&self) -> Option<&Database> {
         None
     }
 
-    /// A new queue for so many callers.
+    /// Creates a queue for `callers` concurrent callers.
     async fn queue(&self, name: &str, callers: u64) -> anyhow::Result<Self::Queue>;
 }
 
-/// Callers that share a connection where the protocol lets them.
+/// The number of callers that share a connection, if the protocol multiplexes.
 pub(crate) const CALLERS_PER_CONNECTION: u64 = 16;

@@ -62,7 +62,8 @@ pub(crate) fn run(options: &PushOptions) -> anyhow::Result<String> {
     Ok(out)
 }
 
-/// Returns the pushes per second, the server's CPU time for each and its commits for 100, after the first fifth of the backlog.
+/// Returns pushes per second, server CPU time per push and commits per 100 pushes, excluding the first fifth
+/// of the backlog.
 async fn drain(binary: &Path, directory: &Path, concurrency: u32, messages: u32) -> anyhow::Result<[f64; 3]> {
     let directory = tempfile::Builder::new().prefix("bench-push-").tempdir_in(directory)?;
     let server = OwnServer::start(binary, directory.path())?;

@@ -1,4 +1,4 @@
-//! One table of several runs: the rounds of all of them together.
+//! Renders several runs as one table, pooling their rounds.
 
 mod alone;
 mod chart;
@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use millpond_load::Summary;
 use serde_json::Value;
 
-/// Where less than this part of what is offered arrives, a time from send to handler says only how long the run was.
+/// Below this fraction of the offered rate, send-to-handler latency only reflects the length of the run.
 const KEEPS_UP: f64 = 0.9;
 
 pub(crate) fn run(files: &[PathBuf], as_chart: bool) -> anyhow::Result<String> {
@@ -49,7 +49,7 @@ pub(crate) fn run(files: &[PathBuf], as_chart: bool) -> anyhow::Result<String> {
     Ok(out)
 }
 
-/// Each peer once, as the first run that has it describes it.
+/// Returns each peer once, as described by the first run that includes it.
 fn peers_of(runs: &[Value]) -> anyhow::Result<Vec<&Value>> {
     let mut peers: Vec<&Value> = Vec::new();
     for peer in runs.iter().filter_map(|run| run["peers"].as_array()).flatten() {
@@ -136,7 +136,7 @@ fn table(out: &mut String, first: &Value, runs: &[Value], peers: &[&Value]) {
     }
 }
 
-/// A column for what messages cost.
+/// A column of the resource cost table.
 struct Cost {
     title: &'static str,
     scenario: &'static str,
@@ -159,7 +159,8 @@ const MEMORY: Cost = Cost {
     factor: 1.0 / 1_024.0,
 };
 const SERVERS: [Cost; 3] = [SERVER, LOAD, MEMORY];
-/// Only Millpond has a server beside the database; the load of others is their library and its workers.
+/// Only Millpond has a server in addition to the database. For the others, the load generator runs their
+/// library and its workers.
 const ON_DATABASE: [Cost; 4] = [
     SERVER,
     Cost {
@@ -177,7 +178,7 @@ const ON_DATABASE: [Cost; 4] = [
     },
 ];
 
-/// Over the rounds of all runs.
+/// Summarises a figure over the rounds of all runs.
 fn summary(runs: &[Value], peer: &str, scenario: &str, figure: &str) -> Option<Summary> {
     let mut rounds = Vec::new();
     for run in runs {

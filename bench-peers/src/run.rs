@@ -1,4 +1,4 @@
-//! Rounds: in each, every server is started, put through all scenarios, and stopped.
+//! Runs the rounds. Each round starts every server, runs all scenarios on it and stops it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,8 +21,8 @@ use crate::peers::rabbitmq::Rabbitmq;
 use crate::peers::redis::Redis;
 use crate::peers::{Family, Peer, Server, program};
 
-/// The sends come last, since they leave messages behind. In the family on PostgreSQL each scenario has a database of its own: what a load
-/// leaves behind when it ends lies in the way of the next one in some of them.
+/// The sends scenario is last because it leaves messages behind. Each scenario of the PostgreSQL family gets
+/// its own database, because in some peers the leftovers of one load slow down the next.
 const SCENARIOS: [Scenario; 4] = [Scenario::Lifecycle, Scenario::Batches, Scenario::Latency, Scenario::Sends];
 
 pub(crate) fn run(options: &RunOptions) -> anyhow::Result<String> {
@@ -30,7 +30,7 @@ pub(crate) fn run(options: &RunOptions) -> anyhow::Result<String> {
     Ok(format!("{}\n", serde_json::to_string_pretty(&report)?))
 }
 
-/// A peer with what was measured, by scenario and round.
+/// A peer and its results, by scenario and round.
 struct Measured {
     peer: Peer,
     version: String,
@@ -48,7 +48,7 @@ async fn measure_all(options: &RunOptions) -> anyhow::Result<Value> {
     let rounds = options.load.rounds;
     let progress = Progress::new(rounds * (chosen.len() * SCENARIOS.len()) as u64);
     let mut flushes = Vec::new();
-    // Clusters are made where temporary files are.
+    // Clusters are created in the temporary directory.
     let files = match options.family {
         Family::Postgresql => std::env::temp_dir(),
         Family::Servers => options.directory.clone(),
@@ -90,7 +90,7 @@ fn version(peer: Peer, options: &RunOptions) -> anyhow::Result<String> {
     }
 }
 
-/// The version of a library of Node's, and of the Node that runs it.
+/// Returns the versions of a Node library and of Node.
 fn on_node(library: &str) -> anyhow::Result<String> {
     let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/postgresql/");
     let manifest: Value =
@@ -100,7 +100,7 @@ fn on_node(library: &str) -> anyhow::Result<String> {
     Ok(format!("{version}, Node {}", first_line(Command::new(node).arg("--version"))?))
 }
 
-/// Of the PostgreSQL that all of its family use, with its settings.
+/// Returns the version and settings of the PostgreSQL that the whole family uses.
 pub(crate) fn server_version() -> anyhow::Result<String> {
     let rows = Database::start()?.cluster().sql("postgres", "show server_version")?;
     let version = rows.into_iter().flatten().next().flatten().context("it has a version")?;
@@ -108,7 +108,7 @@ pub(crate) fn server_version() -> anyhow::Result<String> {
     Ok(format!("PostgreSQL {version} with {}", settings.collect::<Vec<_>>().join(", ")))
 }
 
-/// The commit that is checked out, and whether anything else was changed; empty outside a checkout.
+/// Returns the current commit and whether the working tree is dirty. Empty outside a checkout.
 pub(crate) fn commit() -> String {
     let mut git = Command::new("git");
     git.args(["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty", "--exclude=*"]);
@@ -198,7 +198,8 @@ impl Turn<'_> {
         .await
     }
 
-    /// What each does first on a new database, and is not counted: it makes its tables, and works for a moment at a low rate.
+    /// Returns the options of the unmeasured first run on a new database, in which the peer creates its
+    /// tables and runs briefly at a low rate.
     fn before(&self) -> LoadOptions {
         LoadOptions { seconds: 1, ..self.options.load.clone() }
     }
@@ -237,7 +238,7 @@ impl Turn<'_> {
         Ok(figures)
     }
 
-    /// One scenario, and what the database has grown by for each message.
+    /// Runs one scenario, and measures the database's growth per message.
     async fn one(
         &self,
         scenario: Scenario,

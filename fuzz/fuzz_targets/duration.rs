@@ -1,4 +1,4 @@
-//! Durations: what is accepted is written in a form that reads the same.
+//! Durations: accepted values round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

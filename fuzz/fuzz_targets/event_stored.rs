@@ -1,4 +1,4 @@
-//! Stored attributes: what is accepted is written back in a form that reads the same.
+//! Stored attributes: accepted values round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! The filter of a list of queues, and the other parameters of one.
+//! The filter and the other parameters of a queue listing.
 #![no_main]
 
 use std::collections::BTreeMap;

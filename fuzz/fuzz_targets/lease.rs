@@ -1,4 +1,4 @@
-//! `:lease`: what is accepted is within its bounds.
+//! `:lease`: accepted values are within their limits.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Names: what is accepted has one spelling.
+//! Names: each accepted name has one canonical spelling.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

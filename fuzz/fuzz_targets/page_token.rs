@@ -1,4 +1,4 @@
-//! Page tokens: one that is taken is written back unchanged.
+//! Page tokens: accepted tokens round-trip unchanged.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

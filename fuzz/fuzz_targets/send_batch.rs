@@ -1,4 +1,4 @@
-//! `:send` as a batch: what is accepted is written back in a form that reads the same.
+//! `:send` in batch mode: accepted events round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

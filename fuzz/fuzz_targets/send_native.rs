@@ -1,4 +1,4 @@
-//! `:send` in our own form: each event accepted is written back in a form that reads the same.
+//! `:send` in the native format: accepted events round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

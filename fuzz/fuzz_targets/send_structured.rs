@@ -1,4 +1,4 @@
-//! `:send` of one structured event: what is accepted reads the same in every JSON form.
+//! `:send` of one structured event: accepted events round-trip through every JSON format.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

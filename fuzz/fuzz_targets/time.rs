@@ -1,4 +1,4 @@
-//! Times: what is accepted is written in a form that reads the same.
+//! Timestamps: accepted values round-trip.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

@@ -1,4 +1,4 @@
-//! Rules of this repository that no compiler knows. Each finding is one line: place and what is wrong.
+//! Repository rules that the compiler does not check. Each finding is one line with the location and the problem.
 
 mod documents;
 mod sources;
@@ -51,7 +51,7 @@ fn read_files(root: &Path) -> Result<Vec<SourceFile>, String> {
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let mut files = Vec::new();
     for path in listed.lines() {
-        // What is no text, or was removed and not committed yet, is none of our business.
+        // Skips binary files, and deletions that are not yet committed.
         if let Ok(text) = fs::read_to_string(root.join(path)) {
             files.push(SourceFile { path: path.into(), text });
         }

@@ -1,5 +1,5 @@
-//! A load before, while and after another transaction is open, which keeps everything that is removed from being vacuumed, and has sent a
-//! message that may still come. In the middle of it the server is stopped and started again.
+//! Runs a load before, during and after a long transaction, which blocks vacuum and has an uncommitted send.
+//! The server is restarted halfway through.
 
 use std::time::{Duration, Instant};
 
@@ -14,15 +14,15 @@ use crate::peers::Server as _;
 use crate::peers::postgresql::{Database, OnDatabase};
 
 const QUEUE: &str = "held";
-/// What the open transaction sends to.
+/// The queue that the long transaction sends to.
 const ASIDE: &str = "aside";
-/// Where messages are sent by SQL some are rolled back.
+/// The interval between rolled-back sends in the SQL load.
 const ROLL_BACK_EVERY: Duration = Duration::from_millis(20);
 const BATCH: usize = 100;
-/// Connections that send, and callers that take hundreds, where messages are sent by SQL.
+/// The numbers of sending connections and of batch consumers in the SQL load.
 const BY_SQL: (usize, usize) = (16, 8);
 const WARM_UP: Duration = Duration::from_secs(10);
-/// Windows before and after.
+/// The number of measurement windows before the transaction, and after it.
 const AROUND: u64 = 2;
 
 /// What is done meanwhile.
@@ -74,11 +74,11 @@ pub(crate) fn run(options: &HeldOptions) -> anyhow::Result<String> {
     options.binary.report("held", &settings, &measured)
 }
 
-/// What runs: who finishes messages, and who sends them if that is somebody else.
+/// The running workloads: the consumers, and the producers if they are separate.
 struct Loads {
     finished: Running,
     sent: Option<Running>,
-    /// Ends with this.
+    /// The task that rolls back sends. Dropping this stops it.
     _undone: Option<AbortOnDrop>,
 }
 
@@ -90,7 +90,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Sends by SQL, again and again, and takes it back.
+/// Repeatedly sends a message from SQL and rolls it back.
 async fn roll_back(url: String) -> anyhow::Result<()> {
     let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
     tokio::spawn(connection);
@@ -189,7 +189,7 @@ impl Held<'_> {
         Ok(())
     }
 
-    /// How long the stop took, and how long it is from the start until a message was leased.
+    /// Restarts the server. Returns the time to stop, and the time from the start to the first lease.
     async fn restart(&mut self) -> anyhow::Result<[f64; 2]> {
         let begun = Instant::now();
         self.server.stop()?;

@@ -1,4 +1,4 @@
-//! Tables and indexes while millions of messages pass: sent, leased and acked by the hundred.
+//! Measures table and index sizes while millions of messages are sent, leased and acked in batches of 100.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Connections of an application that commit one row each.
+//! Application connections that commit one row per transaction.
 
 use anyhow::{Context as _, bail};
 use millpond_load::{Caller, Leased, Payload, Stamp, System};
@@ -7,18 +7,18 @@ use tokio_postgres::{Client, NoTls, Statement};
 
 use crate::peers::postgresql::Database;
 
-/// What is committed.
+/// The kind of write that each transaction commits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Insert {
-    /// A message by the function.
+    /// A message, through the SQL send function.
     Send,
-    /// The rows that the function writes, by an insert into a table like the one that it writes them to.
+    /// The rows that the function writes, inserted directly into a copy of the intake table.
     Same,
-    /// A row of a table that an application makes for this.
+    /// A row in an application's own queue table.
     Own,
 }
 
-/// The tables of the two that do without Millpond.
+/// The tables of the two variants that do not use Millpond.
 const TABLES: &str = "create table same (like millpond.intake including all); \
      create sequence same_id; \
      create table job (id bigint generated always as identity primary key, queue text not null, data jsonb not null, \
@@ -31,7 +31,7 @@ const SAME: &str = "insert into same (id, environment, transaction, kind, queue,
 const OWN: &str = "insert into job (queue, data) values ($1, $2::text::jsonb)";
 const SEND: &str = "select millpond.send($1, $2::text::jsonb)";
 
-/// A database that is written to.
+/// The target database.
 pub(crate) struct Sender {
     pub(crate) insert: Insert,
     url: String,

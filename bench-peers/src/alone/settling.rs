@@ -1,5 +1,6 @@
-//! How long messages take while transactions are open that have completed others, and while heartbeats, nacks, cancellations and
-//! purges of what those hold come over HTTP. The same calls are made in the windows without such transactions.
+//! Measures message latency while open transactions have completed other messages, and HTTP heartbeats,
+//! nacks, cancellations and purges target the leases that they hold. The baseline windows make the same
+//! requests without open transactions.
 
 use std::time::{Duration, Instant};
 
@@ -17,13 +18,13 @@ use super::Binary;
 use crate::peers::Server as _;
 use crate::peers::postgresql::{HANDLER_BATCH, OnDatabase};
 
-/// Of the messages that are measured, and of most of those that are held.
+/// The queue of the measured messages and of most of the held ones.
 const QUEUE: &str = "settled";
-/// What waits here is purged.
+/// The queue that is purged.
 const PURGED: &str = "purged";
-/// Leases that a transaction holds in each of the two.
+/// The number of leases that transactions hold in each of the two queues.
 const HELD: usize = 16;
-/// Leases that are held end within the window, as far as the server is concerned.
+/// Short enough that the held leases pass their deadlines within the window.
 const LEASE: &str = "2s";
 const CALL_EVERY: Duration = Duration::from_millis(50);
 
@@ -94,7 +95,7 @@ async fn measure(options: &SettlingOptions) -> anyhow::Result<[Vec<Figures>; 2]>
     Ok(figures)
 }
 
-/// A lease of a queue, and the session in which it was completed.
+/// A lease, and the SQL session that completed it.
 struct Held {
     queue: Millpond,
     lease: Value,
@@ -107,7 +108,7 @@ async fn connect(url: &str) -> anyhow::Result<Client> {
     Ok(client)
 }
 
-/// Sends and takes messages, and completes each in a transaction of its own, which stays open if it has to.
+/// Sends and leases messages, and completes each in its own transaction, which is left open if `stays_open`.
 async fn hold(queue: &Millpond, url: &str, stays_open: bool) -> anyhow::Result<Vec<Held>> {
     let mut caller = queue.caller().await?;
     caller.send(HELD, Stamp::now()).await?;
@@ -137,8 +138,8 @@ async fn hold(queue: &Millpond, url: &str, stays_open: bool) -> anyhow::Result<V
     Ok(held)
 }
 
-/// Makes calls that would end leases, one after the other, until it is over; how long they took, and how many there were. A purge finds a
-/// message that waits, beside those that are held.
+/// Makes sequential requests that would end the leases, until the window ends. Returns their latencies and
+/// their number. Each purge finds a ready message as well as the held ones.
 async fn disturb(
     queue: Millpond,
     purged: Millpond,

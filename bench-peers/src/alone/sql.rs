@@ -1,4 +1,4 @@
-//! Connections that commit sends by SQL, beside as many that commit plain inserts.
+//! Compares SQL sends with plain inserts, at the same number of connections.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::peers::Server as _;
 use crate::peers::postgresql::{Database, OnDatabase};
 
 const QUEUE: &str = "sent";
-/// How often it is looked whether all was taken in.
+/// The interval for polling whether the intake is empty.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 #[derive(Args)]
@@ -25,7 +25,7 @@ pub(crate) struct SqlOptions {
     load: LoadOptions,
 }
 
-/// What is compared: what is committed, and whether the server takes it in meanwhile.
+/// The variants: the kind of write, and whether the server applies the intake concurrently.
 const VARIANTS: [(&str, Insert, bool); 4] = [
     ("same", Insert::Same, true),
     ("own", Insert::Own, true),
@@ -87,7 +87,7 @@ async fn measure(
     Ok(figures)
 }
 
-/// How many were not taken in when the last was committed, and until when they were.
+/// Measures the intake backlog at the last commit, and the time until the server has applied it.
 async fn take_in(database: &Database, processes: Processes) -> anyhow::Result<[(&'static str, f64); 3]> {
     let left = || -> anyhow::Result<f64> {
         let rows = database.cluster().sql("postgres", "select count(*) from millpond.intake")?;

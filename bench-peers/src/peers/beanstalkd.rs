@@ -1,4 +1,4 @@
-//! beanstalkd: its protocol is lines, and answers come in the order of the commands.
+//! beanstalkd: a line-based protocol whose responses arrive in command order.
 
 use std::path::Path;
 use std::process::Command;

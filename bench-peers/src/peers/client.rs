@@ -72,7 +72,7 @@ impl Handlers {
             if let WorkerEvent::Acked { message_id } = event
                 && let Some(caller) = acked.lock().unwrap_or_else(PoisonError::into_inner).remove(message_id)
             {
-                // It has gone once the measurement is over.
+                // The caller is gone once the measurement has ended.
                 let _ = caller.send(());
             }
         };

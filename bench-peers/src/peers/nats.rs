@@ -75,7 +75,7 @@ impl Server for Nats {
                 durable_name: Some("c".to_owned()),
                 ack_policy: AckPolicy::Explicit,
                 ack_wait: Duration::from_secs(600),
-                // Room for hundreds in the hands of each caller.
+                // Lets every caller hold batches of 100 unacked messages.
                 max_ack_pending: 200_000,
                 ..pull::Config::default()
             };

@@ -9,7 +9,7 @@ use tokio::process::Command;
 
 use super::{Peer, Server};
 
-/// What a server of this size is given by those who look after one; durable as PostgreSQL is unless it is told otherwise.
+/// Typical tuning for a server of this size. The durability settings keep PostgreSQL's defaults.
 pub(crate) const SETTINGS: [(&str, &str); 4] = [
     ("shared_buffers", "512MB"),
     ("max_wal_size", "4GB"),
@@ -17,11 +17,12 @@ pub(crate) const SETTINGS: [(&str, &str); 4] = [
     ("checkpoint_timeout", "15min"),
 ];
 
-/// What a handler takes with one call, at most, as those of pg-boss do. Four that take one each wait for two commits a message: where a
-/// commit takes 2 ms they fall behind 500 a second, and what is measured is a backlog.
+/// The maximum messages that a handler leases per request, as in pg-boss. Four handlers that lease one at a
+/// time wait for two commits per message. At 2 ms per commit they cannot keep up with 500 messages per
+/// second, and the benchmark would measure a backlog.
 pub(crate) const HANDLER_BATCH: usize = 100;
 
-/// A running PostgreSQL of our own.
+/// A temporary PostgreSQL server.
 pub(crate) struct Database {
     cluster: Cluster,
     postmaster: u32,
@@ -38,7 +39,7 @@ impl Database {
         self.cluster.url("postgres")
     }
 
-    /// Of all that its database keeps, without the log.
+    /// Returns the size of the database, excluding the WAL.
     pub(crate) fn stored_bytes(&self) -> anyhow::Result<f64> {
         let rows = self.cluster.sql("postgres", "select pg_database_size(current_database())")?;
         let bytes = rows.into_iter().flatten().next().flatten().context("a database has a size")?;
@@ -49,15 +50,15 @@ impl Database {
         &self.cluster
     }
 
-    /// Its processor time is that of the queue where that has no server of its own.
+    /// Returns PostgreSQL's processes. Their CPU time is the queue's if the queue has no server of its own.
     pub(crate) fn processes(&self) -> Processes {
         Processes::Tree(self.postmaster)
     }
 }
 
-/// Millpond on a database.
+/// Millpond on PostgreSQL.
 pub(crate) struct OnDatabase {
-    // Before the database: it stops first.
+    // Declared before the database, so that it is dropped first.
     server: OwnServer,
     database: Database,
     data_bytes: u64,
@@ -79,7 +80,7 @@ impl OnDatabase {
         self.server.stop()
     }
 
-    /// Starts another in its place.
+    /// Starts a new server on the same database.
     pub(crate) fn start_again(&mut self, binary: &Path) -> anyhow::Result<()> {
         self.server = OwnServer::on_database(binary, &self.database.url())?;
         Ok(())
@@ -104,7 +105,7 @@ impl Server for OnDatabase {
     }
 }
 
-/// The program that puts a peer under load.
+/// Returns the command that runs a peer's load generator.
 pub(crate) fn load(peer: Peer) -> Command {
     let directory = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/postgresql"));
     let script = match peer {

@@ -1,4 +1,5 @@
-//! Peers whose own library is the client: the load is made by a program that speaks `node/measure.mjs`'s form.
+//! Peers that are driven through their own library, by an external load generator with the interface of
+//! `node/measure.mjs`.
 
 use std::process::Stdio;
 
@@ -8,7 +9,7 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader, Lines};
 use tokio::process::{ChildStdout, Command};
 
-/// Runs one scenario of a load, `command`, against `target`, which is served by `server`.
+/// Runs one scenario of the load generator `command` against `target`, which `server` serves.
 pub(crate) async fn measure(
     mut command: Command,
     target: &str,

@@ -19,7 +19,7 @@ use millpond_load::{Caller, Leased, Payload, Processes, Stamp, System};
 use super::{CALLERS_PER_CONNECTION, Server};
 use crate::daemon::{Daemon, free_port};
 
-/// The scripts of the server, past a wrapper that wants to be another user.
+/// The server's scripts, without the wrapper that switches to another user.
 const SCRIPTS: &str = "/usr/lib/rabbitmq/bin";
 const PERSISTENT: u8 = 2;
 
@@ -50,7 +50,7 @@ impl Rabbitmq {
             .env("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}")
             .env("ERL_EPMD_ADDRESS", "127.0.0.1")
             .env("ERL_EPMD_PORT", mapper.to_string());
-        // Without one that runs already the server would start a port mapper that stays for ever.
+        // Unless a port mapper is already running, the server starts one that never exits.
         let mut map_ports = Command::new("epmd");
         map_ports.args(["-address", "127.0.0.1", "-port", &mapper.to_string()]);
         let mapper = Daemon::start(map_ports, directory, "mapper.log")?;
@@ -61,7 +61,7 @@ impl Rabbitmq {
         Ok(Self { daemon, _mapper: mapper, url, payload })
     }
 
-    /// The command that prints its version; its own would start a machine.
+    /// Returns a command that prints the version. RabbitMQ's own command would start an Erlang VM.
     pub(crate) fn version() -> Command {
         let mut command = Command::new("dpkg-query");
         command.args(["--show", "--showformat", "${Version}", "rabbitmq-server"]);
@@ -124,7 +124,7 @@ pub(crate) struct Connected {
 }
 
 impl Connected {
-    /// From the first lease on: who only sends must not be handed messages.
+    /// Returns the consumer, which the first lease creates, so that a caller that only sends receives no messages.
     async fn consumer(&mut self, prefetch: usize) -> anyhow::Result<&mut (Channel, Consumer)> {
         if self.consumer.is_none() {
             let channel = self.connection.create_channel().await?;

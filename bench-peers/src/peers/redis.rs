@@ -15,7 +15,7 @@ use crate::daemon::{Daemon, free_port};
 const GROUP: &str = "g";
 const WAIT_MS: &str = "20000";
 
-/// Redis that flushes before it answers.
+/// Redis configured to flush before it responds.
 pub(crate) struct Redis {
     daemon: Daemon,
     client: Client,
@@ -43,14 +43,15 @@ impl Redis {
         })
     }
 
-    /// Has all callers share one connection. A blocking read would stall it, so it is only the fallback of an empty one.
+    /// Makes all callers share one connection. A blocking read would stall it, so one is used only after an
+    /// empty read.
     pub(crate) fn multiplexed(self) -> Self {
         Self { is_multiplexed: true, ..self }
     }
 }
 
 async fn connect(client: &Client) -> anyhow::Result<MultiplexedConnection> {
-    // A blocking read takes as long as it takes.
+    // A blocking read must not time out.
     let config = AsyncConnectionConfig::new().set_response_timeout(None);
     let mut connection = client.get_multiplexed_async_connection_with_config(&config).await?;
     cmd("PING").query_async::<Value>(&mut connection).await?;

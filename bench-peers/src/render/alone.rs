@@ -1,4 +1,4 @@
-//! Sections of what only Millpond on PostgreSQL is asked.
+//! Renders the benchmarks that apply only to Millpond on PostgreSQL.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use super::thousands;
 
 const MIB: f64 = 1_048_576.0;
 
-/// The section of one report; `None`: it is of another kind.
+/// Renders one report, or returns `None` if it is of another kind.
 pub(super) fn section(report: &Value) -> Option<String> {
     let mut out = String::new();
     match report["kind"].as_str()? {
@@ -29,7 +29,7 @@ fn word(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// A figure over all rounds.
+/// Formats a figure with its spread across rounds.
 fn spread(value: &Value) -> String {
     let part = |name: &str| thousands(number(&value[name]));
     format!("{} ({} to {})", part("median"), part("low"), part("high"))

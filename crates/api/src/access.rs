@@ -110,7 +110,7 @@ pub struct KeyRequest {
     pub scopes: Vec<Scope>,
     /// What it is bound to. Default: the environment that the caller's short paths address.
     pub parent: Option<Parent>,
-    /// A description for people.
+    /// A human-readable description.
     pub display_name: String,
     /// When it expires, in Unix milliseconds.
     pub expire_time: Option<i64>,
@@ -154,7 +154,7 @@ pub struct Key {
     pub name: String,
     /// The public ID.
     pub key_id: String,
-    /// A description for people.
+    /// A human-readable description.
     pub display_name: String,
     /// What it is bound to.
     pub parent: String,

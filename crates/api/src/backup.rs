@@ -4,38 +4,38 @@ use serde::Serialize;
 
 use crate::queue::as_time;
 
-/// How a backup is doing.
+/// The state of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum BackupState {
-    /// It is being made.
+    /// The backup is in progress.
     Running,
-    /// It is whole.
+    /// The backup is complete.
     Done,
-    /// It was not made; nothing of it is left.
+    /// The backup failed, and its files were removed.
     Failed,
 }
 
 impl BackupState {
-    /// The words for them.
+    /// The names of the states.
     pub const WORDS: [&'static str; 3] = ["running", "done", "failed"];
 }
 
-/// A backup as it is answered.
+/// The backup resource.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Backup {
     /// `backups/{id}`.
     pub name: String,
-    /// Where it is, or will be, on the server's machine.
+    /// The backup's directory on the server's machine.
     pub directory: String,
-    /// How it is doing.
+    /// The current state.
     pub state: BackupState,
-    /// When it was begun, in Unix milliseconds.
+    /// The start time, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub create_time: i64,
-    /// Environments that are in it, whole and checked.
+    /// The environments that have been copied and verified.
     pub environments: Vec<BackedUpEnvironment>,
-    /// How far it is, while it runs.
+    /// The progress of a running backup.
     pub progress: Option<BackupProgress>,
     /// Why it failed.
     pub error: Option<String>,
@@ -46,38 +46,38 @@ pub struct Backup {
 pub struct BackedUpEnvironment {
     /// Its name.
     pub name: String,
-    /// Queues, and what else has a number.
+    /// The number of queues, topics, groups, partitions and cursors.
     #[serde(serialize_with = "as_text")]
     pub queue_count: u64,
     /// Deliveries of messages, in any state.
     #[serde(serialize_with = "as_text")]
     pub delivery_count: u64,
-    /// Bytes that it takes.
+    /// The size in bytes.
     #[serde(serialize_with = "as_text")]
     pub bytes: u64,
 }
 
-/// How far a backup is.
+/// The progress of a backup.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct BackupProgress {
     /// The environment that is being copied.
     pub environment: String,
-    /// Environments that were copied.
+    /// The number of environments copied so far.
     #[serde(serialize_with = "as_text")]
     pub done_count: u64,
-    /// Environments that there are to copy.
+    /// The total number of environments to copy.
     #[serde(serialize_with = "as_text")]
     pub total_count: u64,
-    /// Pages of this one.
+    /// The number of pages in the current environment.
     #[serde(serialize_with = "as_text")]
     pub pages: u64,
-    /// Pages of it that are not copied yet.
+    /// The number of those pages that remain to be copied.
     #[serde(serialize_with = "as_text")]
     pub pages_left: u64,
 }
 
 impl Backup {
-    /// The answer as JSON.
+    /// Renders the response as JSON.
     pub fn render(&self) -> String {
         serde_json::to_string(self).expect("strings serialize")
     }

@@ -9,24 +9,24 @@ use crate::name::QueueReference;
 use crate::reader::{Node, Object};
 use crate::{page, time, writer};
 
-/// Names of the parameters of a list.
+/// The query parameters of a list request.
 pub const DEAD_LETTERS_PARAMETERS: &[&str] = &["end_time", "page_size", "page_token", "start_time"];
 /// Fields of a replay.
 pub(crate) const REPLAY_NAMES: &[&str] = &["start_time", "end_time", "message_ids"];
 /// Fields of a redrive.
 pub(crate) const REDRIVE_NAMES: &[&str] = &["destination", "start_time", "end_time", "message_ids"];
 
-/// A span of times of death, in Unix milliseconds.
+/// A range of dead-letter times, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimeSpan {
-    /// The first moment that belongs to it. None: there is no such bound.
+    /// The inclusive start, or `None` if unbounded.
     pub start: Option<i64>,
-    /// The first moment that no longer does.
+    /// The exclusive end, or `None` if unbounded.
     pub end: Option<i64>,
 }
 
 impl TimeSpan {
-    /// The span with these ends, the later one behind the earlier.
+    /// Creates a range, checking that the end is after the start.
     fn new(start: Option<i64>, end: Option<i64>) -> Result<TimeSpan, Fault> {
         if let (Some(start), Some(end)) = (start, end)
             && start >= end
@@ -37,20 +37,20 @@ impl TimeSpan {
     }
 }
 
-/// What a list of dead letters asks for.
+/// A request to list dead letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListDeadLettersRequest {
     /// At most this many messages.
     pub page_size: u32,
-    /// When they died.
+    /// The range of dead-letter times.
     pub died: TimeSpan,
-    /// The position that the page before ended with: whatever was given to [`ListDeadLettersRequest::token_after`].
+    /// The previous page's last position, as passed to [`ListDeadLettersRequest::token_after`].
     pub after: Option<String>,
     scope: [String; 3],
 }
 
 impl ListDeadLettersRequest {
-    /// Reads the parameters of a list of the dead letters of `queue`.
+    /// Parses the query parameters for listing the dead letters of `queue`.
     pub fn parse<'q>(
         queue: &impl std::fmt::Display,
         parameter: impl Fn(&str) -> Option<&'q str>,
@@ -73,7 +73,7 @@ impl ListDeadLettersRequest {
         Ok(request)
     }
 
-    /// The token for the page behind this position.
+    /// Returns the token for the page after this position.
     pub fn token_after(&self, position: &str) -> String {
         page::token(&self.scope(), position)
     }
@@ -83,12 +83,13 @@ impl ListDeadLettersRequest {
     }
 }
 
-/// Which dead letters a replay or a redrive is about.
+/// The dead letters that a replay or redrive applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selection {
-    /// All that died then.
+    /// All that were dead-lettered in this time range.
     Died(TimeSpan),
-    /// These, 1 to 100. Any string of up to 128 bytes: one that names no dead letter of the queue is passed over.
+    /// 1 to 100 message IDs, each any string of up to 128 bytes. IDs that match no dead letter of the queue
+    /// are ignored.
     Messages(Vec<String>),
 }
 
@@ -98,24 +99,24 @@ impl Default for Selection {
     }
 }
 
-/// What `:replay` asks for.
+/// A `:replay` request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplayRequest {
-    /// Which dead letters.
+    /// The dead letters to replay.
     pub selection: Selection,
 }
 
-/// What `:redrive` asks for.
+/// A `:redrive` request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedriveRequest {
-    /// Where to. None is where each came from.
+    /// The destination. `None` returns each message to its source queue.
     pub destination: Option<QueueReference>,
-    /// Which dead letters.
+    /// The dead letters to move.
     pub selection: Selection,
 }
 
 impl ReplayRequest {
-    /// Reads a body. No body at all replays all.
+    /// Parses a request body. An empty body replays all dead letters.
     pub fn parse(body: &[u8]) -> Result<ReplayRequest, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(REPLAY_NAMES)?;
@@ -124,7 +125,7 @@ impl ReplayRequest {
 }
 
 impl RedriveRequest {
-    /// Reads a body. No body at all sends all back to where they came from.
+    /// Parses a request body. An empty body returns all dead letters to their source queues.
     pub fn parse(body: &[u8]) -> Result<RedriveRequest, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(REDRIVE_NAMES)?;
@@ -150,7 +151,7 @@ fn read_selection(object: &mut Object<'_, '_>) -> Result<Selection, InputError> 
     Ok(messages.map_or(Selection::Died(died), Selection::Messages))
 }
 
-/// A page of dead letters. An empty token says that there are no more.
+/// Renders a page of dead letters. An empty token marks the last page.
 pub fn render_dead_letters(messages: &[Message], next_page_token: &str) -> String {
     let mut out = String::from("{");
     push_messages(&mut out, messages);
@@ -159,7 +160,7 @@ pub fn render_dead_letters(messages: &[Message], next_page_token: &str) -> Strin
     out
 }
 
-/// The answer of `:replay`.
+/// Renders the `:replay` response.
 pub fn render_replayed(count: u64) -> String {
     let mut out = String::from("{");
     writer::push_text_field(&mut out, "replayed_count", &count.to_string());
@@ -167,7 +168,7 @@ pub fn render_replayed(count: u64) -> String {
     out
 }
 
-/// The answer of `:redrive`.
+/// Renders the `:redrive` response.
 pub fn render_redriven(redriven: u64, skipped: u64) -> String {
     let mut out = String::from("{");
     writer::push_text_field(&mut out, "redriven_count", &redriven.to_string());

@@ -14,7 +14,7 @@ use crate::writer;
 /// Fields that a client sets.
 pub(crate) const DEPLOYMENT_NAMES: &[&str] = &["triggers"];
 
-/// Triggers that take the place of a deployment's.
+/// A request that replaces a deployment's triggers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeploymentBody {
     /// Its triggers, in their order: 1 to [`TRIGGERS_MAX`].
@@ -22,7 +22,7 @@ pub struct DeploymentBody {
 }
 
 impl DeploymentBody {
-    /// Reads a body.
+    /// Parses a request body.
     pub fn parse(body: &[u8]) -> Result<DeploymentBody, InputError> {
         let root = Node::root(body)?;
         let triggers = root.object(DEPLOYMENT_NAMES)?.require("triggers")?;
@@ -31,7 +31,7 @@ impl DeploymentBody {
     }
 }
 
-/// Checks the id of a deployment: that of a partition, and short enough for the ids of its triggers.
+/// Checks a deployment ID, which must be a valid partition ID and short enough to derive its triggers' IDs.
 pub fn check_deployment_id(id: &str) -> Result<(), Fault> {
     if id.len() <= DEPLOYMENT_ID_BYTES_MAX && check_topic_id(id).is_ok() {
         return Ok(());
@@ -44,19 +44,19 @@ pub fn check_deployment_id(id: &str) -> Result<(), Fault> {
     })
 }
 
-/// The id of the n-th trigger of a deployment, from 1.
+/// Returns the ID of a deployment's nth trigger, counting from 1.
 pub fn trigger_id(deployment: &str, number: usize) -> String {
     format!("{deployment}-{number}")
 }
 
-/// A deployment as it is answered.
+/// The deployment resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Deployment {
     /// `orgs/{o}/projects/{p}/envs/{e}/deployments/{d}`.
     pub name: String,
     /// Its id.
     pub deployment_id: String,
-    /// It is the one deployed last, which reads what was sent by none.
+    /// Whether it is the most recent deployment, which also receives messages sent without a partition.
     pub current: bool,
     /// When it was last deployed, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
@@ -68,13 +68,13 @@ pub struct Deployment {
 }
 
 impl Deployment {
-    /// The resource as JSON.
+    /// Renders the resource as JSON.
     pub fn render(&self) -> String {
         serde_json::to_string(self).expect("strings, numbers and structs serialize")
     }
 }
 
-/// All deployments of an environment.
+/// Renders the list of an environment's deployments.
 pub fn render_deployments(deployments: &[Deployment]) -> String {
     let mut out = String::from("{");
     writer::push_name(&mut out, "deployments");

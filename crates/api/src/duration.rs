@@ -53,7 +53,7 @@ fn first_term(text: &str) -> Option<(Duration, &str)> {
     Some((term, rest.trim_start_matches(' ')))
 }
 
-/// Reads a duration that must lie in a range, both ends included.
+/// Parses a duration that must be within an inclusive range.
 pub fn parse_within(text: &str, range: RangeInclusive<Duration>) -> Result<Duration, Fault> {
     let duration = parse(text)?;
     if range.contains(&duration) {
@@ -64,7 +64,7 @@ pub fn parse_within(text: &str, range: RangeInclusive<Duration>) -> Result<Durat
     Err(Fault::beyond(if duration < *range.start() { least } else { most }, expected))
 }
 
-/// Writes `30s`, or `1.500s` where there are milliseconds; what is finer than those is cut off.
+/// Formats a duration as `30s` or `1.500s`, truncated to milliseconds.
 pub fn render(duration: Duration) -> String {
     match (duration.as_secs(), duration.subsec_millis()) {
         (seconds, 0) => format!("{seconds}s"),

@@ -7,7 +7,7 @@ use crate::problem::Effect;
 
 macro_rules! error_codes {
     ($($variant:ident $code:literal $status:literal $retry:ident $title:literal,)+) => {
-        /// What went wrong, as clients may match on it.
+        /// A stable, machine-readable error code.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
         pub enum ErrorCode {
             $(#[doc = concat!("`", $code, "` (", $status, "): ", $title, ".")] $variant,)+
@@ -19,22 +19,22 @@ macro_rules! error_codes {
                 &[$(ErrorCode::$variant,)+]
             }
 
-            /// The code as it is written in answers.
+            /// Returns the code as it appears in responses.
             pub fn as_str(self) -> &'static str {
                 match self { $(ErrorCode::$variant => $code,)+ }
             }
 
-            /// The HTTP status that goes with it.
+            /// Returns the HTTP status.
             pub fn status(self) -> u16 {
                 match self { $(ErrorCode::$variant => $status,)+ }
             }
 
-            /// Whether the same call may succeed later, unchanged.
+            /// Returns whether the same request may succeed later.
             pub fn retryable(self) -> bool {
                 match self { $(ErrorCode::$variant => error_codes!(@ $retry),)+ }
             }
 
-            /// The same few words for every occurrence; the page's heading.
+            /// Returns the fixed title, which is also the heading of the code's page.
             pub fn title(self) -> &'static str {
                 match self { $(ErrorCode::$variant => $title,)+ }
             }
@@ -114,12 +114,12 @@ error_codes! {
 }
 
 impl ErrorCode {
-    /// The code with hyphens, as it stands in the `type` of a problem.
+    /// Returns the code with hyphens, as used in a problem's `type`.
     pub fn kebab(self) -> String {
         self.as_str().replace('_', "-")
     }
 
-    /// What the refused call changed, unless the caller knows better.
+    /// Returns the default effect of a request that fails with this code.
     pub fn effect(self) -> Effect {
         match self {
             ErrorCode::Internal | ErrorCode::OutcomeUnknown => Effect::Unknown,

@@ -27,18 +27,18 @@ pub(crate) use sylphx::FIELDS;
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Every attribute but `specversion`, by its CloudEvents name; each name at most once.
+    /// Every attribute except `specversion`, by its CloudEvents name. Names are unique.
     pub attributes: Vec<(String, AttributeValue)>,
-    /// The payload. None is no payload, which is not the same as an empty one or as `null`.
+    /// The payload. `None` is distinct from both an empty payload and `null`.
     pub data: Option<EventData>,
 }
 
-/// The value of an attribute. CloudEvents' other types travel as strings.
+/// An attribute value. Other CloudEvents types are represented as strings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AttributeValue {
-    /// Characters, none of them control characters.
+    /// A string without control characters.
     String(String),
-    /// 32 bits, signed.
+    /// A signed 32-bit integer.
     Integer(i32),
     /// True or false.
     Boolean(bool),
@@ -51,7 +51,7 @@ impl From<&str> for AttributeValue {
 }
 
 impl std::fmt::Display for AttributeValue {
-    /// The canonical string of CloudEvents, as it stands in a header.
+    /// Writes the CloudEvents canonical string, as used in a header.
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             AttributeValue::String(text) => formatter.write_str(text),
@@ -62,12 +62,12 @@ impl std::fmt::Display for AttributeValue {
 }
 
 impl Event {
-    /// The attribute with this CloudEvents name.
+    /// Returns the attribute with this CloudEvents name.
     pub fn attribute(&self, name: &str) -> Option<&AttributeValue> {
         self.attributes.iter().find(|(own, _)| own == name).map(|(_, value)| value)
     }
 
-    /// The attribute with this name, if it is a string.
+    /// Returns the attribute with this name, if it is a string.
     pub fn text(&self, name: &str) -> Option<&str> {
         match self.attribute(name)? {
             AttributeValue::String(text) => Some(text),
@@ -75,10 +75,10 @@ impl Event {
         }
     }
 
-    /// The attributes as one flat JSON object, without `specversion` and data.
+    /// Returns the attributes as one flat JSON object, without `specversion` or the payload.
     ///
-    /// Persisted: stored beside the data of each message. What is written here must be readable by
-    /// [`Event::from_stored`] for ever; limits on input may change, so reading knows none.
+    /// This is persisted with each message, so [`Event::from_stored`] must always be able to read it. Input
+    /// limits may change, so reading enforces none.
     pub fn attributes_json(&self) -> String {
         let mut out = String::with_capacity(128);
         out.push('{');
@@ -90,7 +90,7 @@ impl Event {
         out
     }
 
-    /// The event from what was stored. Only text that [`Event::attributes_json`] never writes is refused.
+    /// Restores a stored event. It rejects only text that [`Event::attributes_json`] never writes.
     pub fn from_stored(
         attributes_json: &str,
         data: Option<(DataKind, Vec<u8>)>,

@@ -25,7 +25,7 @@ pub use events::EventFilter;
 
 const FIELD: &str = "filter";
 
-/// Chooses queues. The default takes all.
+/// A filter on queues. The default matches all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueFilter {
     terms: Vec<Term>,
@@ -42,7 +42,7 @@ enum Term {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Pattern {
     text: String,
-    /// The text is how it begins.
+    /// Whether the text is a prefix.
     open: bool,
 }
 
@@ -60,23 +60,23 @@ impl Pattern {
 }
 
 impl QueueFilter {
-    /// Reads a filter. Nothing but spaces takes all.
+    /// Parses a filter. A blank one matches all queues.
     pub fn parse(text: &str) -> Result<QueueFilter, InputError> {
         let terms = read_terms(text, |scanner| scanner.term())?;
         Ok(QueueFilter { terms })
     }
 
-    /// Whether every queue is taken.
+    /// Returns whether the filter matches every queue.
     pub fn is_empty(&self) -> bool {
         self.terms.is_empty()
     }
 
-    /// Whether this queue is taken.
+    /// Returns whether the filter matches this queue.
     pub fn takes(&self, name: &ResourceName, labels: &BTreeMap<String, String>, paused: bool) -> bool {
         self.is_empty() || self.takes_named(&name.to_string(), labels, paused)
     }
 
-    /// The same for any resource, given its full name.
+    /// Returns whether the filter matches any kind of resource, given its full name.
     pub fn takes_named(&self, name: &str, labels: &BTreeMap<String, String>, paused: bool) -> bool {
         let id = name.rsplit('/').next().unwrap_or(name);
         self.terms.iter().all(|term| match term {
@@ -116,7 +116,7 @@ fn read_terms<T>(
     Ok(terms)
 }
 
-/// What is left of a filter.
+/// The unparsed remainder of a filter.
 struct Scanner<'f> {
     text: &'f str,
     rest: &'f str,
@@ -128,7 +128,7 @@ impl<'f> Scanner<'f> {
         Fault::new(format!("{expected} at character {character}")).at(FIELD, self.text)
     }
 
-    /// Takes this text, and spaces behind it.
+    /// Consumes `token` and any spaces after it.
     fn eat(&mut self, token: &str) -> bool {
         let Some(rest) = self.rest.strip_prefix(token) else { return false };
         self.rest = rest.trim_start();
@@ -146,7 +146,7 @@ impl<'f> Scanner<'f> {
         }
     }
 
-    /// Letters, digits, and what names and labels hold besides; perhaps none.
+    /// Consumes a possibly empty run of letters, digits and the other characters of names and labels.
     fn word(&mut self) -> &'f str {
         let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '/' | '*');
         let end = self.rest.find(|c| !legal(c)).unwrap_or(self.rest.len());
@@ -200,7 +200,7 @@ impl<'f> Scanner<'f> {
         }
     }
 
-    /// `true` for equal, `false` for unlike.
+    /// Parses a comparison operator: `true` for `=`, `false` for `!=`.
     fn comparison(&mut self) -> Result<bool, InputError> {
         if self.eat("!=") {
             return Ok(false);

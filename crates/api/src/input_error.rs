@@ -7,27 +7,27 @@
 use crate::ErrorCode;
 use crate::limits::SHOWN_VALUE_CHARS_MAX;
 
-/// What a value should have been. Becomes an [`InputError`] once a field is known, by [`Fault::at`].
+/// A failed expectation about a value. [`Fault::at`] adds the field to produce an [`InputError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     /// Completes the sentence "expected …".
     pub expected: String,
-    /// The bound that was broken, if it was one.
+    /// The limit that was exceeded, if any.
     pub limit: Option<String>,
 }
 
 impl Fault {
-    /// A value of the wrong kind or shape.
+    /// Creates a fault for a value of the wrong type or format.
     pub fn new(expected: impl Into<String>) -> Fault {
         Fault { expected: expected.into(), limit: None }
     }
 
-    /// A value beyond a bound.
+    /// Creates a fault for a value outside a limit.
     pub fn beyond(limit: impl ToString, expected: impl Into<String>) -> Fault {
         Fault { expected: expected.into(), limit: Some(limit.to_string()) }
     }
 
-    /// Names the field that held the value. Both are shortened: names are the sender's choice as well.
+    /// Adds the field and its value. Both are truncated, because the client chooses field names too.
     pub fn at(self, field: impl AsRef<str>, value: &str) -> InputError {
         let field = shorten(field.as_ref());
         let value = shorten(value);
@@ -42,24 +42,24 @@ impl Fault {
     }
 }
 
-/// A refused input: nothing of the call was stored.
+/// A validation error. Nothing in the request was stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{detail}")]
 pub struct InputError {
     /// The code that the client gets.
     pub code: ErrorCode,
-    /// Where, as a path like `events[3].type`, shortened like the value. None for the body as a whole.
+    /// The field's path, such as `events[3].type`, truncated like the value. `None` means the whole body.
     pub field: Option<String>,
     /// The offending JSON text, shortened to [`SHOWN_VALUE_CHARS_MAX`] characters.
     pub value: Option<String>,
-    /// One sentence for people: the field, the value, what was expected.
+    /// A human-readable sentence with the field, the value and the expectation.
     pub detail: String,
-    /// The bound that was broken, in the notation of the field (`100`, `43200s`).
+    /// The limit that was exceeded, in the field's notation (`100`, `43200s`).
     pub limit: Option<String>,
 }
 
 impl InputError {
-    /// The body is not JSON.
+    /// Creates the error for a body that is not JSON.
     pub(crate) fn malformed(reason: impl std::fmt::Display) -> InputError {
         InputError {
             code: ErrorCode::MalformedJson,
@@ -70,7 +70,7 @@ impl InputError {
         }
     }
 
-    /// A required field is absent, null or empty.
+    /// Creates the error for a required field that is absent, null or empty.
     pub fn missing(field: String) -> InputError {
         InputError {
             code: ErrorCode::MissingField,
@@ -81,7 +81,7 @@ impl InputError {
         }
     }
 
-    /// A field that does not exist; `known` are those that do.
+    /// Creates the error for an unknown field. `known` lists the valid ones.
     pub(crate) fn unknown(field: String, known: &[&str]) -> InputError {
         let field = shorten(&field);
         InputError {
@@ -93,7 +93,7 @@ impl InputError {
         }
     }
 
-    /// Something has too many bytes. An empty field means the body.
+    /// Creates the error for an oversized value. An empty `field` means the body.
     pub fn too_large(field: String, bytes: usize, limit: usize) -> InputError {
         let subject = if field.is_empty() { "body" } else { &field };
         InputError {
@@ -105,7 +105,7 @@ impl InputError {
         }
     }
 
-    /// A content type that no parser here takes.
+    /// Creates the error for an unsupported content type.
     pub(crate) fn unsupported_media_type(given: &str, expected: &str) -> InputError {
         let mut error = Fault::new(expected).at("content-type", given);
         error.code = ErrorCode::UnsupportedMediaType;
@@ -113,7 +113,7 @@ impl InputError {
     }
 }
 
-/// The first [`SHOWN_VALUE_CHARS_MAX`] characters, the last of them an ellipsis where something was cut.
+/// Truncates text to [`SHOWN_VALUE_CHARS_MAX`] characters, including a final ellipsis.
 pub(crate) fn shorten(text: &str) -> String {
     match text.char_indices().nth(SHOWN_VALUE_CHARS_MAX) {
         None => text.to_owned(),

@@ -19,11 +19,11 @@ pub(crate) const VISIBILITY_TIMEOUT: RangeInclusive<Duration> =
     VISIBILITY_TIMEOUT_MIN..=VISIBILITY_TIMEOUT_MAX;
 
 pub(crate) const WAIT: RangeInclusive<Duration> = Duration::ZERO..=WAIT_MAX;
-/// Fields of a lease call.
+/// The fields of a lease request on a queue.
 pub(crate) const LEASE_NAMES: &[&str] =
     &["max_messages", "min_messages", "max_wait", "visibility_timeout", "wait", "acks"];
 
-/// Fields of a lease call on a topic.
+/// The fields of a lease request on a topic.
 pub(crate) const TOPIC_LEASE_NAMES: &[&str] = &[
     "max_messages",
     "min_messages",
@@ -37,40 +37,41 @@ pub(crate) const TOPIC_LEASE_NAMES: &[&str] = &[
     "max_in_flight",
 ];
 
-/// What `:lease` asks for.
+/// A `:lease` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRequest {
     /// At most this many messages.
     pub max_messages: u32,
     /// Wait until there are this many, or `wait` or `max_wait` has passed; at most `max_messages`.
     pub min_messages: u32,
-    /// Once there is a message, wait at most so long for `min_messages`. None is as long as `wait`.
+    /// How long to wait for `min_messages` after the first message is available. `None` uses `wait`.
     pub max_wait: Option<Duration>,
-    /// How long they stay hidden from others. None is the queue's own timeout.
+    /// The duration of the leases. `None` uses the queue's visibility timeout.
     pub visibility_timeout: Option<Duration>,
-    /// How long to wait for messages. Zero answers at once.
+    /// How long to wait for messages. Zero returns immediately.
     pub wait: Duration,
-    /// For which group, on a topic.
+    /// The group options, for a request on a topic.
     pub group: Option<GroupLease>,
     /// Leases to ack first, in the same commit.
     pub acks: Option<Vec<LeaseId>>,
 }
 
-/// What a lease call on a topic says beside.
+/// The additional fields of a lease request on a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupLease {
-    /// The id of the group; made by the call if there is none.
+    /// The group's ID. The request creates the group if it does not exist.
     pub group: String,
-    /// Only messages of the partition with this id.
+    /// Restricts the request to the partition with this ID.
     pub partition: Option<String>,
-    /// Where the group begins if it is made.
+    /// The group's initial position, if the request creates it.
     pub start: Start,
-    /// Refused unless fewer messages of the group are leased, and no more than so many are afterwards.
+    /// The maximum leased messages in the group, including this request's. The request is rejected if the
+    /// group is already at the limit.
     pub max_in_flight: Option<u32>,
 }
 
 impl LeaseRequest {
-    /// Reads a body of a call on a queue or a topic. On a queue, no body at all asks for one message, at once.
+    /// Parses a request on a queue or topic. On a queue, an empty body leases one message without waiting.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<LeaseRequest, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(if kind == Kind::Topic { TOPIC_LEASE_NAMES } else { LEASE_NAMES })?;
@@ -122,33 +123,33 @@ impl GroupLease {
     }
 }
 
-/// Reads the id of something of this kind.
+/// Parses the ID of a resource of this kind.
 pub(crate) fn read_id(node: &Node<'_, '_>, kind: Kind) -> Result<String, InputError> {
     let id = node.string()?;
     kind.check_id(&id).map_err(|fault| node.refuse(fault))?;
     Ok(id.into_owned())
 }
 
-/// A message in a lease's answer.
+/// A message in a lease response.
 #[derive(Clone, Debug)]
 pub struct LeasedMessage<'a> {
-    /// The id that `:send` answered.
+    /// The ID that `:send` returned.
     pub message_id: &'a str,
-    /// The event, without data if that is elsewhere.
+    /// The event, without its payload if that is not inline.
     pub event: &'a Event,
-    /// Where the data is, if it is too large to be in here.
+    /// The download path of a payload that is too large to include.
     pub data_url: Option<&'a str>,
-    /// Names this lease when it is settled.
+    /// The fencing token that identifies this lease when it is settled.
     pub lease_generation: u64,
-    /// Names it beside, if it is a group's.
+    /// The delivery, which a group's lease also needs for settling.
     pub delivery: Option<u64>,
     /// Leases granted so far, this one included.
     pub delivery_count: u64,
-    /// When the lease runs out, in Unix milliseconds.
+    /// When the lease expires, in Unix milliseconds.
     pub lease_expire_time: i64,
 }
 
-/// The answer in our form.
+/// Renders the response in the native format.
 pub fn render_leased(messages: &[LeasedMessage<'_>]) -> String {
     let data_bytes =
         |message: &LeasedMessage<'_>| message.event.data.as_ref().map_or(0, |data| data.bytes.len());
@@ -190,7 +191,7 @@ pub(crate) fn push_lease(out: &mut String, message_id: &str, lease_generation: u
     out.push('}');
 }
 
-/// The extension attribute that says where the data is, in a batch: CloudEvents' own for this.
+/// The standard CloudEvents extension that holds the payload's download path in a batch.
 pub const DATA_REFERENCE_ATTRIBUTE: &str = "dataref";
 /// The extension attribute that holds the message id in a batch.
 pub const MESSAGE_ID_ATTRIBUTE: &str = "millpondmessageid";
@@ -200,12 +201,12 @@ pub const LEASE_GENERATION_ATTRIBUTE: &str = "millpondgeneration";
 pub const DELIVERY_ATTRIBUTE: &str = "millponddelivery";
 /// The extension attribute that holds the delivery count in a batch, as a string like all 64-bit integers.
 pub const DELIVERY_COUNT_ATTRIBUTE: &str = "millponddeliveries";
-/// The extension attribute that holds the end of the lease in a batch.
+/// The extension attribute that holds the lease's expiry time in a batch.
 pub const LEASE_EXPIRE_TIME_ATTRIBUTE: &str = "millpondleaseend";
 
-/// The answer as a batch of CloudEvents, lease and counts in extension attributes.
+/// Renders the response as a CloudEvents batch, with the lease and counts in extension attributes.
 ///
-/// An event's own attributes of these names give way.
+/// These override an event's own attributes of the same names.
 pub fn render_leased_batch(messages: &[LeasedMessage<'_>]) -> String {
     let events: Vec<_> = messages.iter().map(|message| (message.event, lease_attributes(message))).collect();
     batch::render(&events)

@@ -21,7 +21,7 @@ pub const BACKOFF_JITTER_THOUSANDTHS_MAX: u32 = 10_000;
 pub const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// Bytes of a body sent in binary mode.
 pub const BINARY_BODY_BYTES_MAX: usize = 100 << 20;
-/// Bytes of a JSON call.
+/// Bytes of a JSON request body.
 pub const CALL_BYTES_MAX: usize = 1 << 20;
 /// Messages of one queue leased at once, as set by `concurrency_max`.
 pub const CONCURRENCY_MAX: u32 = 1_000_000;
@@ -29,15 +29,15 @@ pub const CONCURRENCY_MAX: u32 = 1_000_000;
 pub const DEAD_LETTERS_PAGE_MAX: u32 = 100;
 /// Delay of a send or a nack, and a queue's default delay.
 pub const DELAY_MAX: Duration = Duration::from_secs(12 * 3_600);
-/// Bytes of the id of a deployment: those of its triggers are longer by a hyphen and a number.
+/// Bytes of a deployment ID. Its triggers' IDs append a hyphen and a number.
 pub const DEPLOYMENT_ID_BYTES_MAX: usize = 250;
 /// Bytes of `meta.display_name`.
 pub const DISPLAY_NAME_BYTES_MAX: usize = 128;
 /// Bytes of an event's `id`.
 pub const EVENT_ID_BYTES_MAX: usize = 1_024;
-/// Bytes of one event in a JSON form, counted as sent, spaces and escapes included.
+/// Bytes of one event in a JSON format, as sent, including whitespace and escapes.
 pub const EVENT_JSON_BYTES_MAX: usize = 256 << 10;
-/// Events in one call; in a settle call those of all its sends.
+/// Events in one request. For a settle request, the total across its sends.
 pub const EVENTS_PER_CALL_MAX: usize = 100;
 /// Extension attributes of one event.
 pub const EXTENSIONS_MAX: usize = 64;
@@ -49,8 +49,7 @@ pub const FILTER_TERMS_MAX: usize = 16;
 pub const FINISHED_RETENTION_MAX: Duration = Duration::from_secs(14 * 86_400);
 /// Bytes of an id inside a resource name.
 pub const ID_BYTES_MAX: usize = 63;
-/// Levels of arrays and objects in the JSON data of an event. Parsers stop at their own depths; a lease answer adds four
-/// levels to this one.
+/// Nesting depth of a JSON payload. Client parsers have depth limits, and a lease response adds four levels.
 pub const JSON_DEPTH_MAX: usize = 60;
 /// Bytes of a label's or an annotation's key.
 pub const LABEL_KEY_BYTES_MAX: usize = 63;
@@ -60,32 +59,32 @@ pub const LABEL_VALUE_BYTES_MAX: usize = 63;
 pub const LABELS_MAX: usize = 64;
 /// Messages of one queue that may be leased at once, as set by `leased_max`.
 pub const LEASED_MAX: u32 = 1_000_000;
-/// Bytes of contents in one lease answer, if it holds more than one message: what does not fit stays in the queue. Data of more
-/// than 256 KiB is not in the answer, it is named by `data_url`.
+/// Bytes of content in a lease response with more than one message. Messages that do not fit stay in the
+/// queue. A payload over 256 KiB is replaced by `data_url`.
 pub const LEASE_ANSWER_BYTES_MAX: usize = 8 << 20;
-/// Messages in one lease call.
+/// Messages in one lease request.
 pub const LEASE_MESSAGES_MAX: u32 = 100;
-/// Leases in one ack, nack or extend call, and in one settle call together.
+/// Leases in one ack, nack or extend request. For a settle request, the total of all three.
 pub const LEASES_PER_CALL_MAX: usize = 100;
-/// Lost leases in a row that a queue may tolerate.
+/// Consecutive lost leases that a queue can be configured to tolerate.
 pub const LOST_IN_A_ROW_MAX: u32 = 100;
 /// Deliveries of one message.
 pub const MAX_DELIVERIES_MAX: u32 = 100;
 /// Bytes of a message id.
 pub const MESSAGE_ID_BYTES_MAX: usize = 128;
-/// Messages that one replay or redrive names.
+/// Message IDs in one replay or redrive.
 pub const MESSAGE_IDS_PER_CALL_MAX: usize = 100;
 /// The longest error of a nack.
 pub const NACK_ERROR_BYTES_MAX: usize = 2_048;
-/// Entries on a page of a list unless the call says.
+/// The default page size of a list.
 pub const PAGE_SIZE_DEFAULT: u32 = 50;
 /// Bytes of a page token.
 pub const PAGE_TOKEN_BYTES_MAX: usize = 512;
-/// Messages of one peek unless the call says.
+/// The default number of messages in a peek.
 pub const PEEK_MESSAGES_DEFAULT: u32 = 10;
 /// Messages of one peek.
 pub const PEEK_MESSAGES_MAX: u32 = 100;
-/// Pushes of one trigger that are remembered one by one.
+/// Recent pushes kept individually per trigger.
 pub const PUSHES_KEPT_MAX: usize = 100;
 /// Queues on one page.
 pub const QUEUES_PAGE_MAX: u32 = 1_000;
@@ -93,11 +92,11 @@ pub const QUEUES_PAGE_MAX: u32 = 1_000;
 pub const RETENTION_MIN: Duration = Duration::from_secs(60);
 /// Longest retention of a queue.
 pub const RETENTION_MAX: Duration = Duration::from_secs(14 * 86_400);
-/// How long a secret goes on signing once it is replaced, unless the call says.
+/// The default grace period during which a rotated secret still signs.
 pub const SECRET_GRACE_DEFAULT: Duration = Duration::from_secs(86_400);
-/// How long it does at most.
+/// Longest grace period of a rotated secret.
 pub const SECRET_GRACE_MAX: Duration = Duration::from_secs(30 * 86_400);
-/// Characters of an offending value that an error repeats.
+/// Characters of an invalid value that an error includes.
 pub const SHOWN_VALUE_CHARS_MAX: usize = 100;
 /// Bytes of a trigger's target.
 pub const TARGET_BYTES_MAX: usize = 2_048;
@@ -105,11 +104,11 @@ pub const TARGET_BYTES_MAX: usize = 2_048;
 pub const TOPIC_ID_BYTES_MAX: usize = 255;
 /// Deliveries of one message, as set by a trigger.
 pub const TRIGGER_DELIVERIES_MAX: u32 = 1_000_000;
-/// Shortest wait of a message whose push failed.
+/// Shortest retry delay after a failed push.
 pub const TRIGGER_RETRY_AFTER_MIN: Duration = Duration::from_millis(1);
-/// Longest wait of such a message, and longest initial delay of a trigger.
+/// Longest retry delay after a failed push, and longest initial delay of a trigger.
 pub const TRIGGER_WAIT_MAX: Duration = Duration::from_secs(24 * 3_600);
-/// Triggers of an environment, and so of a deployment.
+/// Triggers per environment, and therefore per deployment.
 pub const TRIGGERS_MAX: usize = 1_000;
 /// Shortest time to live of a message.
 pub const TTL_MIN: Duration = Duration::from_secs(1);
@@ -117,27 +116,27 @@ pub const TTL_MIN: Duration = Duration::from_secs(1);
 pub const TTL_MAX: Duration = RETENTION_MAX;
 /// Paths in one `update_mask`.
 pub const UPDATE_MASK_PATHS_MAX: usize = 32;
-/// Bytes of the body of a batch that is sent over Vercel's wire.
+/// Bytes of a batch request body in the Vercel API.
 pub const VERCEL_BATCH_BYTES_MAX: usize = 8 << 20;
-/// Messages of such a batch.
+/// Messages in a batch request in the Vercel API.
 pub const VERCEL_BATCH_MESSAGES_MAX: usize = 100;
 /// Bytes of a key of the runtime cache.
 pub const VERCEL_CACHE_KEY_BYTES_MAX: usize = 1_024;
 /// Bytes of a tag of the runtime cache.
 pub const VERCEL_CACHE_TAG_BYTES_MAX: usize = 256;
-/// Tags of one value of the runtime cache, and of one call that removes by tags.
+/// Tags per runtime cache value, and per request that invalidates by tag.
 pub const VERCEL_CACHE_TAGS_MAX: usize = 128;
-/// Longest time to live of a value of the runtime cache; one without any lives until it has to go.
+/// Longest TTL of a runtime cache value. A value without a TTL stays until it is evicted.
 pub const VERCEL_CACHE_TTL_MAX: Duration = Duration::from_secs(365 * 86_400);
-/// Shortest time to live of such a value.
+/// Shortest TTL of a runtime cache value.
 pub const VERCEL_CACHE_TTL_MIN: Duration = Duration::from_secs(1);
 /// Bytes of a value of the runtime cache.
 pub const VERCEL_CACHE_VALUE_BYTES_MAX: usize = 2 << 20;
-/// Longest delay over Vercel's wire.
+/// Longest delay in the Vercel API.
 pub const VERCEL_DELAY_MAX: Duration = Duration::from_secs(7 * 86_400);
-/// Characters of an idempotency key over Vercel's wire.
+/// Characters of an idempotency key in the Vercel API.
 pub const VERCEL_KEY_CHARS_MAX: usize = 256;
-/// Bytes of the name of a topic, a consumer group or a deployment over Vercel's wire.
+/// Bytes of a topic, consumer group or deployment name in the Vercel API.
 pub const VERCEL_NAME_BYTES_MAX: usize = 255;
 /// Bytes of the headers of one part of a batch.
 pub const VERCEL_PART_HEADER_BYTES_MAX: usize = 64 << 10;
@@ -145,25 +144,25 @@ pub const VERCEL_PART_HEADER_BYTES_MAX: usize = 64 << 10;
 pub const VERCEL_PART_HEADERS_MAX: usize = 64;
 /// Messages of one receive.
 pub const VERCEL_RECEIVE_MESSAGES_MAX: u32 = 10;
-/// Bytes of contents in the answer to a receive, if it holds more than one message: what does not fit stays.
+/// Bytes of content in a receive response with more than one message. Messages that do not fit are not leased.
 pub const VERCEL_RECEIVE_BYTES_MAX: u64 = 8 << 20;
-/// How long a message lives that was sent over Vercel's wire, unless told.
+/// The default message retention in the Vercel API.
 pub const VERCEL_RETENTION_DEFAULT: Duration = Duration::from_secs(86_400);
-/// Longest life of a message that is sent over Vercel's wire.
+/// Longest message retention in the Vercel API.
 pub const VERCEL_RETENTION_MAX: Duration = Duration::from_secs(7 * 86_400);
-/// Shortest life of such a message.
+/// Shortest message retention in the Vercel API.
 pub const VERCEL_RETENTION_MIN: Duration = Duration::from_secs(60);
-/// Bytes of the body that changes a lease over Vercel's wire.
+/// Bytes of the request body that extends or releases a lease in the Vercel API.
 pub const VERCEL_VISIBILITY_BODY_BYTES_MAX: usize = 64 << 10;
-/// Lease of a receive over Vercel's wire, unless told.
+/// The default visibility timeout in the Vercel API.
 pub const VERCEL_VISIBILITY_DEFAULT: Duration = Duration::from_secs(60);
-/// Longest lease over Vercel's wire.
+/// Longest visibility timeout in the Vercel API.
 pub const VERCEL_VISIBILITY_MAX: Duration = Duration::from_secs(3_600);
 /// Shortest visibility timeout.
 pub const VISIBILITY_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// Longest visibility timeout.
 pub const VISIBILITY_TIMEOUT_MAX: Duration = Duration::from_secs(12 * 3_600);
-/// Longest wait of a lease call for messages, and longest time that it fills up a batch.
+/// Longest time that a lease request waits for messages, or for a batch to fill.
 pub const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The maximum number of active access keys.

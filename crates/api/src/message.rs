@@ -10,7 +10,7 @@ use crate::{time, writer};
 
 /// Fields of a peek.
 pub(crate) const PEEK_NAMES: &[&str] = &["max_messages", "state", "page_token"];
-/// States that a peek can look into, with their words.
+/// The states that a peek can select, with their names.
 pub(crate) const PEEK_STATES: [(&str, MessageState); 5] = [
     ("completed", MessageState::Completed),
     ("dead", MessageState::Dead),
@@ -25,31 +25,31 @@ pub(crate) const GROUP_PEEK_STATES: [(&str, MessageState); 4] =
 /// The longest page token of a peek.
 pub(crate) const PEEK_TOKEN_BYTES_MAX: usize = 256;
 
-/// Fields of a peek into a topic.
+/// The fields of a peek request on a topic.
 pub(crate) const TOPIC_PEEK_NAMES: &[&str] = &["max_messages", "state", "partition", "page_token"];
 /// States of a topic's messages.
 pub(crate) const TOPIC_PEEK_STATES: [(&str, MessageState); 2] =
     [("delayed", MessageState::Delayed), ("ready", MessageState::Ready)];
 
-/// Where a message is on its way.
+/// The state of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MessageState {
-    /// Ended before it was done.
+    /// Cancelled before completion.
     Cancelled,
-    /// Done, and kept for a while.
+    /// Completed, and kept for the finished retention period.
     Completed,
     /// Out of attempts, in the queue's dead-letter set.
     Dead,
-    /// Waits for its time.
+    /// Not visible until its delay ends.
     Delayed,
     /// Held by a consumer.
     Leased,
-    /// Could be leased.
+    /// Available to lease.
     Ready,
 }
 
 impl MessageState {
-    /// The word for it.
+    /// Returns the state's name.
     pub fn as_str(self) -> &'static str {
         match self {
             MessageState::Cancelled => "cancelled",
@@ -62,21 +62,21 @@ impl MessageState {
     }
 }
 
-/// What `:peek` asks for.
+/// A `:peek` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeekRequest {
     /// At most this many messages.
     pub max_messages: u32,
-    /// Which ones.
+    /// The state to select.
     pub state: MessageState,
-    /// Of the partition with this id; none: those of a topic that were sent to no partition.
+    /// The partition's ID. `None` selects a topic's messages that were sent without a partition.
     pub partition: Option<String>,
     /// The previous page's token.
     pub page_token: Option<String>,
 }
 
 impl PeekRequest {
-    /// Reads a body of a call on a queue, a topic or a group. No body at all looks at the first ten that are ready.
+    /// Parses a request on a queue, topic or group. An empty body selects the first ten ready messages.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<PeekRequest, InputError> {
         let root = Node::optional_root(body)?;
         let of_topic = kind == Kind::Topic;
@@ -98,40 +98,40 @@ impl PeekRequest {
     }
 }
 
-/// A message as it is answered. Times are Unix milliseconds.
+/// The message resource. Times are Unix milliseconds.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// The id that `:send` answered.
+    /// The ID that `:send` returned.
     pub message_id: String,
-    /// The queue or topic that holds it. A topic's has neither priority nor counts, which are its groups'.
+    /// The queue or topic that holds it. A topic's message has no priority or counts; counts belong to each group.
     pub home: ResourceName,
-    /// The group whose state and counts it has.
+    /// The group that the state and counts refer to.
     pub group: Option<ResourceName>,
-    /// Where it is on its way.
+    /// The current state.
     pub state: MessageState,
-    /// What was sent, without data if that is elsewhere.
+    /// The event, without its payload if that is not inline.
     pub event: Event,
-    /// Where the data is, if it is too large to be in here.
+    /// The download path of a payload that is too large to include.
     pub data_url: Option<String>,
-    /// Higher is handed out first.
+    /// Higher priorities are delivered first.
     pub priority: i32,
     /// Leases granted.
     pub delivery_count: u32,
-    /// Attempts spent.
+    /// The number of attempts used.
     pub failure_count: u32,
-    /// Leases that ran out in a row.
+    /// The number of consecutive lost leases.
     pub lost_lease_count: u32,
     /// When it was sent.
     pub send_time: i64,
-    /// From when on it can be leased, while it waits.
+    /// When it becomes available to lease, while it is waiting.
     pub visible_time: Option<i64>,
-    /// When its lease ends, while it is leased.
+    /// When its lease expires, if it is leased.
     pub lease_expire_time: Option<i64>,
-    /// When it is removed, unless it is leased then.
+    /// When it expires, unless it is leased at that time.
     pub expire_time: i64,
-    /// Set once it was out of attempts, here or in the queue that it came from.
+    /// Set if it ran out of attempts, here or in its source queue.
     pub dead_letter: Option<MessageDeath>,
-    /// When it was done.
+    /// When it finished.
     pub finish_time: Option<i64>,
     /// Bytes of attributes and data.
     pub size_bytes: u64,
@@ -139,19 +139,19 @@ pub struct Message {
     pub attempts: Vec<String>,
 }
 
-/// How a message came to be a dead letter.
+/// The details of how a message was dead-lettered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageDeath {
-    /// When, in Unix milliseconds.
+    /// The dead-letter time, in Unix milliseconds.
     pub time: i64,
-    /// One word for why.
+    /// A machine-readable reason.
     pub reason: &'static str,
-    /// In which queue or group: its whole name.
+    /// The full name of the queue or group in which it was dead-lettered.
     pub queue: String,
 }
 
 impl Message {
-    /// The resource as JSON.
+    /// Renders the resource as JSON.
     pub fn render(&self) -> String {
         let mut out = String::new();
         self.render_into(&mut out);
@@ -210,7 +210,7 @@ impl Message {
     }
 }
 
-/// The answer of `:peek`.
+/// Renders the `:peek` response.
 pub fn render_messages(messages: &[Message], next_page_token: Option<&str>) -> String {
     let mut out = String::from("{");
     push_messages(&mut out, messages);

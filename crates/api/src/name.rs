@@ -14,22 +14,22 @@ use crate::limits::{ID_BYTES_MAX, TOPIC_ID_BYTES_MAX};
 
 pub use resource::{Kind, ResourceName, TOPIC_ID_PATTERN, TopicReference, check_topic_id};
 
-/// What [`check_id`] takes, as a pattern, lengths aside.
+/// The pattern of [`check_id`], without the length.
 pub const ID_PATTERN: &str = "^[a-z0-9]([a-z0-9-]*[a-z0-9])?$";
 /// The pattern of [`check_job_queue_id`], without the length.
 pub(crate) const JOB_QUEUE_ID_PATTERN: &str = "^(\\.{0,2}[A-Za-z0-9_~-]|\\.{3})[A-Za-z0-9_.~-]*$";
-/// What [`QueueName::parse`] takes.
+/// The pattern that [`QueueName::parse`] accepts.
 pub(crate) const QUEUE_NAME_PATTERN: &str = concat!(
     "^orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
     "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/queues/(\\.{0,2}[A-Za-z0-9_~-]|\\.{3})[A-Za-z0-9_.~-]{0,254}$"
 );
-/// What [`QueueReference::parse`] takes.
+/// The pattern that [`QueueReference::parse`] accepts.
 pub(crate) const QUEUE_REFERENCE_PATTERN: &str = concat!(
     "^(orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
     "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/queues/)?(\\.{0,2}[A-Za-z0-9_~-]|\\.{3})[A-Za-z0-9_.~-]{0,254}$"
 );
 
-/// What [`ResourceName::parse`] takes of topics, groups and partitions.
+/// The pattern that [`ResourceName::parse`] accepts for topics, groups and partitions.
 pub(crate) const TOPIC_NAME_PATTERN: &str = concat!(
     "^orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
     "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/topics/[A-Za-z0-9_-]{1,255}$"
@@ -42,7 +42,7 @@ pub(crate) const PARTITION_NAME_PATTERN: &str = concat!(
     "^orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
     "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/topics/[A-Za-z0-9_-]{1,255}/partitions/[A-Za-z0-9_-]{1,255}$"
 );
-/// What [`TopicReference::parse`] takes.
+/// The pattern that [`TopicReference::parse`] accepts.
 pub(crate) const TOPIC_REFERENCE_PATTERN: &str = concat!(
     "^(orgs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/projects/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?",
     "/envs/[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?/topics/)?[A-Za-z0-9_-]{1,255}$"
@@ -79,13 +79,13 @@ pub fn check_job_queue_id(id: &str) -> Result<(), Fault> {
     Err(Fault::new("an id of letters, digits, _, ., ~ and -, other than . and .."))
 }
 
-/// Checks an id that stood in `field`.
+/// Checks an ID, reporting an error under `field`.
 pub fn parse_id(field: &str, id: &str) -> Result<String, InputError> {
     check_id(id).map_err(|fault| fault.at(field, id))?;
     Ok(id.to_owned())
 }
 
-/// Checks the id of a plain queue or a job queue that stood in `field`.
+/// Checks the ID of a plain queue or a job queue, reporting an error under `field`.
 fn parse_queue_id(field: &str, id: &str) -> Result<String, InputError> {
     Kind::Queue.check_existing_id(id).map_err(|fault| fault.at(field, id))?;
     Ok(id.to_owned())
@@ -108,7 +108,7 @@ pub struct EnvironmentName {
 }
 
 impl EnvironmentName {
-    /// The name from its three ids.
+    /// Builds a name from its three IDs.
     pub fn new(organization: &str, project: &str, environment: &str) -> Result<EnvironmentName, InputError> {
         Ok(EnvironmentName {
             organization: parse_id("org", organization)?,
@@ -117,7 +117,7 @@ impl EnvironmentName {
         })
     }
 
-    /// Reads the whole name, as it stands in `field`.
+    /// Parses a full name, reporting an error under `field`.
     pub fn parse(field: &str, text: &str) -> Result<EnvironmentName, InputError> {
         let parts: Vec<_> = text.splitn(7, '/').collect();
         match parts[..] {
@@ -134,17 +134,17 @@ impl EnvironmentName {
         }
     }
 
-    /// The organization's id.
+    /// Returns the organization's ID.
     pub fn organization(&self) -> &str {
         &self.organization
     }
 
-    /// The project's id.
+    /// Returns the project's ID.
     pub fn project(&self) -> &str {
         &self.project
     }
 
-    /// The environment's own id.
+    /// Returns the environment's ID.
     pub fn environment(&self) -> &str {
         &self.environment
     }
@@ -165,12 +165,12 @@ pub struct QueueName {
 }
 
 impl QueueName {
-    /// The name from environment and id.
+    /// Builds a name from an environment and a queue ID.
     pub fn new(environment: EnvironmentName, queue: &str) -> Result<QueueName, InputError> {
         Ok(QueueName { environment, queue: parse_queue_id("queue", queue)? })
     }
 
-    /// Reads the whole name, as it stands in `field`.
+    /// Parses a full name, reporting an error under `field`.
     pub fn parse(field: &str, text: &str) -> Result<QueueName, InputError> {
         let parts =
             text.rsplit_once('/').and_then(|(rest, queue)| Some((rest.strip_suffix("/queues")?, queue)));
@@ -188,12 +188,12 @@ impl QueueName {
         }
     }
 
-    /// The environment that holds the queue.
+    /// Returns the queue's environment.
     pub fn environment(&self) -> &EnvironmentName {
         &self.environment
     }
 
-    /// The queue's own id.
+    /// Returns the queue's ID.
     pub fn queue(&self) -> &str {
         &self.queue
     }
@@ -205,17 +205,17 @@ impl fmt::Display for QueueName {
     }
 }
 
-/// A queue named by another: its whole name, or its id alone for one in the same environment.
+/// A reference to a queue: its full name, or just its ID within the same environment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueReference {
-    /// The whole name.
+    /// The full name.
     Name(QueueName),
     /// The id, in the environment of the queue that refers to it.
     Id(String),
 }
 
 impl QueueReference {
-    /// Reads a name or an id, as it stands in `field`.
+    /// Parses a full name or an ID, reporting an error under `field`.
     pub fn parse(field: &str, text: &str) -> Result<QueueReference, InputError> {
         if text.contains('/') {
             QueueName::parse(field, text).map(QueueReference::Name)
@@ -224,7 +224,7 @@ impl QueueReference {
         }
     }
 
-    /// The whole name, as seen from `environment`.
+    /// Returns the full name, resolving an ID within `environment`.
     pub fn resolve(&self, environment: &EnvironmentName) -> QueueName {
         match self {
             QueueReference::Name(name) => name.clone(),

@@ -13,11 +13,11 @@ use crate::ErrorCode;
 use crate::input_error::{Fault, InputError};
 use crate::limits::{PAGE_SIZE_DEFAULT, PAGE_TOKEN_BYTES_MAX};
 
-/// Changes with what tokens hold, so that those of an older server are refused and not misread.
+/// The token format's version. Change it with the format, so that older tokens are rejected instead of misread.
 const VERSION: &str = "1";
 const SUM_BYTES: usize = 8;
 
-/// Reads `page_size`: none and zero are the default, and what is above `most` is `most`.
+/// Parses `page_size`. Absent or zero selects the default, and larger values are clamped to `most`.
 pub fn read_size(text: Option<&str>, most: u32) -> Result<u32, InputError> {
     let Some(text) = text else { return Ok(PAGE_SIZE_DEFAULT.min(most)) };
     if text.is_empty() || !text.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -26,19 +26,20 @@ pub fn read_size(text: Option<&str>, most: u32) -> Result<u32, InputError> {
     match text.parse() {
         Ok(0) => Ok(PAGE_SIZE_DEFAULT.min(most)),
         Ok(size) => Ok(most.min(size)),
-        // Only digits, so it is too large for the type.
+        // The text is all digits, so the error is an overflow.
         Err(_) => Ok(most),
     }
 }
 
-/// The token for the page behind `position`, in the list that `scope` describes: collection, filter, order, times.
+/// Returns the token for the page after `position`. `scope` identifies the list: collection, filter, order
+/// and times.
 pub fn token(scope: &[&str], position: &str) -> String {
     let mut bytes = sum(scope, position).to_be_bytes().to_vec();
     bytes.extend_from_slice(position.as_bytes());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// The position that a token holds.
+/// Returns the position that a token holds.
 ///
 /// # Errors
 /// `page_token_invalid`, unless [`token`] wrote it for the same scope.
@@ -48,7 +49,7 @@ pub fn read_token(scope: &[&str], token: &str) -> Result<String, InputError> {
     known.map(|(_, position)| position).ok_or_else(|| refuse(token))
 }
 
-/// The refusal of a token whose position is none of this list, whatever its sum says.
+/// Returns the error for a token whose position is invalid for this list, regardless of its checksum.
 pub fn refuse(token: &str) -> InputError {
     let expected = "a token returned by this list with the same filter, order and time range";
     let mut error = Fault::new(expected).at("page_token", token);
@@ -62,8 +63,8 @@ fn decode(token: &str) -> Option<(u64, String)> {
     Some((u64::from_be_bytes(told.try_into().ok()?), String::from_utf8(position.to_vec()).ok()?))
 }
 
-/// FNV-1a over the parts, each with its length before it, so that none can run into the next. The same on every machine,
-/// unlike the standard library's.
+/// Computes FNV-1a over the parts, each length-prefixed so that their boundaries are unambiguous. Unlike the
+/// standard library's hash, it is the same on every machine.
 fn sum(scope: &[&str], position: &str) -> u64 {
     let parts = [VERSION].into_iter().chain(scope.iter().copied()).chain([position]);
     let bytes = parts.flat_map(|part| part.len().to_be_bytes().into_iter().chain(part.bytes()));

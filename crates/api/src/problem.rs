@@ -17,41 +17,41 @@ pub const MEDIA_TYPE: &str = "application/problem+json";
 /// Where the pages of `docs/errors` are published, one per code.
 pub const TYPE_PREFIX: &str = "https://millpond.dev/errors/";
 
-/// What the refused call has changed.
+/// The effect of a failed request on stored state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Effect {
-    /// All of it is stored, although the answer is an error.
+    /// Everything was stored, although the response is an error.
     Applied,
     /// Nothing was stored.
     None,
-    /// It may be stored or not; ask again with the same idempotency key.
+    /// The outcome is unknown. Retry with the same idempotency key.
     Unknown,
 }
 
-/// An error as the client gets it.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
     /// The code.
     pub code: ErrorCode,
     /// One sentence about this occurrence, lower case without full stop.
     pub detail: String,
-    /// The id of the request, which the log carries too.
+    /// The request ID, which also appears in the log.
     pub instance: String,
-    /// What the call has changed.
+    /// The request's effect on stored state.
     pub effect: Effect,
     /// When to try again, for retryable codes. The `Retry-After` header is this in whole seconds, rounded up.
     pub retry_after_ms: Option<u64>,
-    /// Which field was refused.
+    /// The invalid field.
     pub field: Option<String>,
-    /// What the field held, as JSON text.
+    /// The field's value, as JSON text.
     pub value: Option<String>,
-    /// The bound that was broken, in the notation of the field.
+    /// The limit that was exceeded, in the field's notation.
     pub limit: Option<String>,
 }
 
 impl Problem {
-    /// An error with the code's usual effect and no field.
+    /// Creates an error with the code's default effect and no field.
     pub fn new(code: ErrorCode, detail: impl Into<String>, request_id: impl Into<String>) -> Problem {
         Problem {
             code,
@@ -65,7 +65,7 @@ impl Problem {
         }
     }
 
-    /// The error for a refused input.
+    /// Converts a validation error.
     pub fn from_input(error: InputError, request_id: impl Into<String>) -> Problem {
         let mut problem = Problem::new(error.code, error.detail, request_id);
         problem.field = error.field;
@@ -74,18 +74,18 @@ impl Problem {
         problem
     }
 
-    /// The same error with a time to wait before the next try.
+    /// Sets the delay before the client should retry.
     pub fn retry_after_ms(mut self, milliseconds: u64) -> Problem {
         self.retry_after_ms = Some(milliseconds);
         self
     }
 
-    /// The `type` member: the address of the code's page.
+    /// Returns the `type` member, which is the URL of the code's page.
     pub fn type_uri(&self) -> String {
         format!("{TYPE_PREFIX}{}", self.code.kebab())
     }
 
-    /// The body.
+    /// Renders the response body.
     pub fn render(&self) -> String {
         let body = Body {
             type_uri: self.type_uri(),

@@ -4,9 +4,9 @@ use crate::input_error::InputError;
 use crate::reader::Node;
 use crate::writer;
 
-/// Fields of the call.
+/// The fields of the request.
 pub(crate) const PURGE_NAMES: &[&str] = &["target"];
-/// Words of `target`.
+/// The values of `target`.
 pub(crate) const TARGETS: [(&str, PurgeTarget); 3] = [
     ("all", PurgeTarget::All),
     ("dead_letters", PurgeTarget::DeadLetters),
@@ -25,15 +25,15 @@ pub enum PurgeTarget {
     Waiting,
 }
 
-/// What `:purge` asks for.
+/// A `:purge` request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PurgeRequest {
-    /// Which messages leave.
+    /// The messages to delete.
     pub target: PurgeTarget,
 }
 
 impl PurgeRequest {
-    /// Reads a body. No body at all purges what waits.
+    /// Parses a request body. An empty body purges ready and delayed messages.
     pub fn parse(body: &[u8]) -> Result<PurgeRequest, InputError> {
         let root = Node::optional_root(body)?;
         let mut object = root.object(PURGE_NAMES)?;
@@ -42,7 +42,7 @@ impl PurgeRequest {
     }
 }
 
-/// The answer: how many left.
+/// Renders the response, with the number of messages deleted.
 pub fn render_purged(count: u64) -> String {
     let mut out = String::from("{");
     writer::push_text_field(&mut out, "purged_count", &count.to_string());

@@ -5,36 +5,36 @@ use serde::Serialize;
 use crate::queue::{as_string, as_time};
 use crate::signing_secret::as_optional_time;
 
-/// Pushes of a trigger since the server was started. `total` is the sum of what ended, by its [`PushOutcome`].
+/// A trigger's push statistics since the server started. `total` is the sum over all [`PushOutcome`]s.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct PushCounts {
-    /// Pushes that ended.
+    /// The number of finished pushes.
     #[serde(serialize_with = "as_string")]
     pub total: u64,
-    /// The answer was 2xx.
+    /// Pushes with a 2xx response.
     #[serde(serialize_with = "as_string")]
     pub succeeded: u64,
-    /// The answer was another one.
+    /// Pushes with any other response.
     #[serde(serialize_with = "as_string")]
     pub failed: u64,
-    /// The connection broke before an answer.
+    /// Pushes whose connection broke before the response.
     #[serde(serialize_with = "as_string")]
     pub broken: u64,
-    /// There was no answer while the lease lasted.
+    /// Pushes with no response before the lease ended.
     #[serde(serialize_with = "as_string")]
     pub gave_up: u64,
-    /// There was no connection.
+    /// Pushes that could not connect.
     #[serde(serialize_with = "as_string")]
     pub unreachable: u64,
-    /// The message cannot be written as a push.
+    /// Pushes whose message could not be encoded.
     #[serde(serialize_with = "as_string")]
     pub unwritable: u64,
-    /// Pushes that have no answer yet.
+    /// Pushes that await a response.
     #[serde(serialize_with = "as_string")]
     pub in_flight: u64,
-    /// Half of the last pushes that reached their target took at most so long, in milliseconds. None: none did.
+    /// The median duration of recent pushes that reached their target, in milliseconds. `None` if none did.
     pub duration_p50_ms: Option<u64>,
-    /// Of a hundred of them 99 did.
+    /// The 99th percentile of the same durations.
     pub duration_p99_ms: Option<u64>,
     /// The total duration of all pushes, in milliseconds.
     pub duration_total_ms: u64,
@@ -60,38 +60,38 @@ pub struct PushRecord {
     pub message_id: String,
     /// Deliveries of the message to the group, this one included.
     pub delivery_count: u32,
-    /// The data went with it; otherwise its handler fetches the message by its id.
+    /// Whether the payload was inline. Otherwise the handler fetches the message by ID.
     pub inline: bool,
     /// How long it took, in milliseconds.
     pub duration_ms: u64,
-    /// What became of it.
+    /// The outcome.
     pub outcome: PushOutcome,
-    /// The status of the answer, if there was one.
+    /// The response status, if there was a response.
     pub status: Option<u16>,
-    /// What went wrong: how an answer that is not 2xx begins, or why there was none.
+    /// The start of a non-2xx response body, or the reason that there was no response.
     pub error: Option<String>,
 }
 
-/// What became of a push.
+/// The outcome of a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PushOutcome {
-    /// The connection broke before an answer.
+    /// The connection broke before the response.
     Broken,
-    /// The answer was not 2xx.
+    /// The response was not 2xx.
     Failed,
-    /// There was no answer while the lease lasted.
+    /// No response arrived before the lease ended.
     GaveUp,
-    /// The answer was 2xx.
+    /// The response was 2xx.
     Succeeded,
-    /// There was no connection: the message was not handed out.
+    /// Connecting failed, so the push does not count as a delivery.
     Unreachable,
-    /// The message cannot be written as a push.
+    /// The message cannot be encoded as a push.
     Unwritable,
 }
 
 impl PushOutcome {
-    /// All of them, in the order of their words.
+    /// Every outcome, sorted by name.
     pub const ALL: [PushOutcome; 6] = [
         PushOutcome::Broken,
         PushOutcome::Failed,
@@ -101,7 +101,7 @@ impl PushOutcome {
         PushOutcome::Unwritable,
     ];
 
-    /// The word for it.
+    /// Returns the outcome's name.
     pub fn word(self) -> &'static str {
         match self {
             PushOutcome::Broken => "broken",
@@ -117,14 +117,14 @@ impl PushOutcome {
 /// The pushes of one trigger.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct TriggerPushes {
-    /// What became of them. None: this server does not push the trigger.
+    /// The statistics, or `None` if this server does not run the trigger.
     pub pushes: Option<PushCounts>,
-    /// The last hundred, newest first.
+    /// The last 100 pushes, newest first.
     pub last: Vec<PushRecord>,
 }
 
 impl TriggerPushes {
-    /// The answer as JSON.
+    /// Renders the response as JSON.
     pub fn render(&self) -> String {
         serde_json::to_string(self).expect("strings, numbers and structs serialize")
     }

@@ -27,53 +27,53 @@ pub use spec::{AtLimit, Backoff, LimitCounts, LostLease, QueueOrder, QueueSpec, 
 pub use status::{Condition, ConditionStatus, QueueStatus, Why};
 pub use update::{Naming, QueueUpdate, UpdateMask};
 
-/// The resource as it is answered.
+/// The queue resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Queue {
     /// `orgs/{o}/projects/{p}/envs/{e}/queues/{q}`, or that of a topic, a group or a partition.
     #[serde(serialize_with = "as_string")]
     pub name: ResourceName,
-    /// Never used again, not even for a queue made later under the same name.
+    /// A unique ID that is never reused, even if a queue is recreated with the same name.
     pub uid: String,
-    /// About the resource.
+    /// The metadata.
     pub meta: QueueMeta,
-    /// What was asked for, defaults filled in.
+    /// The settings, with defaults filled in.
     pub spec: QueueSpec,
-    /// How it is going.
+    /// The current state and counts.
     pub status: QueueStatus,
 }
 
-/// About a queue as a resource.
+/// A resource's metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct QueueMeta {
-    /// Grows with each change of the spec.
+    /// Incremented whenever the spec changes.
     #[serde(serialize_with = "as_string")]
     pub generation: u64,
-    /// Changes with each change of the resource.
+    /// A version tag that changes whenever the resource does.
     pub etag: String,
-    /// When it was made, in Unix milliseconds.
+    /// When it was created, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub create_time: i64,
     /// When it was last changed, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub update_time: i64,
-    /// For people, shown where there is room.
+    /// A human-readable name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub display_name: Option<String>,
-    /// For selecting.
+    /// Key-value pairs that list filters can select on.
     pub labels: BTreeMap<String, String>,
-    /// For tools to leave notes.
+    /// Free-form key-value pairs for tools.
     pub annotations: BTreeMap<String, String>,
 }
 
 impl Queue {
-    /// The resource as JSON.
+    /// Renders the resource as JSON.
     pub fn render(&self) -> String {
         serde_json::to_string(self).expect("strings, numbers and maps with string keys serialize")
     }
 }
 
-/// 64-bit integers and names are strings in JSON.
+/// Serializes a 64-bit integer or a name as a JSON string.
 pub(crate) fn as_string<T: ToString, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(&value.to_string())
 }

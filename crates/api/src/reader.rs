@@ -22,7 +22,7 @@ use crate::input_error::{Fault, InputError};
 use crate::limits::CALL_BYTES_MAX;
 use crate::time;
 
-/// Where a node stands. Covariant, so that a path may be extended by one on a shorter-lived frame.
+/// A node's path. It is covariant, so that a shorter-lived stack frame can extend it.
 #[derive(Clone, Copy)]
 pub(crate) struct Path<'p> {
     parent: Option<&'p Path<'p>>,
@@ -52,7 +52,7 @@ impl Path<'_> {
     }
 }
 
-/// A JSON value as text, and where it stands.
+/// The text of a JSON value, and its path.
 #[derive(Clone, Copy)]
 pub(crate) struct Node<'p, 'a> {
     path: Path<'p>,
@@ -60,7 +60,7 @@ pub(crate) struct Node<'p, 'a> {
 }
 
 impl<'p, 'a> Node<'p, 'a> {
-    /// The whole body of a call. Checks size, UTF-8 and syntax.
+    /// Returns the root of a request body, after checking its size, UTF-8 and syntax.
     pub(crate) fn root(body: &'a [u8]) -> Result<Node<'static, 'a>, InputError> {
         if body.len() > CALL_BYTES_MAX {
             return Err(InputError::too_large(String::new(), body.len(), CALL_BYTES_MAX));
@@ -71,18 +71,18 @@ impl<'p, 'a> Node<'p, 'a> {
         Node::text_root(text)
     }
 
-    /// The body of a call all of whose fields have defaults: no body at all stands for `{}`.
+    /// Returns the root of a body whose fields are all optional. An empty body is treated as `{}`.
     pub(crate) fn optional_root(body: &'a [u8]) -> Result<Node<'static, 'a>, InputError> {
         Node::root(if body.trim_ascii().is_empty() { b"{}" } else { body })
     }
 
-    /// Text of our own, without a limit on its size.
+    /// Returns the root of trusted text, without a size limit.
     pub(crate) fn text_root(text: &'a str) -> Result<Node<'static, 'a>, InputError> {
         let raw = serde_json::from_str(text).map_err(InputError::malformed)?;
         Ok(Node { path: Path { parent: None, step: Step::Root }, raw })
     }
 
-    /// The JSON text, exactly as sent.
+    /// Returns the JSON text, exactly as sent.
     pub(crate) fn text(&self) -> &'a str {
         self.raw.get()
     }
@@ -91,7 +91,7 @@ impl<'p, 'a> Node<'p, 'a> {
         self.path.render()
     }
 
-    /// The path of a field that this node has not.
+    /// Returns the path of a field that is missing from this node.
     pub(crate) fn path_of(&self, name: &str) -> String {
         Path { parent: Some(&self.path), step: Step::Name(name) }.render()
     }
@@ -112,7 +112,7 @@ impl<'p, 'a> Node<'p, 'a> {
         value.ok_or_else(|| self.refuse(Fault::new(expected)))
     }
 
-    /// An object of ours: only `known` names, each at most once.
+    /// Reads an object that has only `known` fields, each at most once.
     pub(crate) fn object<'n>(&'n self, known: &'static [&'static str]) -> Result<Object<'n, 'a>, InputError> {
         let object = self.open_object(known.len())?;
         for (name, _) in &object.fields {
@@ -123,7 +123,7 @@ impl<'p, 'a> Node<'p, 'a> {
         object.check_count("fields")
     }
 
-    /// An object whose names the caller checks: at most `names_max`, each at most once.
+    /// Reads an object with at most `names_max` unique names, which the caller validates.
     pub(crate) fn map<'n>(&'n self, names_max: usize) -> Result<Object<'n, 'a>, InputError> {
         self.open_object(names_max)?.check_count("names")
     }
@@ -143,7 +143,7 @@ impl<'p, 'a> Node<'p, 'a> {
         Ok(Object { path: &self.path, fields, count, names_max })
     }
 
-    /// An array of `length` items.
+    /// Reads an array whose length is within `length`.
     pub(crate) fn list<'n>(
         &'n self,
         length: RangeInclusive<usize>,
@@ -172,7 +172,7 @@ impl<'p, 'a> Node<'p, 'a> {
         self.expect(raw::string(self.raw), "a string without lone surrogates")
     }
 
-    /// A string of `bytes` bytes.
+    /// Reads a string whose length is within `bytes`.
     pub(crate) fn string_of(&self, bytes: RangeInclusive<usize>) -> Result<String, InputError> {
         let text = self.string()?;
         if bytes.contains(&text.len()) {
@@ -191,7 +191,7 @@ impl<'p, 'a> Node<'p, 'a> {
         self.expect(value, "true or false")
     }
 
-    /// A whole JSON number, without fraction or exponent.
+    /// Reads an integer, without a fraction or exponent.
     pub(crate) fn integer(&self, range: RangeInclusive<u32>) -> Result<u32, InputError> {
         let value = self.text().parse::<u32>().ok().filter(|value| range.contains(value));
         value.ok_or_else(|| {
@@ -200,12 +200,12 @@ impl<'p, 'a> Node<'p, 'a> {
         })
     }
 
-    /// A whole JSON number of 32 bits, with a sign.
+    /// Reads a signed 32-bit integer.
     pub(crate) fn signed(&self) -> Result<i32, InputError> {
         self.expect(self.text().parse().ok(), "a 32-bit integer")
     }
 
-    /// A 64-bit count: a JSON number, or the same digits as a string, which is how we write them.
+    /// Reads a 64-bit count, given as a number or as a string, which is how responses write it.
     pub(crate) fn unsigned64(&self) -> Result<u64, InputError> {
         let digits = if self.is_string() { self.string()? } else { Cow::Borrowed(self.text()) };
         let plain = digits.bytes().all(|byte| byte.is_ascii_digit());
@@ -213,7 +213,7 @@ impl<'p, 'a> Node<'p, 'a> {
         self.expect(value, "a 64-bit unsigned integer as a string or number")
     }
 
-    /// A number with at most three decimals, in thousandths.
+    /// Reads a number with at most three decimals, in thousandths.
     pub(crate) fn thousandths(&self, range: RangeInclusive<u32>) -> Result<u32, InputError> {
         let value = raw::thousandths(self.text()).filter(|value| range.contains(value));
         value.ok_or_else(|| {
@@ -228,12 +228,12 @@ impl<'p, 'a> Node<'p, 'a> {
         duration::parse_within(&text, range).map_err(|fault| self.refuse(fault))
     }
 
-    /// An RFC 3339 time, in Unix milliseconds.
+    /// Reads an RFC 3339 time as Unix milliseconds.
     pub(crate) fn time(&self) -> Result<i64, InputError> {
         time::parse(&self.string()?).map_err(|fault| self.refuse(fault))
     }
 
-    /// One of a closed set of words.
+    /// Reads one of a fixed set of strings.
     pub(crate) fn word<T: Copy>(&self, words: &[(&str, T)]) -> Result<T, InputError> {
         let text = self.string()?;
         let found = words.iter().find(|(word, _)| *word == text).map(|(_, value)| *value);
@@ -244,7 +244,7 @@ impl<'p, 'a> Node<'p, 'a> {
     }
 }
 
-/// The fields of an object, taken out one by one.
+/// The fields of an object, which are consumed one by one.
 pub(crate) struct Object<'p, 'a> {
     path: &'p Path<'p>,
     fields: Vec<(Cow<'a, str>, &'a RawValue)>,
@@ -261,26 +261,26 @@ impl<'p, 'a> Object<'p, 'a> {
         Err(fault.at(self.path.render(), &format!("an object of {}", self.count)))
     }
 
-    /// The field's node, its null included.
+    /// Takes a field, even if it is null.
     pub(crate) fn take_nullable(&mut self, name: &'static str) -> Option<Node<'p, 'a>> {
         let at = self.fields.iter().position(|(field, _)| field == name)?;
         let (_, raw) = self.fields.remove(at);
         Some(Node { path: Path { parent: Some(self.path), step: Step::Name(name) }, raw })
     }
 
-    /// The field's node; null is the same as absent.
+    /// Takes a field, treating null as absent.
     pub(crate) fn take(&mut self, name: &'static str) -> Option<Node<'p, 'a>> {
         self.take_nullable(name).filter(|node| !node.is_null())
     }
 
-    /// The field's node, or a refusal that says it is missing.
+    /// Takes a field, or returns an error if it is missing.
     pub(crate) fn require(&mut self, name: &'static str) -> Result<Node<'p, 'a>, InputError> {
         self.take(name).ok_or_else(|| {
             InputError::missing(Path { parent: Some(self.path), step: Step::Name(name) }.render())
         })
     }
 
-    /// Reads the field if it is there.
+    /// Reads a field if it is present.
     pub(crate) fn optional<T>(
         &mut self,
         name: &'static str,
@@ -289,7 +289,7 @@ impl<'p, 'a> Object<'p, 'a> {
         self.take(name).map(read).transpose()
     }
 
-    /// What was not taken, in the order sent, nulls included.
+    /// Returns the remaining fields in the order sent, including nulls.
     pub(crate) fn rest<'n>(&'n self) -> impl Iterator<Item = (&'n str, Node<'n, 'a>)> {
         self.fields.iter().map(|(name, raw)| {
             let path = Path { parent: Some(self.path), step: Step::Name(name) };

@@ -32,7 +32,7 @@ use crate::{duration, name};
 pub use problem::problem_of;
 pub use triggers::deployment_id;
 
-/// Every component by its name.
+/// Returns every component by name.
 pub fn components() -> Map<String, Value> {
     let all = [calls::all(), events::all(), messages::all(), problem::all(), queues::all(), topics::all()];
     all.into_iter()
@@ -57,13 +57,13 @@ pub fn component(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// The same schema with a sentence about it.
+/// Adds a description to a schema.
 pub fn about(mut schema: Value, text: &str) -> Value {
     schema["description"] = json!(text);
     schema
 }
 
-/// A duration in a range, both ends included.
+/// Describes a duration in an inclusive range.
 pub fn duration_in(range: RangeInclusive<Duration>) -> Value {
     let [least, most] = [range.start(), range.end()].map(|bound| duration::render(*bound));
     json!({
@@ -74,18 +74,18 @@ pub fn duration_in(range: RangeInclusive<Duration>) -> Value {
     })
 }
 
-/// A point in time.
+/// Describes a timestamp.
 pub fn time() -> Value {
     json!({ "type": "string", "format": "date-time" })
 }
 
-/// A whole number in a range.
+/// Describes an integer in a range.
 pub fn integer<T: Into<i64> + Copy>(range: RangeInclusive<T>) -> Value {
     let [least, most] = [*range.start(), *range.end()].map(Into::into);
     json!({ "type": "integer", "minimum": least, "maximum": most })
 }
 
-/// A string of so many bytes.
+/// Describes a string whose length in bytes is in a range.
 pub fn text(bytes: RangeInclusive<usize>) -> Value {
     let (least, most) = bytes.into_inner();
     let mut schema = json!({ "type": "string", "maxLength": most });
@@ -95,48 +95,48 @@ pub fn text(bytes: RangeInclusive<usize>) -> Value {
     schema
 }
 
-/// One of these words.
+/// Describes a string enum.
 pub fn words<'w>(words: impl IntoIterator<Item = &'w str>) -> Value {
     json!({ "type": "string", "enum": words.into_iter().collect::<Vec<_>>() })
 }
 
-/// True or false.
+/// Describes a boolean.
 pub fn boolean() -> Value {
     json!({ "type": "boolean" })
 }
 
-/// An id inside a name.
+/// Describes an ID within a resource name.
 pub fn id() -> Value {
     json!({ "type": "string", "pattern": name::ID_PATTERN, "maxLength": ID_BYTES_MAX })
 }
 
-/// The id of a topic, a group or a partition.
+/// Describes the ID of a topic, group or partition.
 pub fn topic_id() -> Value {
     json!({ "type": "string", "pattern": name::TOPIC_ID_PATTERN, "maxLength": TOPIC_ID_BYTES_MAX })
 }
 
-/// The name of a job queue, which includes every plain queue's id.
+/// Describes the name of a job queue. Every plain queue ID matches too.
 pub fn job_queue_id() -> Value {
     let pattern = name::JOB_QUEUE_ID_PATTERN;
     json!({ "type": "string", "pattern": pattern, "maxLength": TOPIC_ID_BYTES_MAX, "examples": ["emails"] })
 }
 
-/// A UUID.
+/// Describes a UUID.
 pub fn uuid() -> Value {
     json!({ "type": "string", "format": "uuid", "examples": ["019b5780-7c00-7000-8000-000000000000"] })
 }
 
-/// An array of so many items.
+/// Describes an array whose length is in a range.
 pub fn list(items: Value, length: RangeInclusive<usize>) -> Value {
     json!({ "type": "array", "items": items, "minItems": length.start(), "maxItems": length.end() })
 }
 
-/// A 64-bit count, which is written as a string.
+/// Describes a 64-bit count in a response, which is a string.
 fn count() -> Value {
     json!({ "type": "string", "pattern": "^[0-9]{1,20}$" })
 }
 
-/// A 64-bit count as it is read: a string or a number.
+/// Describes a 64-bit count in a request, which is a string or a number.
 pub(crate) fn count_input() -> Value {
     json!({ "type": ["string", "integer"], "pattern": "^[0-9]+$", "minimum": 0, "maximum": u64::MAX })
 }
@@ -145,12 +145,12 @@ fn message_id_input() -> Value {
     text(1..=MESSAGE_ID_BYTES_MAX)
 }
 
-/// An object that is answered: these fields are always there.
+/// Describes a response object whose fields are always present.
 fn answer(fields: Vec<(&'static str, Value)>) -> Value {
     answer_with(fields, Vec::new())
 }
 
-/// The same, and fields that may be missing.
+/// Describes a response object with required and optional fields.
 fn answer_with(always: Vec<(&'static str, Value)>, sometimes: Vec<(&'static str, Value)>) -> Value {
     let required: Vec<_> = always.iter().map(|(name, _)| *name).collect();
     let properties: Map<_, _> =
@@ -158,10 +158,10 @@ fn answer_with(always: Vec<(&'static str, Value)>, sometimes: Vec<(&'static str,
     json!({ "type": "object", "required": required, "properties": properties })
 }
 
-/// An object that is sent: fields that must be there, and fields that may be left out or null. No others exist.
+/// Describes a request object with required fields, optional nullable fields, and no others.
 ///
 /// # Panics
-/// These are not the fields that its parser knows, which are `names`.
+/// If the fields differ from `names`, the fields that its parser accepts.
 fn input(names: &[&str], must: Vec<(&'static str, Value)>, may: Vec<(&'static str, Value)>) -> Value {
     let sorted = |mut names: Vec<_>| {
         names.sort_unstable();
@@ -178,11 +178,11 @@ fn input(names: &[&str], must: Vec<(&'static str, Value)>, may: Vec<(&'static st
     schema
 }
 
-/// The same schema, and null.
+/// Makes a schema accept null.
 pub(crate) fn nullable(mut schema: Value) -> Value {
     match schema.get("type") {
         None if schema.get("$ref").is_some() => json!({ "anyOf": [schema, { "type": "null" }] }),
-        // Whatever has no type takes null already.
+        // A schema without a type already accepts null.
         None => schema,
         Some(Value::Array(types)) => {
             schema["type"] = types.iter().cloned().chain([json!("null")]).collect();

@@ -13,16 +13,16 @@ use crate::limits::{DELAY_MAX, EVENTS_PER_CALL_MAX, TTL_MAX, TTL_MIN};
 use crate::reader::{Node, Object};
 use crate::writer;
 
-/// Delays that a send may have.
+/// The valid delays of a send.
 pub const DELAY: RangeInclusive<Duration> = Duration::ZERO..=DELAY_MAX;
-/// Times to live that a send may give.
+/// The valid TTLs of a send.
 pub const TTL: RangeInclusive<Duration> = TTL_MIN..=TTL_MAX;
 
-/// Names of the parameters.
+/// The query parameters of a send to a queue.
 pub const SEND_PARAMETERS: &[&str] = &["delay", "priority", "ttl"];
-/// Those of a send to a topic, which has no priorities.
+/// The query parameters of a send to a topic, which has no priorities.
 pub const TOPIC_SEND_PARAMETERS: &[&str] = &["delay", "partition", "ttl"];
-/// Fields of a send in our own form.
+/// The fields of a send in the native format.
 pub(crate) const SEND_NAMES: &[&str] = &["events", "delay"];
 
 /// The options that a send applies to each of its messages.
@@ -56,23 +56,23 @@ impl SendOptions {
     }
 }
 
-/// The form of a body of `:send`.
+/// The format of a `:send` body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendForm {
     /// `application/cloudevents-batch+json`.
     Batch,
     /// `ce-` headers, any content type: read it with [`binary::parse`].
     Binary,
-    /// `application/json`: our own.
+    /// `application/json`: the native format.
     Native,
     /// `application/cloudevents+json`.
     Structured,
 }
 
 impl SendForm {
-    /// Chooses by content type, then by whether the headers hold an event ([`binary::is_marker`]).
+    /// Selects the format by content type, then by whether the headers hold an event ([`binary::is_marker`]).
     ///
-    /// A content type of CloudEvents wins over headers, which may repeat the attributes of the body.
+    /// A CloudEvents content type takes precedence over headers, which may repeat the body's attributes.
     pub fn choose(content_type: Option<&str>, has_event_headers: bool) -> Result<SendForm, InputError> {
         let given = content_type.unwrap_or_default();
         let essence = given.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -92,7 +92,7 @@ impl SendForm {
     }
 }
 
-/// JSON is UTF-8; a body that says otherwise would be misread.
+/// Rejects a charset other than UTF-8, because such a JSON body would be misread.
 fn check_charset(content_type: &str) -> Result<(), InputError> {
     let lower = content_type.to_ascii_lowercase();
     let charset = lower.split(';').skip(1).find_map(|parameter| parameter.trim().strip_prefix("charset="));
@@ -102,22 +102,22 @@ fn check_charset(content_type: &str) -> Result<(), InputError> {
     Err(InputError::unsupported_media_type(content_type, "charset utf-8"))
 }
 
-/// What `:send` asks for.
+/// A `:send` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendRequest {
-    /// The events, in the order in which their ids are answered.
+    /// The events. The response lists their IDs in the same order.
     pub events: Vec<Event>,
-    /// How long they stay hidden. None is the queue's own delay; zero is none at all.
+    /// The delivery delay. `None` uses the queue's delay; zero overrides it.
     pub delay: Option<Duration>,
 }
 
 impl SendRequest {
-    /// Reads a body in one of the JSON forms.
+    /// Parses a body in one of the JSON formats.
     ///
     /// # Errors
     ///
-    /// Any fault refuses the whole call. [`SendForm::Binary`] is not JSON: its body is an unsupported media
-    /// type here.
+    /// Any invalid value fails the whole request. [`SendForm::Binary`] is not JSON, so it is rejected here as
+    /// an unsupported media type.
     pub fn parse(form: SendForm, body: &[u8]) -> Result<SendRequest, InputError> {
         match form {
             SendForm::Batch => Ok(SendRequest { events: batch::parse(body)?, delay: None }),
@@ -137,29 +137,29 @@ impl SendRequest {
     }
 }
 
-/// Reads a delay that stands outside a body, in the query parameter `field`.
+/// Parses a delay from the query parameter `field`.
 pub fn parse_delay(field: &str, text: &str) -> Result<Duration, InputError> {
     duration::parse_within(text, DELAY).map_err(|fault| fault.at(field, text))
 }
 
-/// The same for a time to live.
+/// Parses a time to live from the query parameter `field`.
 pub fn parse_time_to_live(field: &str, text: &str) -> Result<Duration, InputError> {
     duration::parse_within(text, TTL).map_err(|fault| fault.at(field, text))
 }
 
-/// The same for a priority.
+/// Parses a priority from the query parameter `field`.
 pub fn parse_priority(field: &str, text: &str) -> Result<i32, InputError> {
     text.parse().map_err(|_| Fault::new("a 32-bit integer").at(field, text))
 }
 
-/// The answer: message ids in the order of the events.
+/// Renders the response, with message IDs in the order of the events.
 pub fn render_sent<Id: AsRef<str>>(message_ids: &[Id]) -> String {
     let mut out = String::new();
     push_sent(&mut out, message_ids);
     out
 }
 
-/// Appends the answer to one send.
+/// Appends the result of one send.
 pub(crate) fn push_sent<Id: AsRef<str>>(out: &mut String, message_ids: &[Id]) {
     out.push('{');
     writer::push_name(out, "message_ids");
@@ -167,7 +167,7 @@ pub(crate) fn push_sent<Id: AsRef<str>>(out: &mut String, message_ids: &[Id]) {
     out.push('}');
 }
 
-/// Whether a request with these headers is a binary event; see [`SendForm::choose`].
+/// Returns whether these headers mark a binary-mode event. See [`SendForm::choose`].
 pub fn has_event_headers<'h>(headers: impl IntoIterator<Item = &'h str>) -> bool {
     headers.into_iter().any(binary::is_marker)
 }

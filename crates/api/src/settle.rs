@@ -18,7 +18,7 @@ use crate::writer;
 pub(crate) use together::{EXTEND_ENTRY, NACK_ENTRY, SEND_ENTRY_NAMES, SETTLE};
 pub use together::{SendTo, SettleRequest, SettleSend, render_settled};
 
-/// Names of fields: on a queue, and on a topic.
+/// A request's field names, for a queue and for a topic.
 pub(crate) struct Names {
     of_queue: &'static [&'static str],
     of_topic: &'static [&'static str],
@@ -35,63 +35,63 @@ pub(crate) const ACK: Names = Names { of_queue: &["leases"], of_topic: &["leases
 /// Fields of a nack.
 pub(crate) const NACK: Names =
     Names { of_queue: &["leases", "delay", "error"], of_topic: &["leases", "delay", "error", "group"] };
-/// Fields of an extension.
+/// Fields of an extend request.
 pub(crate) const EXTEND: Names = Names {
     of_queue: &["leases", "visibility_timeout"],
     of_topic: &["leases", "visibility_timeout", "group"],
 };
-/// Fields of a lease's name.
+/// Fields of a lease ID.
 pub(crate) const LEASE_ID: Names = Names {
     of_queue: &["message_id", "lease_generation"],
     of_topic: &["message_id", "lease_generation", "delivery"],
 };
 
-/// Names a lease: which message, and which hold on it.
+/// The identity of a lease: its message and generation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LeaseId {
-    /// The message. Any string of up to 128 bytes: one that names no message is stale.
+    /// The message ID, which is any string of up to 128 bytes. An unknown ID makes the lease stale.
     pub message_id: String,
-    /// The generation that `:lease` answered.
+    /// The generation that `:lease` returned.
     pub lease_generation: u64,
-    /// The delivery that it answered, if the lease is a group's.
+    /// The delivery that `:lease` returned, for a group's lease.
     pub delivery: Option<u64>,
 }
 
-/// What `:ack` asks for.
+/// An `:ack` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AckRequest {
     /// The id of the group, on a topic.
     pub group: Option<String>,
-    /// The leases, in the order in which stale ones are answered.
+    /// The leases. The response lists stale ones in the same order.
     pub leases: Vec<LeaseId>,
 }
 
-/// What `:nack` asks for.
+/// A `:nack` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NackRequest {
     /// The id of the group, on a topic.
     pub group: Option<String>,
-    /// The leases, in the order in which stale ones are answered.
+    /// The leases. The response lists stale ones in the same order.
     pub leases: Vec<LeaseId>,
-    /// How long the messages stay hidden. None is the queue's backoff; zero is at once.
+    /// The retry delay. `None` uses the queue's backoff; zero retries immediately.
     pub delay: Option<Duration>,
     /// Why the attempts failed.
     pub error: Option<String>,
 }
 
-/// What `:extend` asks for.
+/// An `:extend` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExtendRequest {
     /// The id of the group, on a topic.
     pub group: Option<String>,
-    /// The leases, in the order in which stale ones are answered.
+    /// The leases. The response lists stale ones in the same order.
     pub leases: Vec<LeaseId>,
-    /// How long the leases last from now. None is the queue's own timeout.
+    /// The new lease duration, counted from now. `None` uses the queue's visibility timeout.
     pub visibility_timeout: Option<Duration>,
 }
 
 impl AckRequest {
-    /// Reads a body of a call on a queue or a topic.
+    /// Parses a request on a queue or topic.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<AckRequest, InputError> {
         let root = Node::root(body)?;
         let mut object = root.object(ACK.of(kind))?;
@@ -100,7 +100,7 @@ impl AckRequest {
 }
 
 impl NackRequest {
-    /// Reads a body of a call on a queue or a topic.
+    /// Parses a request on a queue or topic.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<NackRequest, InputError> {
         let root = Node::root(body)?;
         let mut object = root.object(NACK.of(kind))?;
@@ -116,7 +116,7 @@ impl NackRequest {
 }
 
 impl ExtendRequest {
-    /// Reads a body of a call on a queue or a topic.
+    /// Parses a request on a queue or topic.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<ExtendRequest, InputError> {
         let root = Node::root(body)?;
         let mut object = root.object(EXTEND.of(kind))?;
@@ -127,7 +127,7 @@ impl ExtendRequest {
     }
 }
 
-/// The group that a call on a topic is about.
+/// Reads the group of a request on a topic.
 fn read_group(kind: Kind, object: &mut Object<'_, '_>) -> Result<Option<String>, InputError> {
     if kind != Kind::Topic {
         return Ok(None);
@@ -157,7 +157,7 @@ fn take_lease(kind: Kind, object: &mut Object<'_, '_>) -> Result<LeaseId, InputE
     })
 }
 
-/// The answer of the three plain calls: the leases that were no longer held.
+/// Renders the response of `:ack`, `:nack` or `:extend`, which lists the stale leases.
 pub fn render_stale(leases: &[LeaseId]) -> String {
     let mut out = String::from("{");
     push_stale(&mut out, leases);

@@ -15,15 +15,15 @@ use crate::time;
 pub(crate) const ROTATE_NAMES: &[&str] = &["grace"];
 pub(crate) const GRACE: RangeInclusive<Duration> = Duration::ZERO..=SECRET_GRACE_MAX;
 
-/// What `:rotate` asks for.
+/// A `:rotate` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RotateRequest {
-    /// How long the secret so far goes on signing beside the new one: up to 30 days.
+    /// How long the old secret continues to sign alongside the new one, up to 30 days.
     pub grace: Duration,
 }
 
 impl RotateRequest {
-    /// Reads a body; no body at all gives the default.
+    /// Parses a request body. An empty body selects the default grace period.
     pub fn parse(body: &[u8]) -> Result<RotateRequest, InputError> {
         let root = Node::optional_root(body)?;
         let grace = root.object(ROTATE_NAMES)?.optional("grace", |node| node.duration(GRACE))?;
@@ -31,21 +31,21 @@ impl RotateRequest {
     }
 }
 
-/// The secret as it is answered.
+/// The signing secret resource.
 #[derive(Clone, PartialEq, Eq, Serialize)]
 pub struct SigningSecret {
-    /// `whsec_` and 32 bytes in base64, as Standard Webhooks write it.
+    /// `whsec_` and 32 bytes in base64, in the Standard Webhooks format.
     pub secret: String,
-    /// Since when it signs, in Unix milliseconds.
+    /// When it took effect, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub since: i64,
-    /// Until when the one before signs as well, in Unix milliseconds. None: there is none.
+    /// When the previous secret stops signing, in Unix milliseconds, or `None` if there is none.
     #[serde(serialize_with = "as_optional_time")]
     pub previous_until: Option<i64>,
 }
 
 impl SigningSecret {
-    /// The answer as JSON.
+    /// Renders the response as JSON.
     pub fn render(&self) -> String {
         serde_json::to_string(self).expect("strings serialize")
     }

@@ -10,20 +10,20 @@ use crate::input_error::Fault;
 
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
-/// The first moment that can be written: `0000-01-01T00:00:00Z`.
+/// The earliest representable time: `0000-01-01T00:00:00Z`.
 pub const MILLIS_MIN: i64 = -62_167_219_200_000;
-/// The last moment that can be written: `9999-12-31T23:59:59.999Z`.
+/// The latest representable time: `9999-12-31T23:59:59.999Z`.
 pub const MILLIS_MAX: i64 = 253_402_300_799_999;
 
-/// Reads an RFC 3339 time as milliseconds since 1970, before which they are negative.
+/// Parses an RFC 3339 time as Unix milliseconds, which are negative before 1970.
 pub fn parse(text: &str) -> Result<i64, Fault> {
     let millis = parse_fields(text).filter(|millis| (MILLIS_MIN..=MILLIS_MAX).contains(millis));
     millis.ok_or_else(|| Fault::new("an rfc 3339 time like 2026-10-07T12:30:00Z"))
 }
 
-/// Writes milliseconds since 1970 in UTC, with three decimals unless they are zero.
+/// Formats Unix milliseconds in UTC, with three decimals unless they are zero.
 ///
-/// Beyond the years 0000 to 9999, which RFC 3339 can't write, the nearest moment is written.
+/// Times are clamped to the years 0000 to 9999, the range of RFC 3339.
 pub fn render(millis: i64) -> String {
     let time = utc(millis);
     if time.millisecond() == 0 { format!("{time}Z") } else { format!("{time:.3}Z") }

@@ -33,39 +33,39 @@ pub(crate) const TRIGGER_NAMES: &[&str] = &[
     "visibility_timeout",
 ];
 
-/// What [`check_topic_pattern`] takes, as a pattern, lengths aside.
+/// The pattern of [`check_topic_pattern`], without the length.
 pub(crate) const TOPIC_PATTERN: &str = "^([A-Za-z0-9_-]+\\*?|\\*)$";
-/// What a target starts with.
+/// The pattern for the start of a target URL.
 pub(crate) const TARGET_PATTERN: &str = "^https?://";
 
 pub(crate) const RETRY_AFTER: RangeInclusive<Duration> = TRIGGER_RETRY_AFTER_MIN..=TRIGGER_WAIT_MAX;
 pub(crate) const INITIAL_DELAY: RangeInclusive<Duration> = Duration::ZERO..=TRIGGER_WAIT_MAX;
 
-/// A trigger to be made.
+/// A request to create a trigger.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TriggerBody {
-    /// The id of a topic, or the start of such ids and a `*` behind it.
+    /// A topic ID, or an ID prefix followed by `*`.
     pub topic: String,
     /// The id of the group.
     pub group: String,
-    /// Where to: begins with `http://` or `https://`, 2,048 bytes at most. The rest of it is the server's to check.
+    /// The target URL: `http://` or `https://`, at most 2,048 bytes. The server validates the rest.
     pub target: String,
-    /// How long a message waits whose push failed, 1 ms to 24h.
+    /// The retry delay after a failed push, 1 ms to 24h.
     pub retry_after: Option<Duration>,
-    /// For how long nothing is pushed at first, up to 24h.
+    /// The delay before the trigger starts pushing, up to 24h.
     pub initial_delay: Option<Duration>,
-    /// Deliveries after which a message leaves the group: 1 to 1,000,000. None is no limit.
+    /// The deliveries after which a message leaves the group: 1 to 1,000,000. `None` means no limit.
     pub max_deliveries: Option<u32>,
-    /// Messages of the group in flight at once: 1 to 1,000,000. None is no limit of the trigger's.
+    /// The maximum messages of the group in flight: 1 to 1,000,000. With `None`, the trigger sets no limit.
     pub max_concurrency: Option<u32>,
-    /// Takes messages out of deliveries.
+    /// The queue for messages that reach `max_deliveries`.
     pub dead_letter_queue: Option<QueueReference>,
     /// How long the lease of a push lasts, 1s to 12h.
     pub visibility_timeout: Option<Duration>,
 }
 
 impl TriggerBody {
-    /// Reads a body.
+    /// Parses a request body.
     pub fn parse(body: &[u8]) -> Result<TriggerBody, InputError> {
         TriggerBody::read(&Node::root(body)?)
     }
@@ -94,7 +94,7 @@ impl TriggerBody {
     }
 }
 
-/// Checks which topics a trigger is for: one by its id, or all whose ids start with what stands before a `*`.
+/// Checks a trigger's topic: an ID, or an ID prefix followed by `*`.
 pub fn check_topic_pattern(text: &str) -> Result<(), Fault> {
     let start = text.strip_suffix('*').unwrap_or(text);
     if text == "*" || check_topic_id(start).is_ok() {
@@ -119,36 +119,36 @@ fn check_target_start(text: &str) -> Result<(), Fault> {
     Err(if starts { Fault::beyond(TARGET_BYTES_MAX, expected) } else { Fault::new(expected) })
 }
 
-/// A trigger as it is answered.
+/// The trigger resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Trigger {
     /// `orgs/{o}/projects/{p}/envs/{e}/triggers/{t}`.
     pub name: String,
     /// Its id.
     pub trigger_id: String,
-    /// Never used again, not even for a trigger made later under the same id.
+    /// A unique ID that is never reused, even if a trigger is recreated with the same `trigger_id`.
     pub uid: String,
     /// The deployment that it belongs to.
     pub deployment: Option<String>,
-    /// Its deployment is the current one.
+    /// Whether its deployment is the current one.
     pub current: bool,
-    /// The topic, or the start of topics' ids with a `*` behind it.
+    /// A topic ID, or an ID prefix followed by `*`.
     pub topic: String,
     /// The group.
     pub group: String,
-    /// Where to.
+    /// The target URL.
     pub target: String,
-    /// How long a message waits whose push failed.
+    /// The retry delay after a failed push.
     #[serde(serialize_with = "as_duration")]
     pub retry_after: Duration,
-    /// For how long nothing was pushed at first.
+    /// The delay between the trigger's creation and its first push.
     #[serde(serialize_with = "as_duration")]
     pub initial_delay: Duration,
     /// Deliveries after which a message leaves the group.
     pub max_deliveries: Option<u32>,
-    /// Messages of the group in flight at once.
+    /// The maximum messages of the group in flight.
     pub max_concurrency: Option<u32>,
-    /// The whole name of the queue that takes messages out of deliveries.
+    /// The full name of the queue for messages that reach `max_deliveries`.
     pub dead_letter_queue: Option<String>,
     /// How long the lease of a push lasts.
     #[serde(serialize_with = "as_duration")]
@@ -156,50 +156,50 @@ pub struct Trigger {
     /// Nothing is pushed before this time, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub starts_at: i64,
-    /// When it was made, in Unix milliseconds.
+    /// When it was created, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub create_time: i64,
-    /// How it is doing.
+    /// The current state.
     pub state: TriggerState,
-    /// What is wrong with its target.
+    /// The target's outage, if it is unreachable.
     pub trouble: Option<TriggerTrouble>,
-    /// What became of its pushes since the server was started. None: this server does not push it.
+    /// Push statistics since the server started, or `None` if this server does not run the trigger.
     pub pushes: Option<PushCounts>,
 }
 
-/// How a trigger is doing.
+/// The state of a trigger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TriggerState {
-    /// It pushes what there is.
+    /// It pushes messages as they become ready.
     Active,
-    /// Its target cannot be reached; it is tried again.
+    /// Its target is unreachable and will be retried.
     Down,
-    /// It was made lately and waits for its initial delay to be over.
+    /// Its initial delay has not ended yet.
     Starting,
 }
 
-/// What is wrong with a target.
+/// An outage of a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TriggerTrouble {
-    /// Since when, in Unix milliseconds.
+    /// When it began, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub since: i64,
-    /// What the last try said.
+    /// The error of the last attempt.
     pub error: String,
-    /// When it is tried again, in Unix milliseconds.
+    /// The time of the next attempt, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
     pub next_try: i64,
 }
 
 impl Trigger {
-    /// The resource as JSON.
+    /// Renders the resource as JSON.
     pub fn render(&self) -> String {
         serde_json::to_string(self).expect("strings, numbers and structs serialize")
     }
 }
 
-/// All triggers of an environment.
+/// Renders the list of an environment's triggers.
 pub fn render_triggers(triggers: &[Trigger]) -> String {
     let mut out = String::from("{");
     writer::push_name(&mut out, "triggers");

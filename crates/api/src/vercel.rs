@@ -24,16 +24,16 @@ use crate::event::{AttributeValue, DataKind, Event};
 use crate::input_error::{Fault, InputError};
 use crate::limits::ATTRIBUTE_VALUE_BYTES_MAX;
 
-/// The type of a message that was sent in this way, where it is shown as a CloudEvent. Vercel's own name for it.
+/// The CloudEvents type of a message sent through this API, as Vercel names it.
 pub const EVENT_TYPE: &str = "com.vercel.queue.v2beta";
 
-/// Headers of a send that go with the message, and the attributes that hold them.
+/// The headers of a send that are stored with the message, as attributes of the same names.
 pub const TRACE_HEADERS: [&str; 3] = ["traceparent", "tracestate", "baggage"];
 
-/// A message as it is stored, but for its data: an event without an id, which is the message's own.
+/// Builds the event to store for a message. It has no payload, and no ID because it uses the message's.
 ///
-/// The content type is kept as it came. A trace header that would not fit into an attribute is left out: it is for tools to
-/// look at, and a message that was taken must not be lost over it.
+/// The content type is kept verbatim. A trace header that is not a valid attribute is dropped: it is only
+/// diagnostic, and must not cause a message to be lost.
 pub fn event<'h>(topic: &str, header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Event, InputError> {
     let mut attributes = vec![
         ("source".to_owned(), AttributeValue::String(format!("/topics/{topic}"))),
@@ -55,8 +55,8 @@ pub fn event<'h>(topic: &str, header: impl Fn(&str) -> Option<&'h [u8]>) -> Resu
     Ok(Event { attributes, data: None })
 }
 
-/// The content type that a message is handed out with: as it was sent, in this way or any other. JSON has one even if its
-/// event does not say. `kind` is that of its data.
+/// Returns the content type to deliver a message with, whichever API sent it. A JSON payload has one even if
+/// its event does not specify it. `kind` is the payload's kind.
 pub fn content_type(event: &Event, kind: Option<DataKind>) -> &str {
     let by_kind = match kind {
         Some(DataKind::Json) => "application/json",
@@ -66,13 +66,13 @@ pub fn content_type(event: &Event, kind: Option<DataKind>) -> &str {
     given.and_then(|text| printable(text.as_bytes())).unwrap_or(by_kind)
 }
 
-/// The trace headers of a message, by name, but for what cannot stand in a header.
+/// Returns a message's trace headers by name, omitting invalid header values.
 pub fn trace_headers(event: &Event) -> impl Iterator<Item = (&'static str, &str)> {
     let values = TRACE_HEADERS.into_iter().filter_map(|name| Some((name, event.text(name)?)));
     values.filter(|(_, text)| !text.is_empty() && printable(text.as_bytes()).is_some())
 }
 
-/// What can stand in an attribute and in a header alike.
+/// Returns the value if it is valid both as an attribute and as a header.
 fn printable(value: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(value).ok()?;
     let fits = text.len() <= ATTRIBUTE_VALUE_BYTES_MAX;

@@ -1,4 +1,4 @@
-//! The load: an engine over SQLite in a directory of its own, and what callers do with it.
+//! The load generator: an engine on SQLite in its own directory, and the operations that callers run on it.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 
 pub(crate) const ENVIRONMENT: &str = "orgs/bench/projects/bench/envs/bench";
 
-/// What a send says besides its messages.
+/// The options of a send.
 #[derive(Clone, Default)]
 pub(crate) struct SendOptions {
     pub(crate) delay: Option<Duration>,
@@ -80,7 +80,7 @@ impl Target {
         self.run(Command::Send(send)).await.map(drop)
     }
 
-    /// Leases up to `most` messages; the answer counts as delivered.
+    /// Leases up to `most` messages and confirms their receipt.
     pub(crate) async fn lease(
         &self,
         queue: &str,
@@ -130,7 +130,7 @@ impl Target {
         self.settle(queue, leases, SettleAction::Ack).await
     }
 
-    /// Gives messages back, to be had again at once.
+    /// Nacks messages, making them ready immediately.
     pub(crate) async fn nack(&self, queue: &str, leases: Vec<LeaseRef>) -> anyhow::Result<()> {
         self.settle(queue, leases, SettleAction::Nack(None)).await
     }
@@ -145,7 +145,7 @@ impl Target {
         self.run(Command::Settle(settle)).await.map(drop)
     }
 
-    /// Send, lease and ack of one message, each durable before the next.
+    /// Sends, leases and acks one message. Each step is durable before the next begins.
     pub(crate) async fn lifecycle(&self, queue: &str) -> anyhow::Result<()> {
         self.send(queue, 1, SendOptions::default()).await?;
         let leases = self.lease(queue, 1, Duration::from_secs(20)).await?;
@@ -153,7 +153,7 @@ impl Target {
     }
 }
 
-/// Fills a queue with `count` messages, hundreds at a time.
+/// Fills a queue with `count` messages, in batches.
 pub(crate) async fn fill(
     target: &Target,
     queue: &str,
@@ -179,7 +179,7 @@ pub(crate) async fn fill(
     Ok(())
 }
 
-/// What a closed loop of callers reached.
+/// The results of a closed-loop run.
 #[derive(Debug)]
 pub(crate) struct Reached {
     pub(crate) per_second: f64,
@@ -249,7 +249,7 @@ where
 }
 
 impl Reached {
-    /// A quantile of the latencies, in microseconds.
+    /// Returns a latency quantile in microseconds.
     pub(crate) fn quantile(&self, quantile: f64) -> u32 {
         let last = self.latencies.len().saturating_sub(1);
         let index = (last as f64 * quantile).round() as usize;

@@ -1,7 +1,7 @@
-//! Measures the engine in process: no HTTP, every answer durable.
+//! Benchmarks the engine in process, without HTTP. Every write is durable before it is acknowledged.
 //!
-//! `millpond-bench run SCENARIO` measures once and prints one JSON object; `millpond-bench report` runs every scenario
-//! in processes of their own, in rounds, so that pairs are interleaved, and prints medians and spread.
+//! `millpond-bench run SCENARIO` measures once and prints one JSON object. `millpond-bench report` runs each
+//! scenario in its own process, in interleaved rounds, and prints medians and spread.
 
 mod load;
 mod overheads;

@@ -1,4 +1,4 @@
-//! Runs scenarios in processes of their own, round by round, and sums up.
+//! Runs each scenario in its own process, round by round, and summarises the results.
 
 use std::process::Command;
 
@@ -62,7 +62,7 @@ fn measure(scenario: Scenario, options: &Options) -> anyhow::Result<Value> {
     serde_json::from_slice(&output.stdout).context("reading a measurement")
 }
 
-/// For each figure: the median of the rounds, the lowest and the highest.
+/// Returns each figure's median, minimum and maximum across rounds.
 fn sum_up(values: &[Value]) -> Value {
     let mut figures = Map::new();
     let Some(Value::Object(first)) = values.first() else { return Value::Null };

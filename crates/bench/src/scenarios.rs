@@ -142,12 +142,12 @@ async fn sends(path: &Path, options: &Options) -> anyhow::Result<Value> {
     Ok(figures(&reached))
 }
 
-/// Fills the table of keys with sends of one message each, then measures more of them; each message is kept.
+/// Fills the idempotency key table with single-message sends, then measures further sends. No message is consumed.
 async fn keyed(path: &Path, options: &Options) -> anyhow::Result<Value> {
     let target = Target::open(path, options.data_bytes).await?;
     target.create("bench", QueueSpec::default()).await?;
     let (warm_up, measure) = times(options);
-    // Room for the keys of the measurement below the limit of ten million.
+    // Leaves room for the measurement's own keys below the limit of ten million.
     let scale = options.scale.unwrap_or(9_000_000);
     let begun = Instant::now();
     let per_caller = scale / 1_024;
@@ -182,7 +182,7 @@ fn keyed_by(key: String) -> SendOptions {
     SendOptions { key: Some(key), ..SendOptions::default() }
 }
 
-/// Keys as clients draw them: without any order.
+/// Returns a key in no particular order, like the random keys that clients choose.
 fn key(caller: u64, turn: u64) -> String {
     let high = millpond_core::mix(caller);
     format!("{:016x}-{:016x}", millpond_core::mix(high ^ turn), millpond_core::mix(high.wrapping_add(turn)))

@@ -8,33 +8,34 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// The product.
+/// Returns the path of the `millpond` binary under test.
 pub fn millpond() -> PathBuf {
     std::env::var_os("MILLPOND_BINARY").map_or_else(dynamic, PathBuf::from)
 }
 
-/// The debug build, for tests that preload a library: the release binary is static, and ignores `LD_PRELOAD`.
+/// Returns the debug build, for tests that preload a library. The release binary is static and ignores
+/// `LD_PRELOAD`.
 pub fn dynamic() -> PathBuf {
     built().join("millpond")
 }
 
-/// The product on a store that does not flush, for showing that a test notices.
+/// Returns a build whose store does not flush, to prove that a test detects missing flushes.
 pub fn unflushed() -> PathBuf {
     built().join("examples").join("unflushed")
 }
 
-/// `target`, where tests keep what they install.
+/// Returns the `target` directory, where tests install their dependencies.
 pub fn target() -> PathBuf {
     profile().parent().expect("target").to_owned()
 }
 
-/// `target/PROFILE`.
+/// Returns `target/PROFILE`.
 fn profile() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this test");
     test.parent().and_then(Path::parent).expect("target/PROFILE").to_owned()
 }
 
-/// `target/PROFILE`, after a build.
+/// Builds the binaries and returns `target/PROFILE`.
 fn built() -> &'static Path {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(|| {
@@ -50,7 +51,8 @@ fn build(profile_directory: &str) {
     let profile = if profile_directory == "debug" { "dev" } else { profile_directory };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
-    // What cargo tells a test of its package: the build script of ring watches these, and all above it would be compiled again.
+    // Removes the package variables that Cargo sets for a test. ring's build script watches them, so
+    // everything that depends on ring would be recompiled.
     for (name, _) in std::env::vars_os() {
         if ["CARGO_MANIFEST_", "CARGO_PKG_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
             command.env_remove(name);

@@ -1,51 +1,51 @@
-//! Holds the journals of all clients against what was promised.
+//! Checks the journals of all clients against the delivery guarantees.
 //!
-//! Answers bind, silence does not: an ack that was never answered may have happened, so a message that is gone after it
-//! is not lost, and one that comes back after it is no breach. Everything else has to add up.
+//! Only responses are binding. An ack without a response may or may not have been applied, so its message may
+//! disappear or be redelivered without a violation. Everything else must be accounted for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::journal::{Record, Settle, What};
 
-/// The server's clock is read before its answers are and counts in milliseconds.
+/// The server reads its clock before it responds, and with millisecond resolution.
 const CLOCK_SLACK: Duration = Duration::from_millis(20);
 
-/// A broken promise.
+/// A violated guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Breach {
     /// Acked under two leases.
     AckedTwice { message_id: String, generations: [u64; 2] },
-    /// Handed out although its ack was answered.
+    /// Redelivered after a successful ack.
     CameBack { message_id: String, acked: u64, leased: u64 },
-    /// One number for two leases.
+    /// Two leases with the same generation.
     GenerationReused { message_id: String, generation: u64 },
-    /// Handed out while an earlier lease was held.
+    /// Delivered while an earlier lease was held.
     HeldTwice { message_id: String, generations: [u64; 2] },
-    /// Sent, answered, and never acked.
+    /// Sent successfully but never acked.
     Lost { tag: String, message_id: String },
-    /// Handed out, but nobody sent it.
+    /// Delivered but never sent.
     Phantom { tag: String },
-    /// Stored twice, or under another id than was answered.
+    /// Stored twice, or under a different ID than the send returned.
     SentTwice { tag: String, message_ids: BTreeSet<String> },
 }
 
-/// What a run amounted to.
+/// The totals of a run.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Totals {
-    /// Messages whose send was answered.
+    /// Messages whose send was acknowledged.
     pub sent: usize,
-    /// Messages handed out, counted each time.
+    /// Deliveries, including redeliveries.
     pub leased: usize,
-    /// Messages with an answered ack.
+    /// Messages whose ack succeeded.
     pub acked: usize,
-    /// Messages whose ack was never answered for sure but that are gone.
+    /// Messages that are gone although no ack was confirmed.
     pub perhaps_acked: usize,
-    /// Settles that came too late.
+    /// Settles of stale leases.
     pub stale: usize,
 }
 
-/// One message, as all clients saw it.
+/// The history of one message across all clients.
 #[derive(Default)]
 struct Seen {
     tag: String,
@@ -53,18 +53,18 @@ struct Seen {
     reused: Vec<u64>,
 }
 
-/// One lease of it.
+/// One lease of a message.
 #[derive(Default)]
 struct Held {
     answered: Duration,
     held_until: Duration,
     acks_begun: usize,
     is_acked: bool,
-    /// The first settle of either kind; from then on the lease may be over.
+    /// When the first ack or nack was sent. The lease may have ended at any time after this.
     settle_begun: Option<Duration>,
 }
 
-/// Looks for breaches in the records of all clients, in any order.
+/// Finds violations in the records of all clients, which may be in any order.
 pub fn check(records: &[Record]) -> (Totals, Vec<Breach>) {
     let mut breaches = Vec::new();
     let mut begun = BTreeSet::new();

@@ -1,7 +1,7 @@
-//! Calls of the native API over one connection that is opened again when it is gone.
+//! A client for the native API. It uses one connection, and reconnects if that is lost.
 //!
-//! A call that got no answer is [`CallError::Unanswered`]: it may or may not have happened, and it is for the test to
-//! decide whether to ask again.
+//! A request without a response fails with [`CallError::Unanswered`]. It may or may not have been applied,
+//! and the test decides whether to retry.
 
 use std::io;
 use std::net::SocketAddr;
@@ -12,31 +12,31 @@ use crate::http::{Connection, Request, Response};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-/// A client; it tries nothing twice.
+/// A client that never retries.
 #[derive(Debug)]
 pub struct Client {
     address: SocketAddr,
     connection: Option<Connection>,
 }
 
-/// Why a call has no result.
+/// The failure of a request.
 #[derive(Debug)]
 pub enum CallError {
-    /// No answer came.
+    /// No response arrived.
     Unanswered(io::Error),
-    /// The answer is an error.
+    /// The server returned an error.
     Refused {
-        /// The status.
+        /// The HTTP status.
         status: u16,
         /// The `code` of the problem.
         code: String,
-        /// The whole of it.
+        /// The response body.
         text: String,
     },
 }
 
 impl CallError {
-    /// The code of a refusal.
+    /// Returns the code of an error response.
     pub fn code(&self) -> &str {
         match self {
             Self::Unanswered(_) => "",
@@ -48,12 +48,12 @@ impl CallError {
 /// The result of a call.
 pub type Called<T> = Result<T, CallError>;
 
-/// The name of a lease.
+/// A reference to a lease.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Lease {
-    /// Which message.
+    /// The message ID.
     pub message_id: String,
-    /// Which of its leases.
+    /// The lease generation.
     pub generation: u64,
 }
 
@@ -70,23 +70,23 @@ impl Lease {
     }
 }
 
-/// A message that was handed out.
+/// A leased message.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// Its lease.
     pub lease: Lease,
     /// The event.
     pub event: Value,
-    /// How often it was handed out, this time included.
+    /// The number of deliveries, including this one.
     pub delivery_count: u64,
 }
 
 /// The counts of a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Counts {
-    /// Could be handed out.
+    /// Available for leasing.
     pub ready: u64,
-    /// Handed out.
+    /// Currently leased.
     pub leased: u64,
     /// Not yet due.
     pub delayed: u64,
@@ -95,12 +95,12 @@ pub struct Counts {
 }
 
 impl Client {
-    /// A client that connects when it is first used.
+    /// Creates a client that connects on first use.
     pub fn new(address: SocketAddr) -> Self {
         Self { address, connection: None }
     }
 
-    /// Any request.
+    /// Sends a raw request and reads its response.
     pub fn exchange(&mut self, request: &Request<'_>) -> io::Result<Response> {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -113,7 +113,7 @@ impl Client {
         Ok(response)
     }
 
-    /// A call with a JSON body and further headers.
+    /// Sends a request with a JSON body and extra headers.
     pub fn call(
         &mut self,
         method: &str,
@@ -135,7 +135,7 @@ impl Client {
         Err(CallError::Refused { status: response.status, code, text })
     }
 
-    /// Makes a queue.
+    /// Creates a queue.
     pub fn create_queue(&mut self, queue: &str, spec: Value) -> Called<()> {
         let target = format!("/v1/queues?queue_id={queue}");
         self.call("POST", &target, &[], Some(&json!({"spec": spec}))).map(drop)
@@ -150,18 +150,18 @@ impl Client {
         Ok(ids.map(|id| id.as_str().expect("a message id").to_owned()).collect())
     }
 
-    /// Takes up to `max` messages, waiting for the first one for so many seconds.
+    /// Leases up to `max` messages, waiting up to `wait_seconds` for the first.
     pub fn lease(&mut self, queue: &str, max: u64, wait_seconds: u64) -> Called<Vec<Delivery>> {
         self.lease_with(queue, &json!({"max_messages": max, "wait": format!("{wait_seconds}s")}))
     }
 
-    /// Takes messages, with all options given.
+    /// Leases messages with explicit options.
     pub fn lease_with(&mut self, queue: &str, options: &Value) -> Called<Vec<Delivery>> {
         let answer = self.call("POST", &format!("/v1/queues/{queue}:lease"), &[], Some(options))?;
         Ok(deliveries(&answer))
     }
 
-    /// Takes one message under a lease of so many seconds, waiting for it for so many.
+    /// Leases one message for `lease_seconds`, waiting up to `wait_seconds` for it.
     pub fn lease_one(&mut self, queue: &str, lease_seconds: u64, wait_seconds: u64) -> Option<Delivery> {
         let options = json!({
             "visibility_timeout": format!("{lease_seconds}s"),
@@ -170,7 +170,7 @@ impl Client {
         self.lease_with(queue, &options).expect("a lease call is answered").pop()
     }
 
-    /// Lets at least so many seconds pass on the server's clock: a delayed message is sent and waited for.
+    /// Waits at least `seconds` on the server's clock, by sending a delayed message and leasing it.
     pub fn pass(&mut self, seconds: u64) {
         const CLOCK: &str = "clock";
         if let Err(error) = self.create_queue(CLOCK, json!({})) {
@@ -193,7 +193,7 @@ impl Client {
         self.settle(queue, "nack", leases, json!({}))
     }
 
-    /// Makes leases end so many seconds from now; returns those that are stale.
+    /// Extends leases to `seconds` from now; returns those that are stale.
     pub fn extend(&mut self, queue: &str, leases: &[Lease], seconds: u64) -> Called<Vec<Lease>> {
         self.settle(queue, "extend", leases, json!({"visibility_timeout": format!("{seconds}s")}))
     }
@@ -205,7 +205,7 @@ impl Client {
         Ok(stale.map(Lease::of).collect())
     }
 
-    /// The counts of a queue.
+    /// Returns the counts of a queue.
     pub fn counts(&mut self, queue: &str) -> Called<Counts> {
         let answer = self.call("GET", &format!("/v1/queues/{queue}"), &[], None)?;
         let count = |name: &str| number(&answer["status"][name]);
@@ -218,7 +218,7 @@ impl Client {
     }
 }
 
-/// The messages of an answer to a lease call.
+/// Parses the messages of a lease response.
 pub fn deliveries(answer: &Value) -> Vec<Delivery> {
     let messages = answer["messages"].as_array().expect("messages").iter();
     let delivery = |message: &Value| Delivery {
@@ -229,7 +229,7 @@ pub fn deliveries(answer: &Value) -> Vec<Delivery> {
     messages.map(delivery).collect()
 }
 
-/// An event with this id and text.
+/// Builds an event with this ID and text.
 pub fn event(id: &str, data: &str) -> Value {
     json!({"id": id, "source": "/blackbox", "type": "test", "data": data})
 }

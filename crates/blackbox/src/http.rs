@@ -1,13 +1,13 @@
 //! A blocking HTTP/1.1 client for one connection.
 //!
-//! Written here because tests need what libraries hide: to hang up between a request and its answer, to know which of
-//! the two failed, and never to try again by themselves.
+//! Tests need control that libraries hide: disconnecting between a request and its response, knowing which of
+//! the two failed, and never retrying automatically.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// No answer takes longer, long polls included.
+/// The response timeout, which also covers long polls.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
 /// A request; `Host` and `Content-Length` are added.
@@ -17,31 +17,31 @@ pub struct Request<'a> {
     pub method: &'a str,
     /// Path and query.
     pub target: &'a str,
-    /// Further headers.
+    /// Extra headers.
     pub headers: &'a [(&'a str, &'a str)],
-    /// The body; empty: none.
+    /// The body, or empty for none.
     pub body: &'a [u8],
 }
 
-/// An answer.
+/// A response.
 #[derive(Clone, Debug)]
 pub struct Response {
     /// The status.
     pub status: u16,
-    /// Names in lower case, and values.
+    /// Header names, in lower case, and their values.
     pub headers: Vec<(String, String)>,
     /// The body.
     pub body: Vec<u8>,
 }
 
 impl Response {
-    /// The value of a header.
+    /// Returns the value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 }
 
-/// One connection. Dropping it hangs up.
+/// One connection. Dropping it disconnects.
 #[derive(Debug)]
 pub struct Connection {
     stream: BufReader<TcpStream>,
@@ -57,7 +57,7 @@ impl Connection {
         Ok(Self { stream: BufReader::new(stream), host: address.to_string() })
     }
 
-    /// This side's address, by which a trace of the server knows the connection.
+    /// Returns the local address, which identifies the connection on the server's side.
     pub fn local_address(&self) -> io::Result<SocketAddr> {
         self.stream.get_ref().local_addr()
     }
@@ -70,15 +70,15 @@ impl Connection {
         self.stream.get_mut().write_all(&bytes)
     }
 
-    /// Writes the head of a request whose body follows by [`Connection::write`]: so many bytes, or, without a number, in
-    /// the frames of chunked transfer encoding.
+    /// Writes a request's head. The body follows through [`Connection::write`]: `length` bytes, or frames of
+    /// chunked transfer encoding if `length` is `None`.
     pub fn send_head(&mut self, request: &Request<'_>, length: Option<usize>) -> io::Result<()> {
         let length = length.map(|length| format!("content-length: {length}"));
         let head = self.head(request, length.as_deref().unwrap_or("transfer-encoding: chunked"));
         self.write(head.as_bytes())
     }
 
-    /// Writes bytes as they are.
+    /// Writes raw bytes.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.stream.get_mut().write_all(bytes)
     }
@@ -93,7 +93,7 @@ impl Connection {
         text
     }
 
-    /// Reads an answer.
+    /// Reads a response.
     pub fn receive(&mut self) -> io::Result<Response> {
         let (mut response, length) = self.receive_head()?;
         response.body = vec![0; length];
@@ -101,7 +101,7 @@ impl Connection {
         Ok(response)
     }
 
-    /// Reads an answer up to its body, and says how long that is: it follows by [`Connection::read`].
+    /// Reads a response's head, and returns it with the body's length. Read the body with [`Connection::read`].
     pub fn receive_head(&mut self) -> io::Result<(Response, usize)> {
         let first = self.line()?;
         let status = first.split(' ').nth(1).and_then(|status| status.parse().ok());
@@ -120,12 +120,12 @@ impl Connection {
         Ok((Response { status, headers, body: Vec::new() }, length))
     }
 
-    /// Reads so many bytes of an answer's body.
+    /// Fills `bytes` from the response body.
     pub fn read(&mut self, bytes: &mut [u8]) -> io::Result<()> {
         self.stream.read_exact(bytes)
     }
 
-    /// Whether anything of an answer has come, without waiting for it.
+    /// Returns whether any of the response has arrived, without blocking.
     pub fn has_answer(&self) -> io::Result<bool> {
         let stream = self.stream.get_ref();
         stream.set_nonblocking(true)?;
@@ -138,19 +138,19 @@ impl Connection {
         }
     }
 
-    /// Waits for the begin of an answer and leaves it unread.
+    /// Waits for the first byte of a response, without consuming it.
     pub fn wait_for_answer(&self) -> io::Result<()> {
         self.stream.get_ref().peek(&mut [0]).map(drop)
     }
 
-    /// Says that nothing more will be asked, which the server takes for a hang-up, and takes what was answered before
-    /// it noticed. `None`: no whole answer came.
+    /// Half-closes the connection, which the server treats as a disconnect. Returns the response if the
+    /// server wrote a complete one before it noticed.
     pub fn hang_up(mut self) -> Option<Response> {
         self.stream.get_ref().shutdown(Shutdown::Write).ok()?;
         self.receive().ok()
     }
 
-    /// A request and its answer.
+    /// Sends a request and reads its response.
     pub fn exchange(&mut self, request: &Request<'_>) -> io::Result<Response> {
         self.send(request)?;
         self.receive()

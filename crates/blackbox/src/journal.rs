@@ -1,60 +1,60 @@
-//! What one client saw, in its own order, and a pulse that beats with each record, by which others time themselves.
+//! Each client's ordered history, and a shared record counter that other threads use to pace themselves.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::client::Lease;
 
-/// If nothing happens for so long, the run is stuck.
+/// A run that records nothing for this long is stuck.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// One thing that a client did or learnt.
+/// One action or observation of a client.
 #[derive(Clone, Debug)]
 pub struct Record {
     /// Time since the run began.
     pub at: Duration,
-    /// What it was.
+    /// The action or observation.
     pub what: What,
 }
 
-/// What a record says. A tag is in the event's data; it names what the sender meant to send, once.
+/// The content of a record. A tag, carried in the event's data, identifies one logical send across its retries.
 #[derive(Clone, Debug)]
 pub enum What {
-    /// A send of this is on its way, perhaps again, under the same idempotency key.
+    /// A send is in flight. A retry uses the same idempotency key.
     SendBegun {
-        /// What is sent.
+        /// The send's tag.
         tag: String,
     },
-    /// A send was answered.
+    /// A send was acknowledged.
     Sent {
-        /// What was sent.
+        /// The send's tag.
         tag: String,
-        /// Under which id.
+        /// The returned message ID.
         message_id: String,
     },
-    /// A message was handed out.
+    /// A message was leased.
     Leased {
-        /// What it is.
+        /// The message's tag.
         tag: String,
         /// Its lease.
         lease: Lease,
-        /// The lease doesn't end before this time: what the call asked for, counted from its start.
+        /// The earliest possible expiry: the start of the request plus the requested duration.
         held_until: Duration,
     },
-    /// An ack or nack is on its way, perhaps again.
+    /// An ack or nack is in flight, possibly as a retry.
     SettleBegun {
-        /// Of which lease.
+        /// The lease being settled.
         lease: Lease,
-        /// Which of the two.
+        /// Ack or nack.
         settle: Settle,
     },
-    /// An ack or nack was answered.
+    /// An ack or nack got a response.
     Settled {
-        /// Of which lease.
+        /// The lease being settled.
         lease: Lease,
-        /// Which of the two.
+        /// Ack or nack.
         settle: Settle,
-        /// It was refused because the lease was not held any more.
+        /// Whether the server reported the lease as stale.
         stale: bool,
     },
 }
@@ -64,31 +64,31 @@ pub enum What {
 pub enum Settle {
     /// The message is done.
     Ack,
-    /// The message is to be handed out again.
+    /// The message should be redelivered.
     Nack,
 }
 
 /// The journal of one client.
 #[derive(Debug)]
 pub struct Journal {
-    /// What was noted so far.
+    /// The records so far.
     pub records: Vec<Record>,
     begun: Instant,
     pulse: Arc<Pulse>,
 }
 
 impl Journal {
-    /// An empty journal in a run that began then.
+    /// Creates an empty journal for a run that started at `begun`.
     pub fn new(begun: Instant, pulse: Arc<Pulse>) -> Self {
         Self { records: Vec::new(), begun, pulse }
     }
 
-    /// Time since the run began.
+    /// Returns the time since the run began.
     pub fn now(&self) -> Duration {
         self.begun.elapsed()
     }
 
-    /// Notes something that happens now.
+    /// Appends a record with the current time.
     pub fn note(&mut self, what: What) {
         self.records.push(Record { at: self.now(), what });
         self.pulse.beat();
@@ -103,16 +103,16 @@ pub struct Pulse {
 }
 
 impl Pulse {
-    /// Counts one more.
+    /// Counts one record.
     pub fn beat(&self) {
         *self.count.lock().unwrap_or_else(PoisonError::into_inner) += 1;
         self.beaten.notify_all();
     }
 
-    /// Waits for so many further records.
+    /// Waits for `more` additional records.
     ///
     /// # Panics
-    /// None come any more.
+    /// If records stop arriving.
     pub fn wait_for(&self, more: u64) {
         let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         let goal = *count + more;

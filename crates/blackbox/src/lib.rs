@@ -1,16 +1,16 @@
-//! Tests of the real binary, as users meet it: a process, a socket, a data directory or a database. No crate of Millpond's
-//! is used but the tests' own PostgreSQL; what is known of the server is its command line and its API.
+//! Black-box tests of the real binary, through a process, a socket, and a data directory or database. They
+//! use only the server's command line and API, and no Millpond crate except test support.
 //!
 //! - [`binary`]: the binaries under test, built once.
-//! - [`server`]: a server process, started, killed, stopped, started again.
-//! - [`http`], [`client`]: one connection; the calls of the native API on it.
-//! - [`journal`], [`checker`]: what clients saw, and whether the promises held.
-//! - [`random`]: numbers from a seed.
-//! - `store`: what the server keeps its data in, by `MILLPOND_TEST_STORE`.
-//! - [`terminal`]: a shell in a terminal, as people have it.
-//! - [`trace`]: system calls of a server under strace, in order.
+//! - [`server`]: starting, killing, stopping and restarting a server process.
+//! - [`http`], [`client`]: one connection, and native API requests over it.
+//! - [`journal`], [`checker`]: what clients observed, and whether the guarantees held.
+//! - [`random`]: seeded random numbers.
+//! - `store`: the server's backend, selected by `MILLPOND_TEST_STORE`.
+//! - [`terminal`]: a shell in a real terminal.
+//! - [`trace`]: the server's system calls under strace, in order.
 //!
-//! The tests are in `tests/it`, one file a promise. None sleeps.
+//! The tests are in `tests/it`, one file per guarantee. None uses a fixed sleep.
 
 pub mod binary;
 pub mod checker;

@@ -1,4 +1,4 @@
-//! Random numbers from a seed (SplitMix64), so that a run can be told by one number.
+//! Seeded random numbers (SplitMix64), so that one number identifies a run.
 
 /// A stream of random numbers.
 #[derive(Clone, Debug)]
@@ -7,19 +7,19 @@ pub struct Random {
 }
 
 impl Random {
-    /// The stream of a seed.
+    /// Creates the stream for a seed.
     pub fn new(seed: u64) -> Self {
         Self { state: seed }
     }
 
-    /// A stream of its own for a part of the run, the same whatever the other parts draw.
+    /// Derives an independent stream for one part of the run, unaffected by what the other parts draw.
     pub fn fork(&self, part: u64) -> Self {
         let mut own = Self::new(self.state ^ part.wrapping_mul(0xA076_1D64_78BD_642F));
         own.number();
         own
     }
 
-    /// Any number.
+    /// Returns the next number.
     pub fn number(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let mut mixed = self.state;
@@ -28,18 +28,18 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`, which is not 0.
+    /// Returns a number below `end`, which must not be 0.
     pub fn below(&mut self, end: u64) -> u64 {
         self.number() % end
     }
 
-    /// True `percent` times in a hundred.
+    /// Returns true with a probability of `percent`%.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent
     }
 }
 
-/// The seed of this run: `MILLPOND_SEED`, or one from the clock.
+/// Returns this run's seed: `MILLPOND_SEED`, or one derived from the clock.
 pub fn seed() -> u64 {
     if let Ok(text) = std::env::var("MILLPOND_SEED") {
         return text.parse().expect("MILLPOND_SEED is a number");

@@ -1,6 +1,6 @@
-//! A server process: started on the store that tests run on, ready once it says so, killed or asked to stop, and started again.
+//! Starts, kills, stops and restarts a server process on the store under test.
 //!
-//! Nothing here sleeps: the ready line, the end of a pipe and the exit of the process are the signals.
+//! No wait is a fixed sleep: each ends on the ready line, the end of a pipe or the exit of the process.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -19,14 +19,14 @@ use crate::http::{Connection, Request};
 use crate::store::Store;
 
 const READY: &str = "listening on ";
-/// What it says besides, in the same breath.
+/// The prefix of the data location, which the server prints together with the ready line.
 const PLACE: &str = "serving the data in ";
 
 /// How a server is started.
 #[derive(Clone, Debug)]
 pub struct Launch {
     program: PathBuf,
-    /// What the program is run by, such as strace.
+    /// A command that wraps the server, such as strace.
     wrapper: Vec<OsString>,
     store: Store,
     listen: String,
@@ -34,22 +34,22 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// The product on any free port, and on the store that tests run on: this data directory, or what stands for it.
+    /// Configures a server on a free port and on the store under test: this data directory, or the schema
+    /// that it maps to.
     pub fn of(data_dir: &Path) -> Self {
         Self::on(Store::of(data_dir))
     }
 
-    /// The product on a data directory and any free port, for tests that are about its files.
+    /// Configures a server on a data directory and a free port, for tests of its files.
     ///
     /// # Panics
-    /// The tests run on another store, where this one has to be left out.
+    /// If the tests run on another store, where the calling test must be skipped.
     #[track_caller]
     pub fn on_files(data_dir: &Path) -> Self {
         Self::on(Store::files(data_dir))
     }
 
-    /// The product on a schema of a database and any free port, for tests that are about PostgreSQL: whatever store the others
-    /// run on.
+    /// Configures a server on a PostgreSQL schema and a free port, whichever store the other tests use.
     pub fn on_database(url: &str, schema: &str) -> Self {
         Self::on(Store::Schema { url: url.to_owned(), name: schema.to_owned() })
     }
@@ -64,25 +64,26 @@ impl Launch {
         }
     }
 
-    /// Another program with the same command line.
+    /// Runs another program with the same command line.
     pub fn program(mut self, program: PathBuf) -> Self {
         self.program = program;
         self
     }
 
-    /// Another address.
+    /// Sets the listen address.
     pub fn listen(mut self, listen: &str) -> Self {
         listen.clone_into(&mut self.listen);
         self
     }
 
-    /// A further argument.
+    /// Adds an argument.
     pub fn argument(mut self, argument: &str) -> Self {
         self.arguments.push(argument.into());
         self
     }
 
-    /// Run by another command, which has to become the server or be its parent's child only (`strace -D`, `exec`).
+    /// Wraps the server in another command, which must leave the server as the test's direct child (`strace
+    /// -D`, `exec`).
     pub fn run_by<S: AsRef<OsStr>>(mut self, wrapper: &[S]) -> Self {
         self.wrapper = wrapper.iter().map(|word| word.as_ref().to_owned()).collect();
         self
@@ -104,10 +105,10 @@ impl Launch {
         command
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the server and waits until it is ready.
     ///
     /// # Panics
-    /// It ends instead.
+    /// If it exits first.
     pub fn start(&self) -> Server {
         let mut child = self.command().spawn().expect("the server can be run");
         let mut stderr = child.stderr.take().expect("stderr is a pipe");
@@ -135,13 +136,13 @@ impl Launch {
         command.args(arguments).args(self.store.arguments()).output().expect("the command can be run")
     }
 
-    /// Runs it to its end, which is expected to come by itself.
+    /// Runs a server that is expected to exit on its own.
     pub fn run(&self) -> Output {
         self.command().output().expect("the server can be run")
     }
 }
 
-/// What the caller's shell sets must not change what is tested.
+/// Removes inherited settings, so that the caller's shell cannot affect the test.
 fn clear_settings(command: &mut Command) {
     let inherited = std::env::vars_os().map(|(name, _)| name);
     for name in inherited.filter(|name| name.as_encoded_bytes().starts_with(b"MILLPOND_")) {
@@ -149,7 +150,7 @@ fn clear_settings(command: &mut Command) {
     }
 }
 
-/// A running server. Dropped, it is killed.
+/// A running server. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Server {
     child: Child,
@@ -158,27 +159,27 @@ pub struct Server {
     log: Option<JoinHandle<String>>,
 }
 
-/// How a server ended.
+/// The exit status and log of a server.
 #[derive(Debug)]
 pub struct Ended {
     /// The exit code, or the signal.
     pub status: ExitStatus,
-    /// What it wrote to stderr.
+    /// Its stderr output.
     pub log: String,
 }
 
 impl Server {
-    /// Where it listens.
+    /// Returns the listen address.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// The most memory that it ever had, in bytes (VmHWM).
+    /// Returns the peak resident memory in bytes (VmHWM).
     pub fn peak_memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("the kernel says");
@@ -186,14 +187,14 @@ impl Server {
         kib << 10
     }
 
-    /// A client of its own connection.
+    /// Returns a client with its own connection.
     pub fn client(&self) -> Client {
         Client::new(self.address)
     }
 
-    /// Waits until the server has read all that a connection sent: then a long poll waits, or is about to.
+    /// Waits until the server has read everything sent on a connection, so that a long poll is waiting or about to.
     ///
-    /// The kernel tells how much lies unread; each look at it lets the server run.
+    /// Polls the kernel's count of unread bytes, and lets the server run between polls.
     pub fn wait_until_read(&self, connection: &Connection) {
         let client = connection.local_address().expect("it is connected");
         let pair = format!(" {} {} ", hex(self.address), hex(client));
@@ -205,7 +206,7 @@ impl Server {
         });
     }
 
-    /// SIGKILL, and waits for the end.
+    /// Sends SIGKILL and waits for the exit.
     pub fn kill(mut self) -> Ended {
         self.child.kill().expect("it can be killed");
         let ended = self.wait();
@@ -213,7 +214,7 @@ impl Server {
         ended
     }
 
-    /// SIGTERM, and waits for the end, which has to be exit code 0.
+    /// Sends SIGTERM and waits for the exit, which must have code 0.
     pub fn stop(mut self) -> Ended {
         self.signal_stop();
         let ended = self.wait();
@@ -221,18 +222,18 @@ impl Server {
         ended
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM.
     pub fn signal_stop(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// A signal.
+    /// Sends a signal.
     pub fn signal(&self, signal: Signal) {
         let id = Pid::from_child(&self.child);
         kill_process(id, signal).expect("it can be signalled");
     }
 
-    /// Waits for the end of the process and of all that holds its pipes.
+    /// Waits until the process, and any other that holds its pipes, has exited.
     pub fn wait(&mut self) -> Ended {
         let status = self.child.wait().expect("it can be waited for");
         let mut rest = String::new();
@@ -248,7 +249,7 @@ impl Drop for Server {
     fn drop(&mut self) {
         let fails = std::thread::panicking() && self.log.is_some();
         let report = fails.then(|| self.report());
-        // It may have ended, and then there is nothing to kill.
+        // It may have exited already.
         let _: std::io::Result<()> = self.child.kill();
         let _: std::io::Result<ExitStatus> = self.child.wait();
         if let (Some(report), Some(Ok(log))) = (report, self.log.take().map(JoinHandle::join)) {
@@ -258,7 +259,7 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// How it is, for a test that fails.
+    /// Describes the server's state for a failure message.
     fn report(&mut self) -> String {
         match self.child.try_wait() {
             Ok(Some(status)) => format!("it had ended, {status}"),
@@ -272,7 +273,7 @@ impl Server {
     }
 }
 
-/// An address as the kernel's tables show it.
+/// Formats an address as in the kernel's socket tables.
 fn hex(address: SocketAddr) -> String {
     let SocketAddr::V4(address) = address else { panic!("an IPv4 address") };
     format!("{:08X}:{:04X}", u32::from_le_bytes(address.ip().octets()), address.port())

@@ -1,8 +1,8 @@
-//! The store that the server runs on: files in a data directory, or what `MILLPOND_TEST_STORE` says.
+//! The server's store: a data directory, unless `MILLPOND_TEST_STORE` selects another.
 //!
-//! A test names a data directory either way. On PostgreSQL that stands for a schema: the same directory is the same schema
-//! for as long as the test's process runs. The schemas stay in the database, which is expected to be one for tests;
-//! `with-postgres` gives one and takes it away.
+//! A test always names a data directory. On PostgreSQL, each directory maps to one schema for the lifetime of
+//! the test process. The schemas are not dropped, so use a disposable database, such as the one from
+//! `with-postgres`.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 
 use millpond_test_postgres::{Kind, STORE, unique_name};
 
-/// What `millpond serve` is told about its store.
+/// The store arguments of `millpond serve`.
 #[derive(Clone, Debug)]
 pub(crate) enum Store {
     Files(PathBuf),
@@ -19,7 +19,7 @@ pub(crate) enum Store {
 }
 
 impl Store {
-    /// The store that tests run on, which this directory stands for.
+    /// Maps a directory to the store under test.
     pub(crate) fn of(data_dir: &Path) -> Self {
         match kind() {
             Kind::Postgres(url) => Self::Schema { url, name: schema(data_dir) },
@@ -27,10 +27,10 @@ impl Store {
         }
     }
 
-    /// The directory itself, for a test that is about its files.
+    /// Uses the directory itself, for a test of its files.
     ///
     /// # Panics
-    /// The tests run on another store. There this test can neither pass nor fail: it has to be left out by its name.
+    /// If the tests run on another store. The test is meaningless there and must be skipped by name.
     #[track_caller]
     pub(crate) fn files(data_dir: &Path) -> Self {
         let kind = kind();
@@ -51,7 +51,7 @@ impl Store {
     }
 }
 
-/// What the binary has unless told is not the store in memory.
+/// Returns the store under test. The default is SQLite, because the binary has no in-memory store.
 fn kind() -> Kind {
     let kind = match std::env::var_os(STORE) {
         None => Kind::Sqlite,

@@ -1,6 +1,6 @@
-//! A terminal as people have it: a shell in tmux, what is typed or pasted into it, and what it shows.
+//! A real terminal: a shell in tmux, with typed or pasted input and captured output.
 //!
-//! Everything shown comes through a pipe, so a test waits for a text and not for a time.
+//! All output arrives through a pipe, so a test waits for text rather than for a fixed time.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -11,34 +11,34 @@ use tempfile::TempDir;
 
 use crate::binary;
 
-/// What `sh` prompts with, whoever runs it; its `PS1` does not come from the environment everywhere.
+/// The prompts of `sh` for ordinary users and for root. Not every `sh` reads `PS1` from the environment.
 const PROMPTS: [&str; 2] = ["$ ", "# "];
 
-/// A shell in a terminal. Dropped, it is ended.
+/// A shell in a terminal. Dropping it ends the shell.
 #[derive(Debug)]
 pub struct Terminal {
     /// Holds the socket and the pipe.
     files: TempDir,
     shown: File,
-    /// What was shown and not yet waited for.
+    /// Output that no wait has consumed yet.
     unread: String,
 }
 
 impl Terminal {
-    /// A shell in a directory, with `millpond` in its path and the address of a server in its environment.
+    /// Opens a shell in a directory, with `millpond` on its path and the server's URL in its environment.
     ///
     /// # Panics
-    /// tmux or mkfifo cannot be run.
+    /// If tmux or mkfifo cannot be run.
     pub fn open(directory: &Path, url: &str) -> Self {
         let program = binary::millpond();
         let programs = program.parent().expect("it stands in a directory");
         Self::open_with(directory, programs, &[("MILLPOND_URL", url)])
     }
 
-    /// A shell in a directory, with these programs before all others and some variables.
+    /// Opens a shell in a directory, with `programs` first on its path and with extra environment variables.
     ///
     /// # Panics
-    /// tmux or mkfifo cannot be run.
+    /// If tmux or mkfifo cannot be run.
     pub fn open_with(directory: &Path, programs: &Path, variables: &[(&str, &str)]) -> Self {
         let files = tempfile::tempdir().expect("a directory can be made");
         let pipe = files.path().join("shown");
@@ -48,7 +48,7 @@ impl Terminal {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut tmux = terminal.tmux(&["new-session", "-d", "-x", "200", "-y", "50", "-c"]);
         tmux.arg(directory).arg("exec sh");
-        // What the caller's shell sets must not change what is tested.
+        // The caller's environment must not affect the test.
         let inherited = std::env::vars_os().map(|(name, _)| name);
         for name in inherited.filter(|name| name.as_encoded_bytes().starts_with(b"MILLPOND_")) {
             tmux.env_remove(name);
@@ -67,7 +67,7 @@ impl Terminal {
         succeed(&mut self.tmux(&["paste-buffer", "-d"]));
     }
 
-    /// Types a line and ends it.
+    /// Types a line and presses Enter.
     pub fn line(&self, text: &str) {
         succeed(&mut self.tmux(&["send-keys", "-l", "--", text]));
         succeed(&mut self.tmux(&["send-keys", "Enter"]));
@@ -78,8 +78,8 @@ impl Terminal {
         succeed(&mut self.tmux(&["send-keys", name]));
     }
 
-    /// Waits until this is shown, after what was waited for before; returns all that was shown up to its end. What is
-    /// typed is shown too.
+    /// Waits for `text` in the unread output, and returns the output up to its end. The output includes
+    /// echoed input.
     pub fn wait_for(&mut self, text: &str) -> String {
         loop {
             if let Some(at) = self.unread.find(text) {
@@ -92,21 +92,21 @@ impl Terminal {
         }
     }
 
-    /// Waits for the end of a line, and returns it as people read it.
+    /// Waits for a complete line, and returns it as displayed.
     pub fn next_line(&mut self) -> String {
         readable(self.wait_for("\n").trim_end_matches('\n'))
     }
 
-    /// Types a command, waits for its end, and returns what was shown meanwhile, its exit code as the last line.
+    /// Runs a command, and returns its output with the exit code as the last line.
     pub fn run(&mut self, command: &str) -> String {
-        // The quotes keep what is typed from looking like the end.
+        // The quotes keep the echoed input from matching the end marker.
         self.line(&format!("{command}; echo \"code:\"\" $?\"\".\""));
         let shown = self.wait_for("code: ");
         shown + &self.wait_for(".")
     }
 
-    /// Types a command, waits for its end, and returns its lines as people read them: without what was typed, prompts,
-    /// colours, what was written over, and blank ones.
+    /// Runs a command and returns its lines as displayed, without echoed input, prompts, colours, overwritten
+    /// text or blank lines.
     pub fn lines_of(&mut self, command: &str) -> Vec<String> {
         let shown = self.run(command);
         let lines = shown.split('\n').filter(|line| !line.contains("echo \"code:"));
@@ -123,7 +123,7 @@ impl Terminal {
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        // The server of this socket has this one session.
+        // The tmux server on this socket has only this session.
         let _: std::io::Result<Output> = self.tmux(&["kill-server"]).output();
     }
 }
@@ -133,7 +133,7 @@ fn succeed(command: &mut Command) {
     assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
-/// A line without escape sequences, after its last carriage return, without the prompt.
+/// Returns the text after a line's last carriage return, without escape sequences or the prompt.
 fn readable(line: &str) -> String {
     let line = line.trim_end_matches('\r');
     let last = line.rsplit('\r').next().unwrap_or(line);
@@ -141,7 +141,7 @@ fn readable(line: &str) -> String {
     let mut characters = last.chars();
     while let Some(character) = characters.next() {
         if character == '\u{1b}' {
-            // CSI: up to a letter.
+            // A CSI sequence ends at the first letter.
             characters.by_ref().find(char::is_ascii_alphabetic);
         } else {
             text.push(character);
@@ -154,7 +154,7 @@ fn readable(line: &str) -> String {
     text.to_owned()
 }
 
-/// Whether a line looks like one of a document, where `…` stands for anything.
+/// Returns whether a line matches a pattern from the documentation, in which `…` is a wildcard.
 pub fn looks_like(line: &str, pattern: &str) -> bool {
     let mut parts = pattern.split('…');
     let first = parts.next().unwrap_or_default();

@@ -1,22 +1,23 @@
 //! The system calls of a server under strace.
 //!
-//! strace holds a thread at the entry and at the exit of each call until it has written the line, so the order of lines
-//! is an order that can have happened: what one call caused is below it. `-D` makes the server, not strace, our child.
+//! strace pauses a thread at each call's entry and exit until it has written the line, so the line order
+//! respects causality: a call's effects appear after it. `-D` makes the server, rather than strace, our
+//! child.
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 
-/// Calls that receive requests, flush, and send answers.
+/// The calls that receive requests, flush and send responses.
 const CALLS: &str = "trace=read,readv,recvfrom,recvmsg,write,writev,sendto,sendmsg,fsync,fdatasync";
 
 /// Enough of each buffer to see a whole request.
 const BUFFER_BYTES: &str = "4096";
 
-/// The words before the server's command; the trace goes to `output`.
+/// Returns the strace command that wraps the server and writes the trace to `output`.
 ///
 /// # Panics
-/// There is no strace: then nothing is shown, which must not look like a success.
+/// If strace is missing, because an empty trace must not pass as a success.
 pub fn wrapper(output: &Path) -> Vec<OsString> {
     let found = Command::new("strace").arg("-V").output();
     assert!(found.is_ok_and(|found| found.status.success()), "strace is missing: apt-get install strace");
@@ -27,34 +28,34 @@ pub fn wrapper(output: &Path) -> Vec<OsString> {
     words
 }
 
-/// One end of a call: its entry, its exit, or both at once where nothing came between.
+/// A call's entry or exit, or both if no other call came between them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Step {
     /// The thread.
     pub thread: u32,
     /// The name of the call.
     pub call: String,
-    /// The arguments as strace shows them, whole from the exit on.
+    /// The arguments as strace prints them. They are complete only at the exit.
     pub arguments: String,
-    /// This is its entry.
+    /// Whether this step includes the entry.
     pub enters: bool,
-    /// This is its exit, with this result.
+    /// The return value, if this step includes the exit.
     pub result: Option<i64>,
 }
 
 impl Step {
-    /// A flush of a write-ahead log.
+    /// Returns whether the call flushes a write-ahead log.
     pub fn flushes_log(&self) -> bool {
         matches!(self.call.as_str(), "fsync" | "fdatasync") && self.arguments.contains("-wal>")
     }
 
-    /// The end of a call that received bytes.
+    /// Returns whether this is the exit of a call that received bytes.
     pub fn received(&self) -> bool {
         self.result.is_some_and(|bytes| bytes > 0)
             && matches!(self.call.as_str(), "read" | "readv" | "recvfrom" | "recvmsg")
     }
 
-    /// The begin of a call that sends bytes.
+    /// Returns whether this is the entry of a call that sends bytes.
     pub fn sends(&self) -> bool {
         self.enters && matches!(self.call.as_str(), "write" | "writev" | "sendto" | "sendmsg")
     }

@@ -1,6 +1,6 @@
 //! `millpond serve --attached`: a server that lives as long as its parent keeps stdin open and its store exists.
 //!
-//! Several processes may start one for the same socket at once. A lock file beside the socket elects one of
+//! Several processes may start one for the same socket at once. A lock file next to the socket elects one of
 //! them, and only the holder of the lock creates or removes the socket.
 
 use std::cell::Cell;

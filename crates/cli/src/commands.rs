@@ -64,7 +64,7 @@ pub(crate) struct Common {
 }
 
 impl Common {
-    /// Variables by which another run of this program finds the same server.
+    /// Returns the environment variables that point a nested `millpond` command at the same server.
     pub(crate) fn environment(&self) -> Vec<(&'static str, String)> {
         self.connection.variables().into_iter().chain(self.trust.variable()).collect()
     }
@@ -74,10 +74,10 @@ impl Common {
     }
 }
 
-/// Others may change something between its read and its write so many times.
+/// The maximum number of attempts of a read-modify-write update.
 const TRIES: u32 = 5;
 
-/// Reads and writes something until nobody has changed it in between; a change of one state is tried once.
+/// Repeats a read-modify-write update after an etag mismatch, unless the user gave the etag.
 async fn retry<T>(
     changed: &policies::Changed,
     try_once: impl AsyncFn() -> Outcome<Result<T, Error>>,
@@ -104,12 +104,12 @@ pub(crate) fn run(command: impl Future<Output = Outcome>) -> Outcome {
     })
 }
 
-/// Runs a command that deals with signals itself.
+/// Runs a command that handles signals itself.
 pub(crate) fn run_to_end(command: impl Future<Output = Outcome>) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::new(Exit::Refused, "cannot start", error.to_string()))?;
     let outcome = runtime.block_on(command);
-    // A thread that reads stdin may wait for ever.
+    // A thread that reads stdin may block forever.
     runtime.shutdown_background();
     outcome
 }

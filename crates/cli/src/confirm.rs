@@ -14,12 +14,13 @@ pub(crate) struct Confirm {
 }
 
 impl Confirm {
-    /// Whether nothing has to be asked.
+    /// Returns whether `--yes` was given.
     pub(crate) fn is_given(self) -> bool {
         self.yes
     }
 
-    /// Refuses early where nobody can be asked, so that nothing is looked up in vain. `what` completes "cannot".
+    /// Fails early if a prompt is needed and there is no terminal, to avoid needless requests. `what`
+    /// completes "cannot".
     pub(crate) fn check(self, what: &str) -> Outcome<()> {
         if self.yes || (io::stdin().is_terminal() && io::stderr().is_terminal()) {
             return Ok(());
@@ -28,12 +29,12 @@ impl Confirm {
         Err(Failure::usage(format!("cannot {what}"), why).advise("add --yes to confirm"))
     }
 
-    /// Asks, and fails unless the answer is yes.
+    /// Prompts the user, and fails unless the answer is yes.
     pub(crate) async fn ask(self, what: &str, question: &str) -> Outcome<()> {
         let question = format!("{question} [y/N] ");
         let failed =
             |error: io::Error| Failure::new(Exit::Refused, format!("cannot {what}"), error.to_string());
-        // On a thread of its own, so that Ctrl-C is heard meanwhile.
+        // On another thread, so that Ctrl-C works meanwhile.
         let asked = tokio::task::spawn_blocking(move || {
             let mut stderr = io::stderr();
             write!(stderr, "{question}")?;

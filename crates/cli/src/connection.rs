@@ -7,7 +7,7 @@ use millpond_client::{Client, ClientBuilder};
 
 use crate::exit::{Failure, Outcome};
 
-/// Where a server is unless told.
+/// The default server URL.
 pub(crate) const DEFAULT_URL: &str = "http://127.0.0.1:8400";
 
 #[derive(Debug, Args)]
@@ -24,7 +24,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Variables that say the same as these options.
+    /// Returns the environment variables that are equivalent to these options.
     pub(crate) fn variables(&self) -> Vec<(&'static str, String)> {
         let environment = self.environment.iter().map(|name| ("MILLPOND_ENVIRONMENT", name.clone()));
         std::iter::once(("MILLPOND_URL", self.server.clone())).chain(environment).collect()
@@ -54,7 +54,7 @@ pub(crate) struct Trust {
 }
 
 impl Trust {
-    /// Returns the variable that says the same as this option.
+    /// Returns the environment variable that is equivalent to this option.
     pub(crate) fn variable(&self) -> Option<(&'static str, String)> {
         self.ca_file.as_ref().map(|path| ("MILLPOND_CA_FILE", path.display().to_string()))
     }

@@ -3,11 +3,11 @@
 use millpond_server::CONNECTIONS;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Descriptors kept for the stores, of which each open environment has several, and for the rest of the process.
+/// The descriptors reserved for the stores (several per open environment) and for the rest of the process.
 const KEPT: u64 = 4_096;
 
-/// Raises the limit on descriptors as far as it can be. Answers how many connections there may be: as many as wanted, or
-/// fewer if the limit is too low for them. Without descriptors left, environments could not be opened either.
+/// Raises the soft descriptor limit to the hard limit. Returns the maximum number of connections: `wanted`,
+/// or fewer if the limit is too low. If connections used up the descriptors, no environment could be opened.
 pub(crate) fn connections_that_fit(wanted: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, ..limit };
@@ -31,7 +31,7 @@ pub(crate) fn connections_that_fit(wanted: usize) -> usize {
     wanted.min(fit)
 }
 
-/// Connections for which there is room beside what is kept; if that is too much, half.
+/// Returns the number of descriptors left for connections after the reserve, which takes at most half.
 fn fit(descriptors: u64) -> u64 {
     descriptors.saturating_sub(KEPT).max(descriptors / 2).max(1)
 }

@@ -12,17 +12,17 @@ pub(crate) const LIST_VERSIONS: &str = "list the stored versions with `millpond 
 /// The exit codes, as `docs/reference/cli.md` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Done.
+    /// Success.
     Done = 0,
-    /// Refused by the server, or not found, or not confirmed.
+    /// Rejected by the server, not found, or not confirmed.
     Refused = 1,
-    /// Asked for in a wrong way.
+    /// Invalid usage.
     WrongUsage = 2,
-    /// The server cannot be reached, or could not do it now.
+    /// The server is unreachable or temporarily unavailable.
     Unreachable = 3,
     /// With `work --drain` or `job work --drain`, the command failed at least once.
     CommandFailed = 4,
-    /// Interrupted before it was done.
+    /// Interrupted before completion.
     Interrupted = 130,
 }
 
@@ -32,7 +32,7 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Why a command could not be carried out.
+/// A command's failure.
 #[derive(Debug)]
 pub(crate) struct Failure {
     exit: Exit,
@@ -42,7 +42,7 @@ pub(crate) struct Failure {
     advice: Option<String>,
 }
 
-/// What commands return.
+/// A command's result.
 pub(crate) type Outcome<T = Exit> = Result<T, Failure>;
 
 impl Failure {
@@ -50,12 +50,12 @@ impl Failure {
         Self { exit, what: what.into(), why: why.into(), details: Vec::new(), advice: None }
     }
 
-    /// It was asked for in a wrong way.
+    /// Creates a usage error.
     pub(crate) fn usage(what: impl Into<String>, why: impl Into<String>) -> Self {
         Self::new(Exit::WrongUsage, what, why)
     }
 
-    /// A call failed. `what` completes "cannot".
+    /// Creates the failure for a request's error. `what` completes "cannot".
     pub(crate) fn call(what: &str, error: &Error) -> Self {
         let exit = match error {
             Error::InvalidArgument { .. } => Exit::WrongUsage,
@@ -66,27 +66,27 @@ impl Failure {
         Self { advice: advice(error), ..Self::new(exit, format!("cannot {what}"), error.to_string()) }
     }
 
-    /// Nobody reads what is written; that is for them to decide.
+    /// Creates the silent failure for a closed stdout. A reader may stop early, so the exit code is 0.
     pub(crate) fn unread() -> Self {
         Self::new(Exit::Done, "", "")
     }
 
-    /// Whether it is only that nobody reads what is written.
+    /// Returns whether the only problem is that stdout was closed.
     pub(crate) fn is_unread(&self) -> bool {
         self.exit == Exit::Done
     }
 
-    /// Whether it was asked for in a wrong way.
+    /// Returns whether this is a usage error.
     pub(crate) fn is_usage(&self) -> bool {
         self.exit == Exit::WrongUsage
     }
 
-    /// SIGINT came.
+    /// Creates the failure for SIGINT.
     pub(crate) fn interrupted(what: impl Into<String>) -> Self {
         Self::new(Exit::Interrupted, what, "interrupted")
     }
 
-    /// Lines that say more: what was found, the end of a traceback.
+    /// Adds detail lines, such as the matching files or the end of a traceback.
     pub(crate) fn detail(mut self, lines: impl IntoIterator<Item = String>) -> Self {
         self.details.extend(lines);
         self
@@ -97,22 +97,22 @@ impl Failure {
         self
     }
 
-    /// Like [`Failure::call`], with specific advice if the server answered `invalid_state`.
+    /// Like [`Failure::call`], with specific advice if the server returned `invalid_state`.
     pub(crate) fn call_in_state(what: &str, error: &Error, advice: &str) -> Self {
         let failure = Self::call(what, error);
         if error.code() == Some(&ErrorCode::InvalidState) { failure.advise(advice) } else { failure }
     }
 
-    /// Says it, and returns the exit code.
+    /// Prints the failure and returns the exit code.
     pub(crate) fn report(&self) -> Exit {
         if self.exit != Exit::Done {
-            // If stderr cannot be written either, the exit code is all that is left to say it.
+            // If stderr cannot be written either, only the exit code reports the failure.
             let _ = std::io::stderr().lock().write_all(self.text().as_bytes());
         }
         self.exit
     }
 
-    /// What is told, line by line.
+    /// Returns the error text.
     pub(crate) fn text(&self) -> String {
         let first = format!("millpond: {}: {}\n", safe(&self.what), safe(&self.why));
         let details = self.details.iter().map(|line| format!("    {}\n", safe(line)));
@@ -121,7 +121,7 @@ impl Failure {
     }
 }
 
-/// What helps against an error of a call.
+/// Returns advice for a request's error.
 fn advice(error: &Error) -> Option<String> {
     match error {
         Error::InvalidArgument { .. } => None,
@@ -159,7 +159,7 @@ fn advice(error: &Error) -> Option<String> {
     }
 }
 
-/// Advice for the codes that people meet; empty for the rest.
+/// Returns advice for the common error codes; empty for the rest.
 fn refusal_advice(code: &ErrorCode) -> &'static str {
     match code {
         ErrorCode::ByteLimit | ErrorCode::MessageLimit | ErrorCode::QueueLimit => {

@@ -6,26 +6,26 @@ use tracing_subscriber::EnvFilter;
 
 use crate::serve_arguments::LogFormat;
 
-/// Starts the log.
+/// Installs the logger.
 pub(crate) fn start(filter: EnvFilter, format: LogFormat) {
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(|| Lossy(io::stderr()))
-        // Its errors would be told on stderr as well, by a panic if that fails.
+        // Its internal errors would go to stderr too, and would panic if that write failed.
         .log_internal_errors(false);
     match format {
-        // Fields where a reader looks for them; the request that a line belongs to is in `span`.
+        // Put fields at the top level, where log readers expect them. The request is in `span`.
         LogFormat::Json => log.json().flatten_event(true).with_span_list(false).init(),
         LogFormat::Text => log.init(),
     }
 }
 
-/// Drops what cannot be written.
+/// A writer that ignores write errors.
 struct Lossy<W>(W);
 
 impl<W: Write> Write for Lossy<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // A pipe that nobody reads, a full disk: there is no other place to say so.
+        // The pipe may be closed or the disk full, and there is nowhere else to report that.
         let _ = self.0.write_all(bytes);
         Ok(bytes.len())
     }

@@ -98,13 +98,13 @@ fn main() -> ExitCode {
     outcome.unwrap_or_else(|failure| failure.report()).into()
 }
 
-/// The end of a command that makes no calls of its own.
+/// Reports the result of a command that is not an API client, and returns its exit code.
 fn finish(done: anyhow::Result<()>) -> ExitCode {
     let Err(error) = done else { return Exit::Done.into() };
     if error.is::<attached::Reported>() {
         return Exit::Refused.into();
     }
-    // If stderr cannot be written either, the exit code is all that is left to say it.
+    // If stderr cannot be written either, only the exit code reports the failure.
     let _ = writeln!(std::io::stderr(), "millpond: {}", output::safe(&one_line(&error)));
     if error.is::<DatabaseFailed>() {
         let _ = writeln!(std::io::stderr(), "  what to do: {CHECK_DATABASE}");
@@ -118,7 +118,7 @@ fn finish(done: anyhow::Result<()>) -> ExitCode {
     exit.into()
 }
 
-/// The error with its causes, whatever line breaks they hold.
+/// Formats an error and its causes on one line.
 fn one_line(error: &anyhow::Error) -> String {
     let text = format!("{error:#}");
     text.lines().map(str::trim).collect::<Vec<_>>().join(" ")

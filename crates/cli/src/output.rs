@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::exit::{Exit, Failure, Outcome};
 
-/// How much of a message's data a table shows.
+/// The number of payload characters that a table shows.
 const DATA_SHOWN_CHARS: usize = 60;
 
 #[derive(Clone, Copy, Debug, Args)]
@@ -21,12 +21,12 @@ pub(crate) struct Format {
 }
 
 impl Format {
-    /// One object, in either form.
+    /// Prints one object, as JSON or as text.
     pub(crate) fn show<T: Serialize>(self, value: &T, for_people: impl FnOnce() -> String) -> Outcome<()> {
         if self.json { print_json(value) } else { print(&for_people()) }
     }
 
-    /// Prints a list as JSON lines or as its table. People are told `empty` if there is nothing.
+    /// Prints a list as JSON lines or as a table. In text mode, an empty list prints `empty` on stderr.
     pub(crate) fn list<T: Serialize>(self, items: &[T], table: &Table, empty: &str) -> Outcome {
         match (self.json, items) {
             (true, _) => items.iter().try_for_each(print_json)?,
@@ -37,12 +37,12 @@ impl Format {
     }
 }
 
-/// Tells people something, on stderr. If nobody can hear it, that is no reason to fail.
+/// Prints a notice on stderr. Write errors are ignored.
 pub(crate) fn tell(text: &str) {
     let _: io::Result<()> = writeln!(io::stderr(), "{}", safe(text));
 }
 
-/// Prints a text, a line break after it.
+/// Prints text and a newline.
 pub(crate) fn print(text: &str) -> Outcome<()> {
     let mut stdout = io::stdout().lock();
     let written = writeln!(stdout, "{text}").and_then(|()| stdout.flush());
@@ -52,7 +52,7 @@ pub(crate) fn print(text: &str) -> Outcome<()> {
     })
 }
 
-/// Prints bytes as they are.
+/// Prints bytes unchanged.
 pub(crate) fn print_bytes(bytes: &[u8]) -> Outcome<()> {
     let mut stdout = io::stdout().lock();
     let written = stdout.write_all(bytes).and_then(|()| stdout.flush());
@@ -67,7 +67,7 @@ pub(crate) fn print_json<T: Serialize>(value: &T) -> Outcome<()> {
     print(&json_line(value))
 }
 
-/// One line of JSON. Data in it is as its sender wrote it, line breaks between its values and all.
+/// Serializes a value as one line of JSON. Payloads are raw JSON, so they can contain the sender's line breaks.
 fn json_line<T: Serialize>(value: &T) -> String {
     let json = serde_json::to_string(value).expect("answers are structs and maps with string keys");
     let (mut line, mut in_string, mut escaped) = (String::with_capacity(json.len()), false, false);
@@ -76,7 +76,7 @@ fn json_line<T: Serialize>(value: &T) -> String {
             continue;
         }
         if character.is_control() {
-            // JSON itself escapes only those below the space.
+            // JSON itself escapes only the control characters below U+0020.
             let _ = write!(line, "\\u{:04x}", u32::from(character));
             continue;
         }
@@ -87,7 +87,7 @@ fn json_line<T: Serialize>(value: &T) -> String {
     line
 }
 
-/// Columns, as wide as they must be; the first line is the header.
+/// A table whose columns fit their widest cell. The first line is the header.
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
 }
@@ -97,7 +97,7 @@ impl Table {
         Self { rows: vec![header.iter().map(|&name| name.to_owned()).collect()] }
     }
 
-    /// A row. What others wrote does nothing to the terminal.
+    /// Adds a row, with control characters made safe for a terminal.
     pub(crate) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
         self.rows.push(cells.into_iter().map(|cell| safe(&cell)).collect());
     }
@@ -121,7 +121,7 @@ impl Table {
     }
 }
 
-/// Names and values, one a line; what others wrote does nothing to the terminal.
+/// Formats one name and value per line, with control characters made safe for a terminal.
 pub(crate) fn fields(pairs: &[(&str, String)]) -> String {
     let width = pairs.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     let lines = pairs.iter().filter(|(_, value)| !value.is_empty());
@@ -135,12 +135,12 @@ pub(crate) fn members<T: Serialize>(value: &T) -> Vec<(String, String)> {
     value.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), text(value))).collect()
 }
 
-/// `1 message`, `2 messages`.
+/// Formats a count with its noun: `1 message`, `2 messages`.
 pub(crate) fn count_of(count: u64, noun: &str) -> String {
     if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }
 
-/// A time, and how far away it is.
+/// Formats a time with its distance from now.
 pub(crate) fn when(time: SystemTime) -> String {
     let absolute = humantime::format_rfc3339_seconds(time);
     match time.duration_since(SystemTime::now()) {
@@ -154,7 +154,7 @@ pub(crate) fn ago(time: SystemTime) -> String {
     format!("{} ago", roughly(time.elapsed().unwrap_or_default()))
 }
 
-/// The two largest units of a duration.
+/// Formats a duration in its two largest units.
 fn roughly(duration: Duration) -> String {
     let whole = humantime::format_duration(Duration::from_secs(duration.as_secs())).to_string();
     whole.split(' ').take(2).collect::<Vec<_>>().join(" ")
@@ -163,7 +163,7 @@ fn roughly(duration: Duration) -> String {
 /// The type of the event that the server shows in place of a damaged message.
 pub(crate) const DAMAGED_TYPE: &str = "millpond.damaged";
 
-/// The data of an event on one line, or its beginning.
+/// Returns the start of an event's payload, on one line.
 pub(crate) fn data_line(event: &Event) -> String {
     let text = match &event.data {
         None if event.kind == DAMAGED_TYPE => return "(the stored payload is damaged)".to_owned(),
@@ -185,12 +185,12 @@ pub(crate) fn abbreviated(text: &str) -> String {
     shown
 }
 
-/// A terminal obeys control characters, and anybody may have sent them.
+/// Replaces a control character, because a terminal would interpret it and the text is untrusted.
 fn printable(character: char) -> char {
     if character.is_control() { ' ' } else { character }
 }
 
-/// A text from others, safe for a terminal.
+/// Makes untrusted text safe for a terminal.
 pub(crate) fn safe(text: &str) -> String {
     text.chars().map(printable).collect()
 }

@@ -4,46 +4,46 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// How often the spinner turns.
+/// The spinner's tick interval.
 const TURN: Duration = Duration::from_millis(100);
-/// How often counts are asked for while a long call runs.
+/// The interval at which counts are polled during a long request.
 const LOOK: Duration = Duration::from_millis(500);
 const BYTES: &str = "{bar:30} {binary_bytes}/{binary_total_bytes} {msg} {eta}";
 const MESSAGES: &str = "{bar:30} {pos}/{len} {msg} {eta}";
 
-/// A bar over so many bytes of input.
+/// Creates a bar for `total` bytes of input.
 pub(crate) fn of_bytes(total: u64) -> ProgressBar {
     ProgressBar::new(total).with_style(style(BYTES))
 }
 
-/// A bar over so many messages.
+/// Creates a bar for `total` messages.
 pub(crate) fn of_messages(total: u64) -> ProgressBar {
     ProgressBar::new(total).with_style(style(MESSAGES))
 }
 
-/// A bar over pages of a database, so many as they turn out to be.
+/// Creates a bar for database pages, whose total is set later.
 pub(crate) fn of_pages() -> ProgressBar {
     ProgressBar::new(0).with_style(style("{bar:30} {pos}/{len} pages {msg} {eta}"))
 }
 
-/// A bar over rows, so many as they turn out to be.
+/// Creates a bar for rows, whose total is set later.
 pub(crate) fn of_rows() -> ProgressBar {
     ProgressBar::new(0).with_style(style("{bar:30} {pos}/{len} rows {eta}"))
 }
 
-/// A bar over environments.
+/// Creates a bar for `total` environments.
 pub(crate) fn of_environments(total: usize) -> ProgressBar {
     ProgressBar::new(total as u64).with_style(style("{bar:30} {pos}/{len} environments {msg}"))
 }
 
-/// Something whose end is not known.
+/// Creates a spinner for work of unknown length.
 pub(crate) fn spinner() -> ProgressBar {
     let bar = ProgressBar::new_spinner().with_style(style("{spinner} {msg} {elapsed}"));
     bar.enable_steady_tick(TURN);
     bar
 }
 
-/// Waits for a call that works through a queue, and shows meanwhile how far it is: what is `left` gets less.
+/// Waits for a bulk request, and shows its progress by polling the remaining count with `left`.
 pub(crate) async fn while_counting<T>(
     doing: &str,
     left: impl AsyncFn() -> Option<u64>,
@@ -55,7 +55,7 @@ pub(crate) async fn while_counting<T>(
     let answer = loop {
         let look = async {
             if bar.is_hidden() {
-                // Without a terminal nobody sees it.
+                // Without a terminal the bar is hidden, so there is no need to poll.
                 return std::future::pending().await;
             }
             if bar.length().is_some() {
@@ -65,7 +65,7 @@ pub(crate) async fn while_counting<T>(
         };
         tokio::select! {
             answer = call.as_mut() => break answer,
-            // If looking fails there is nothing more to show; what is wrong will show in the call itself.
+            // A failed poll only affects the display. The request itself will report the problem.
             Some(left) = look => {
                 if bar.length().is_none() {
                     bar.set_style(style(MESSAGES));

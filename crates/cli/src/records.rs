@@ -7,10 +7,10 @@ use serde::Deserialize as _;
 use serde_json::error::Category;
 use serde_json::value::RawValue;
 
-/// The most input that one record, or one array that is split, may take. It is held in memory.
+/// The maximum size of one record, or of one array that is split. It is held in memory.
 const RECORD_MIB_MAX: u64 = 256;
 
-/// What makes a record.
+/// The way in which input is divided into records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Layout {
     /// A JSON value that starts on a line of its own.

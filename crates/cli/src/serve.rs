@@ -51,7 +51,7 @@ impl Serve {
 
     fn start(self, matches: &ArgMatches) -> anyhow::Result<()> {
         let Self { attached, arguments } = self;
-        // Before anything else: until then a signal to stop ends the process as if it had failed.
+        // Install the signal handlers first. Until then, a stop signal ends the process with a failure status.
         let (runtime, signals) = runtime()?;
         matches.subcommand().map_or(Ok(()), |(_, own)| arguments.check(own))?;
         log::start(arguments.logging.filter()?, arguments.logging.log_format);
@@ -109,7 +109,7 @@ async fn serve_until_stopped(
 pub(crate) struct Listening {
     pub(crate) url: String,
     pub(crate) engine: Engine,
-    /// Where the data is.
+    /// The location of the data.
     pub(crate) location: String,
     is_removed: wiring::IsRemoved,
 }
@@ -160,8 +160,8 @@ pub(crate) async fn listen(
     Ok((Listener::new(tcp, tls), address, format!("{scheme}://{address}")))
 }
 
-/// Scripts wait for the first line; with port 0 nothing else tells where the server is. They may hang up once they have read it, so
-/// both lines are one write.
+/// Prints the URL and the data location. Scripts wait for the first line, which is the only way to learn the
+/// address with port 0. They may close the pipe once they have read it, so both lines are one write.
 pub(crate) fn announce(url: &str, location: &str) -> std::io::Result<()> {
     let location = location.replace(char::is_control, " ");
     let mut stdout = std::io::stdout().lock();

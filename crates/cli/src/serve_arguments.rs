@@ -15,7 +15,7 @@ use crate::access_arguments::AccessArguments;
 
 /// The variable that many programs take their log filter from.
 pub(crate) const RUST_LOG: &str = "RUST_LOG";
-/// What is logged unless told.
+/// The default log filter.
 const LOG_DEFAULT: &str = "warn";
 
 #[derive(Debug, Args)]
@@ -178,7 +178,7 @@ impl LogArguments {
         Ok(parsed.add_directive(format!("{AUDIT_TARGET}=info").parse().map_err(refuse)?))
     }
 
-    /// The filter that counts, and what it is called where it comes from.
+    /// Returns the name of the setting that supplies the effective log filter, and that filter.
     pub(crate) fn in_force(&self) -> (&'static str, String) {
         let common = std::env::var(RUST_LOG).ok().filter(|filter| !filter.is_empty());
         match (self.log.as_ref().filter(|filter| !filter.is_empty()), common) {
@@ -198,7 +198,7 @@ pub(crate) enum LogFormat {
     Text,
 }
 
-/// Arguments that cannot be used, of which the server's settings know nothing.
+/// An invalid argument that the server's own settings validation does not cover.
 #[derive(Debug)]
 pub(crate) struct ArgumentError(pub(crate) String);
 
@@ -233,13 +233,13 @@ fn check_not_empty(matches: &ArgMatches) -> Result<(), ArgumentError> {
 }
 
 impl ServeArguments {
-    /// Checks what depends on where a value comes from, which only the command's own `matches` know.
+    /// Runs the checks that depend on a value's source, which only the command's own `matches` record.
     pub(crate) fn check(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
         check_not_empty(matches)?;
         self.check_location(matches)
     }
 
-    /// Whoever names a directory on the command line means it: a variable that the shell still has must not put the data elsewhere.
+    /// Prevents a leftover environment variable from overriding a directory that is given on the command line.
     fn check_location(&self, matches: &ArgMatches) -> Result<(), ArgumentError> {
         let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
         if self.database.database().is_none() || !is_given("data_dir") {

@@ -74,7 +74,7 @@ struct Server<'a> {
     owner: Option<Owner>,
 }
 
-/// What runs while this server holds the lease.
+/// The services that run while this server holds the lease.
 struct Owner {
     services: Services,
     relaying: Relaying,

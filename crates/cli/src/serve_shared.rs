@@ -44,7 +44,7 @@ pub(crate) async fn serve_shared(
         shutdown.watch(),
     );
     let store = database.join(&advertised).map_err(failed)?;
-    // Only now, so that no attached server yields to one that cannot use the database.
+    // Started only after joining, so that no attached server yields to one that cannot use the database.
     let relay = database.member.start_relay().map_err(failed)?;
     let server = Server {
         settings,

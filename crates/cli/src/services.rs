@@ -90,7 +90,7 @@ impl Services {
     }
 }
 
-/// Loads the keys, and refuses to face a network without any.
+/// Loads the keys. Fails if the server would listen on a network without any.
 async fn load_access(engine: &Engine, settings: &Settings) -> anyhow::Result<AccessControl> {
     let admin_key = settings.access.admin_key.as_ref().map(|key| key.0.as_str());
     let access = AccessControl::load(engine, admin_key, settings.access.oidc.clone()).await;
@@ -131,7 +131,7 @@ pub(crate) fn cannot_serve(settings: &Settings, error: StoreError) -> anyhow::Er
     if is_databases { error.context(DatabaseFailed(what)) } else { error.context(what) }
 }
 
-/// A database that was to be served answered with an error.
+/// A database error that prevents the server from starting.
 #[derive(Debug)]
 pub(crate) struct DatabaseFailed(String);
 
@@ -141,7 +141,7 @@ impl Display for DatabaseFailed {
     }
 }
 
-/// Without its kind, which tells programs what to do and people nothing.
+/// Converts a store error for display. Its kind is omitted, because that is useful only to programs.
 fn told(error: StoreError) -> anyhow::Error {
     match error.source {
         Some(source) => anyhow!(source).context(error.context),

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use millpond_client::Lease;
 use serde_json::{Map, Value};
 
-/// `30s`, `5m`, `1h 30m`; also a plain number of seconds with decimals, `1.5s`, as in the API.
+/// Parses a duration such as `30s`, `5m` or `1h 30m`, or fractional seconds as in the API, such as `1.5s`.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     if let Some(seconds) = text.strip_suffix('s').and_then(|number| number.parse::<f64>().ok()) {
         return Duration::try_from_secs_f64(seconds).map_err(|error| error.to_string());
@@ -34,7 +34,7 @@ pub(crate) fn time(text: &str) -> Result<SystemTime, String> {
     })
 }
 
-/// A moment in RFC 3339, or a duration ago.
+/// Parses an RFC 3339 time, or a duration that is subtracted from the current time.
 pub(crate) fn moment(text: &str) -> Result<SystemTime, String> {
     if let Ok(time) = time(text) {
         return Ok(time);
@@ -44,7 +44,7 @@ pub(crate) fn moment(text: &str) -> Result<SystemTime, String> {
     SystemTime::now().checked_sub(ago).ok_or_else(expected)
 }
 
-/// `MESSAGE_ID@GENERATION`, and `@DELIVERY` of a group's lease, as `lease` prints it.
+/// Parses `MESSAGE_ID@GENERATION`, followed by `@DELIVERY` for a group's lease, as `lease` prints it.
 pub(crate) fn lease(text: &str) -> Result<Lease, String> {
     let parts: Vec<&str> = text.split('@').collect();
     let number = |text: &str| text.parse::<u64>().ok();
@@ -65,7 +65,7 @@ pub(crate) fn lease(text: &str) -> Result<Lease, String> {
     }
 }
 
-/// The lease as [`lease`] reads it.
+/// Formats a lease in the form that [`lease`] parses.
 pub(crate) fn show_lease(lease: &Lease) -> String {
     let delivery = lease.delivery.map(|delivery| format!("@{delivery}")).unwrap_or_default();
     format!("{}@{}{delivery}", lease.message_id, lease.lease_generation)
@@ -76,7 +76,7 @@ pub(crate) fn not_blank(text: &str) -> Result<String, String> {
     if text.trim().is_empty() { Err("it is empty".to_owned()) } else { Ok(text.to_owned()) }
 }
 
-/// `KEY=VALUE`.
+/// Parses `KEY=VALUE`.
 pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
@@ -84,31 +84,32 @@ pub(crate) fn pair(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// `FIELD=VALUE` of a spec: a path with dots, and JSON or else a string.
+/// A `FIELD=VALUE` assignment to a spec: a dotted path, and JSON or else a string.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Assignment {
     /// The path, from the outermost field.
     pub(crate) path: Vec<String>,
-    /// What to set it to; none is to take it away.
+    /// The new value; `None` removes the field.
     pub(crate) value: Option<Value>,
 }
 
-/// Policies that are durations: 5m is read for them as everywhere on the command line, not only 300s as in the API.
+/// The policies that are durations. They accept `5m`, like other command-line durations, as well as the API's
+/// `300s`.
 const DURATIONS: [&str; 6] =
     ["backoff.initial", "backoff.max", "delay", "finished_retention", "retention", "visibility_timeout"];
 
-/// Reads an [`Assignment`].
+/// Parses an [`Assignment`].
 pub(crate) fn assignment(text: &str) -> Result<Assignment, String> {
     let (path, value) = pair(text)?;
     let value = match DURATIONS.contains(&path.as_str()).then(|| duration(&value)) {
         Some(Ok(duration)) => Value::String(format!("{}s", duration.as_secs_f64())),
-        // What is none is refused with the name of its field.
+        // An invalid duration is rejected later, with the name of its field.
         _ => serde_json::from_str(&value).unwrap_or(Value::String(value)),
     };
     Ok(Assignment { value: Some(value), ..removal(&path)? })
 }
 
-/// Reads the path of a field that is to have its default again.
+/// Parses the path of a field to reset to its default.
 pub(crate) fn removal(path: &str) -> Result<Assignment, String> {
     let path: Vec<String> = path.split('.').map(str::to_owned).collect();
     if path.iter().any(String::is_empty) {
@@ -118,12 +119,12 @@ pub(crate) fn removal(path: &str) -> Result<Assignment, String> {
 }
 
 impl Assignment {
-    /// The outermost field.
+    /// Returns the outermost field.
     pub(crate) fn field(&self) -> &str {
         self.path.first().map_or("", String::as_str)
     }
 
-    /// Carries it out.
+    /// Applies the assignment to `object`.
     pub(crate) fn apply(&self, object: &mut Map<String, Value>) {
         let Some((last, outer)) = self.path.split_last() else { return };
         let mut place = object;

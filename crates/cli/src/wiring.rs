@@ -15,11 +15,11 @@ use millpond_store_postgres::{
 pub(crate) use millpond_store_postgres::{Relay, RelayListener, Role};
 use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
 
-/// A store, and the clock by which its environments live.
+/// A store and the clock that its environments use.
 pub(crate) struct Opened {
     pub(crate) factory: Arc<dyn StoreFactory>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Where the data is, for messages.
+    /// The location of the data, for display.
     pub(crate) location: String,
     pub(crate) is_removed: IsRemoved,
 }
@@ -126,12 +126,12 @@ fn is_replaced(file: PathBuf) -> IsRemoved {
     })
 }
 
-/// Takes a schema of a database, making it if there is none.
+/// Acquires a database schema, creating it if missing.
 pub(crate) fn open_database(database: &Database) -> Result<PostgresFactory, StoreError> {
     PostgresFactory::open(&address(database)?, postgres_settings(database, false))
 }
 
-/// How to connect, with the password that libpq's users keep out of connection strings: in `PGPASSWORD`, or in the password file.
+/// Returns the connection settings, including a password from `PGPASSWORD` or the password file, as libpq does.
 fn address(database: &Database) -> Result<String, StoreError> {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let given = variable("PGPASSWORD").map(OsString::into_string).transpose();
@@ -159,12 +159,12 @@ impl Clock for DatabaseClock {
     }
 }
 
-/// Takes a data directory that is there.
+/// Opens an existing data directory.
 pub(crate) fn open_directory(path: &Path) -> Result<SqliteFactory, StoreError> {
     SqliteFactory::open_existing(path, SqliteSettings::default())
 }
 
-/// Takes a data directory, making it if there is none.
+/// Opens a data directory, creating it if missing.
 pub(crate) fn make_directory(path: &Path) -> Result<SqliteFactory, StoreError> {
     SqliteFactory::open(path, SqliteSettings::default())
 }
@@ -174,17 +174,17 @@ pub(crate) fn begin_backup(of: &SqliteFactory, to: &Path) -> Result<Box<dyn Back
     of.begin_backup(to)
 }
 
-/// A backup that is to be restored.
+/// Opens a backup for a restore.
 pub(crate) fn open_backup(path: &Path) -> Result<SqliteBackup, StoreError> {
     SqliteBackup::open(path)
 }
 
-/// What can be exported of a schema of a database, which a server may serve.
+/// Opens a database schema for export. A server may be running on it.
 pub(crate) fn snapshots_of_database(database: &Database) -> Result<Box<dyn Snapshots>, StoreError> {
     Ok(Box::new(PostgresSnapshots::open(&address(database)?, postgres_settings(database, false))?))
 }
 
-/// What can be exported of a backup, or of a data directory that nobody serves.
+/// Opens a backup or an offline data directory for export.
 pub(crate) fn snapshots(path: &Path) -> Result<Box<dyn Snapshots>, StoreError> {
     Ok(Box::new(SqliteSnapshots::open(path)?))
 }

@@ -126,7 +126,7 @@ pub struct Alert {
     pub kind: AlertKind,
     /// A queue, `triggers/{id}`, or empty if it concerns the whole environment.
     pub subject: String,
-    /// A description for people.
+    /// A human-readable description.
     pub message: String,
     /// When it was raised.
     #[serde(with = "wire::time")]

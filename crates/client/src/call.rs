@@ -21,22 +21,22 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const RETRY_KEY_PREFIX: &str = "millpond-retry-";
 const RETRY_KEY_WINDOW: Duration = Duration::from_secs(600);
 
-/// What RFC 3986 leaves unreserved stays as it is.
+/// The characters to percent-encode: all but the unreserved ones of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// How long an answer may take, beyond what the call waits for by itself.
+/// The response timeout, in addition to any long poll.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(30);
-/// The same for calls that work through a whole queue before they answer.
+/// The response timeout of requests that process a whole queue.
 pub(crate) const BULK_ANSWER_MAX: Duration = Duration::from_secs(600);
 
-/// A call to be made. Its tries are alike, the idempotency key included.
+/// An API request. All its attempts are identical, including the idempotency key.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     method: Method,
     /// Path and query.
     target: String,
     has_query: bool,
-    /// Whether an idempotency key is generated when the call is made.
+    /// Whether an idempotency key is generated when the request is sent.
     needs_key: bool,
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Bytes,
@@ -44,22 +44,23 @@ pub(crate) struct Call {
 }
 
 impl Call {
-    /// A call that reads.
+    /// Creates a `GET` request.
     pub(crate) fn get(path: &str) -> Self {
         Self::new(Method::GET, path)
     }
 
-    /// A call that does no more when it is made twice, or is refused then: lease, ack, nack, extend, triggers.
+    /// Creates a `POST` request without an idempotency key, where a repeat has no further effect or is
+    /// rejected: lease, ack, nack, extend and triggers.
     pub(crate) fn harmless(path: &str) -> Self {
         Self::new(Method::POST, path)
     }
 
-    /// A call that is harmless by its method or its parameters.
+    /// Creates a request whose method or parameters make an idempotency key unnecessary.
     pub(crate) fn unkeyed(method: Method, path: &str) -> Self {
         Self::new(method, path)
     }
 
-    /// A call that changes something, under an idempotency key of its own.
+    /// Creates a mutating request with a generated idempotency key.
     pub(crate) fn change(method: Method, path: &str) -> Self {
         Self { needs_key: true, ..Self::new(method, path) }
     }
@@ -76,12 +77,12 @@ impl Call {
         }
     }
 
-    /// Takes another idempotency key.
+    /// Sets the caller's idempotency key in place of a generated one.
     pub(crate) fn key(self, key: &str) -> Result<Self, Error> {
         Self { needs_key: false, ..self }.header(IDEMPOTENCY_KEY, "idempotency_key", key)
     }
 
-    /// A header in place of the one of that name; `field` names it in a refusal.
+    /// Sets or replaces a header. `field` names it in the error if the value is invalid.
     pub(crate) fn header(
         mut self,
         name: HeaderName,
@@ -99,7 +100,7 @@ impl Call {
         Ok(self)
     }
 
-    /// A query parameter.
+    /// Adds a query parameter.
     pub(crate) fn query(mut self, name: &str, value: &str) -> Self {
         self.target.push(if self.has_query { '&' } else { '?' });
         self.has_query = true;
@@ -109,7 +110,7 @@ impl Call {
         self
     }
 
-    /// A query parameter, if there is a value.
+    /// Adds a query parameter, if there is a value.
     pub(crate) fn query_option(self, name: &str, value: Option<&str>) -> Self {
         match value {
             Some(value) => self.query(name, value),
@@ -117,18 +118,18 @@ impl Call {
         }
     }
 
-    /// A query parameter that is true or absent.
+    /// Adds a boolean query parameter, if it is true.
     pub(crate) fn query_flag(self, name: &str, flag: bool) -> Self {
         if flag { self.query(name, "true") } else { self }
     }
 
-    /// A body of JSON.
+    /// Sets a JSON body.
     pub(crate) fn json<T: Serialize>(self, body: &T) -> Self {
-        // What is sent are structs and maps with string keys, whose writing cannot fail.
+        // Bodies are structs and maps with string keys, so serialization cannot fail.
         self.json_text(serde_json::to_vec(body).expect("the body can be written as JSON"))
     }
 
-    /// A body of JSON that is already serialized.
+    /// Sets a JSON body that is already serialized.
     pub(crate) fn json_text(mut self, body: Vec<u8>) -> Self {
         self.body = body.into();
         self.headers.push((CONTENT_TYPE, JSON));
@@ -140,19 +141,19 @@ impl Call {
         self.target
     }
 
-    /// A body of any kind; its content type is a header.
+    /// Sets a raw body. The caller sets its content type as a header.
     pub(crate) fn bytes(mut self, body: Bytes) -> Self {
         self.body = body;
         self
     }
 
-    /// How long an answer may take.
+    /// Sets the timeout of each attempt.
     pub(crate) fn within(mut self, most: Duration) -> Self {
         self.answer_max = most;
         self
     }
 
-    /// Makes the call and reads the answer.
+    /// Sends the request and parses the response.
     pub(crate) async fn send<T: DeserializeOwned>(
         &self,
         transport: &Transport,
@@ -162,7 +163,7 @@ impl Call {
         serde_json::from_slice(&reply.body).map_err(|error| transport.misunderstood(&error))
     }
 
-    /// Makes the call, several times if that may help.
+    /// Sends the request, and retries it after a retryable error.
     pub(crate) async fn reply(&self, transport: &Transport, mut retries: Retries) -> Result<Reply, Error> {
         let key = self.generated_key(&retries.policy);
         loop {
@@ -194,14 +195,14 @@ impl Call {
         for (name, value) in &self.headers {
             request = request.header(name, value);
         }
-        // Names were encoded and headers checked; what is left is an address of many kilobytes.
+        // Names are encoded and headers are validated, so only a URL of many kilobytes can fail here.
         let refuse =
             |_| Error::InvalidArgument { field: "address", value: uri.clone(), expected: "a shorter URL" };
         request.body(Full::new(self.body.clone())).map_err(refuse)
     }
 }
 
-/// A part of a path or a query.
+/// Percent-encodes a path segment or a query component.
 pub(crate) fn encode(text: &str) -> String {
     utf8_percent_encode(text, RESERVED).to_string()
 }

@@ -176,17 +176,17 @@ impl Client {
         self.shared.environment.as_deref()
     }
 
-    /// Path of the queues of the client's environment.
+    /// Returns the path of the queues in the client's environment.
     pub(crate) fn queues_path(&self) -> String {
         self.collection_path("queues")
     }
 
-    /// Path of a queue.
+    /// Returns the path of a queue.
     pub(crate) fn queue_path(&self, queue: &str) -> String {
         self.shared_member_path("queues", "jobQueues", queue)
     }
 
-    /// Path of a job queue.
+    /// Returns the path of a job queue.
     pub(crate) fn job_queue_path(&self, queue: &str) -> String {
         self.shared_member_path("jobQueues", "queues", queue)
     }
@@ -201,7 +201,7 @@ impl Client {
         }
     }
 
-    /// Path in `collection` of a resource that can also be given by its full name in `other`.
+    /// Returns the path in `collection` of a resource that can also be given by its full name in `other`.
     fn shared_member_path(&self, collection: &str, other: &str, name: &str) -> String {
         match name.rsplitn(3, '/').collect::<Vec<_>>()[..] {
             [id, _, environment] if is_member(other, name) => {
@@ -211,12 +211,12 @@ impl Client {
         }
     }
 
-    /// Path of the topics of the client's environment.
+    /// Returns the path of the topics in the client's environment.
     pub(crate) fn topics_path(&self) -> String {
         self.collection_path("topics")
     }
 
-    /// Path of a topic.
+    /// Returns the path of a topic.
     pub(crate) fn topic_path(&self, topic: &str) -> String {
         self.member_path("topics", topic)
     }
@@ -236,7 +236,7 @@ impl Client {
         }
     }
 
-    /// Makes a call and reads its JSON.
+    /// Sends a request and parses its JSON response.
     pub(crate) async fn fetch<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
         self.bounded(call.send(&self.shared.transport, self.retries())).await
     }
@@ -269,24 +269,24 @@ impl Client {
         }
     }
 
-    /// Makes a call and reads its JSON: one try, for callers that try by themselves.
+    /// Like [`Client::fetch`], without retries, for callers that do their own.
     pub(crate) async fn fetch_once<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
         self.bounded(call.send(&self.shared.transport, Retries::new(RetryPolicy::never(), None))).await
     }
 
-    /// Makes a call whose answer is not JSON.
+    /// Sends a request whose response is not JSON.
     pub(crate) async fn reply(&self, call: Call) -> Result<Reply, Error> {
         self.bounded(call.reply(&self.shared.transport, self.retries())).await
     }
 
-    /// The time a call waits by itself, and what its answer may take beyond that.
+    /// Returns the timeout of a request that long-polls for `wait`.
     pub(crate) fn patience(wait: Duration) -> Duration {
         wait + crate::call::ANSWER_MAX
     }
 }
 
-/// Whether this is the whole name of something in the collection. Of anything else with a slash the server says that it is no
-/// id; it must not get to be the path of something else.
+/// Returns whether `name` is the full name of a resource in the collection. Any other name with a slash must
+/// not become the path of a different resource; the server rejects it as an invalid ID.
 fn is_member(collection: &str, name: &str) -> bool {
     let rest = name.rsplit_once('/').filter(|(_, id)| !id.is_empty());
     rest.and_then(|(rest, _)| rest.strip_suffix(collection)?.strip_suffix('/')).is_some_and(is_environment)
@@ -310,7 +310,7 @@ fn is_environment(name: &str) -> bool {
         if ![org, project, env].contains(&""))
 }
 
-/// A name with its slashes.
+/// Percent-encodes a full name, keeping its slashes.
 fn encode_name(name: &str) -> String {
     name.split('/').map(encode).collect::<Vec<_>>().join("/")
 }

@@ -1,9 +1,9 @@
 //! Combines concurrent sends, and concurrent acks, into shared requests.
 //!
-//! A call that finds no other in flight for its queue makes its own request at once. Others join a batch, which leaves
-//! when a request ends or after [`LINGER_MAX`]. If the server rejects a batch, which stores nothing, each call is
-//! repeated alone and gets its own result. Each call keeps its own timeout: a batch has none, and ends when its last
-//! caller has gone.
+//! A call that finds no other in flight for its queue sends its own request at once. Others join a batch,
+//! which is sent when a request ends or after [`LINGER_MAX`]. If the server rejects a batch, which stores
+//! nothing, each call is repeated alone and gets its own result. Each call keeps its own timeout: a batch has
+//! none, and ends when its last caller stops waiting.
 
 mod parts;
 
@@ -40,7 +40,7 @@ pub(crate) trait Part: Sized + Send + Sync + 'static {
     /// Returns the number of items and their size in bytes.
     fn size(&self) -> (usize, usize);
 
-    /// Makes one request, with retries, and returns each part's result.
+    /// Sends one request, with retries, and returns each part's result.
     fn submit(
         client: &Client,
         key: &Self::Key,
@@ -61,7 +61,7 @@ type Reply<P> = oneshot::Sender<Result<<P as Part>::Output, Error>>;
 
 struct Batch<P: Part> {
     calls: Vec<(P, Reply<P>)>,
-    /// How many more items and bytes fit. Zero once the batch has left.
+    /// How many more items and bytes fit. Zero once the batch has been sent.
     room: (usize, usize),
 }
 
@@ -146,7 +146,7 @@ impl<P: Part> Entry<P> {
                 reply.closed().await;
             }
         };
-        // A caller that has gone needs no result, and no further retries.
+        // Once the caller stops waiting, neither the result nor further retries are needed.
         let result = tokio::select! {
             biased;
             () = all_gone => return,

@@ -116,7 +116,7 @@ pub struct Diagnosis {
 }
 
 words! {
-    /// What became of one message or job.
+    /// The state or outcome of one message or job.
     MessageReason {
         /// It is available for delivery.
         Ready "ready",

@@ -216,7 +216,7 @@ impl<'de> Visitor<'de> for EventVisitor {
     }
 }
 
-/// What can be understood only when all of an event was read.
+/// The JSON members that can be interpreted only after the whole event has been read.
 #[derive(Default)]
 struct Members {
     specversion: Option<String>,
@@ -255,7 +255,7 @@ impl Members {
     }
 }
 
-/// Whether a media type declares JSON: subtype `json`, or one that ends with `+json`.
+/// Returns whether a media type is JSON: its subtype is `json` or ends in `+json`.
 fn is_json(media_type: &str) -> bool {
     let essence = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     let subtype = essence.split_once('/').map_or("", |(_, subtype)| subtype);

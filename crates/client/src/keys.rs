@@ -19,7 +19,7 @@ pub struct NewKey {
     /// the caller's key, or else the server's default environment.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
-    /// A description for people.
+    /// A human-readable description.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub display_name: Option<String>,
     /// How long the key is valid. Default: until it is revoked.
@@ -45,9 +45,9 @@ pub struct Key {
     pub name: String,
     /// The public ID.
     pub key_id: String,
-    /// A description for people.
+    /// A human-readable description.
     pub display_name: String,
-    /// What the key is bound to.
+    /// The org, project or environment that the key is bound to, or `*` for the whole server.
     pub parent: String,
     /// Its scopes.
     pub scopes: Vec<String>,

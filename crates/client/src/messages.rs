@@ -67,7 +67,7 @@ impl<'a> LeaseBody<'a> {
     }
 }
 
-/// What a lease call on a topic says beside.
+/// The additional fields of a lease request on a topic.
 #[derive(Serialize)]
 struct GroupBody<'a> {
     group: &'a str,
@@ -175,7 +175,7 @@ impl Client {
         self.fetch::<Leased>(call).await.map(|answer| answer.messages)
     }
 
-    /// One try of an ack and a lease that does not wait, in one request.
+    /// Acks and leases in one request, without long polling or retries.
     pub(crate) async fn ack_and_lease_once(
         &self,
         from: &Source,
@@ -282,7 +282,7 @@ impl Client {
     }
 }
 
-/// The attributes that stand in headers, by their CloudEvents names.
+/// Returns the attributes that are sent as headers, by their CloudEvents names.
 fn header_attributes(event: &Event) -> Vec<(&str, String)> {
     let mut attributes = vec![
         ("specversion", "1.0".to_owned()),
@@ -298,7 +298,8 @@ fn header_attributes(event: &Event) -> Vec<(&str, String)> {
     attributes
 }
 
-/// CloudEvents' HTTP binding: what is not printable ASCII, and space, quote and percent, is percent-encoded.
+/// Percent-encodes spaces, quotes, percent signs and anything but printable ASCII, as CloudEvents' HTTP
+/// binding requires.
 fn encode_attribute(value: &str) -> String {
     use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
     const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');

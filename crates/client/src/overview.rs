@@ -72,7 +72,7 @@ pub struct Overview {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OverviewItem {
-    /// What it is.
+    /// The kind of resource.
     pub kind: ItemKind,
     /// The queue's or group's ID.
     pub id: String,

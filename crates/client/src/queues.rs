@@ -126,7 +126,7 @@ impl Client {
         self.diagnose(queue).await.map(|diagnosis| diagnosis.why)
     }
 
-    /// A verb of a queue that changes something.
+    /// Returns a request for a mutating verb of a queue.
     pub(crate) fn verb(&self, queue: &str, verb: &str) -> Call {
         Call::change(Method::POST, &format!("{}:{verb}", self.queue_path(queue)))
     }

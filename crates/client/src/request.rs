@@ -54,7 +54,7 @@ impl<Spec: Default> New<Spec> {
 }
 
 impl<Spec: Serialize> New<Spec> {
-    /// The call that makes it, and its body to be.
+    /// Returns the create request and, separately, its body.
     pub(crate) fn to_call(&self, collection: &str, id_parameter: &str) -> (Call, Value) {
         let mut meta = json!({});
         if let Some(name) = &self.display_name {

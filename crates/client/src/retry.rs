@@ -33,9 +33,10 @@ impl RetryPolicy {
         Self { tries: 1, ..Self::default() }
     }
 
-    /// How long to wait before the next try after `made` tries, or none if there is to be no further one.
+    /// Returns the delay before the next attempt after `made` attempts, or `None` if there is to be no retry.
     ///
-    /// Every call is harmless to repeat: it reads, carries a key, or settles a fenced lease. `random` is from 0 up to 1.
+    /// Every request is safe to repeat: it reads, carries an idempotency key, or settles a fenced lease.
+    /// `random` is from 0 up to 1.
     pub(crate) fn wait(&self, made: u32, error: &Error, random: f64) -> Option<Duration> {
         if made >= self.tries || !error.is_retryable() {
             return None;
@@ -44,13 +45,13 @@ impl RetryPolicy {
         (asked <= RETRY_AFTER_MAX).then(|| asked + self.jitter(made, random))
     }
 
-    /// The wait after `made` tries for one who goes on trying: what the server asked for at least, and at most the longest
-    /// that it can ask for.
+    /// Returns the delay after `made` attempts for a caller that retries indefinitely. It is at least the
+    /// server's `Retry-After`, which is capped at [`RETRY_AFTER_MAX`].
     pub(crate) fn pause(&self, made: u32, asked: Duration, random: f64) -> Duration {
         self.jitter(made, random).max(asked.min(RETRY_AFTER_MAX))
     }
 
-    /// A random part of the longest wait after `made` tries.
+    /// Returns a random fraction of the maximum backoff after `made` attempts.
     pub(crate) fn jitter(&self, made: u32, random: f64) -> Duration {
         let doubled = 1u32.checked_shl(made.saturating_sub(1)).unwrap_or(u32::MAX);
         self.base.saturating_mul(doubled).min(self.cap).mul_f64(random)

@@ -96,7 +96,7 @@ impl Client {
         combine::submit(self, key, Acks(leases.to_vec())).await
     }
 
-    /// One request of [`Client::ack`], to the queue or topic at `path`.
+    /// Sends one request of [`Client::ack`] to the queue or topic at `path`.
     pub(crate) async fn ack_at(
         &self,
         path: &str,
@@ -168,7 +168,7 @@ impl Client {
         Call::harmless(&format!("{}:{verb}", self.path_from(from))).json(body)
     }
 
-    /// One try of [`Client::ack`].
+    /// Like [`Client::ack`], without retries.
     pub(crate) async fn ack_once(
         &self,
         from: &Source,
@@ -179,8 +179,8 @@ impl Client {
         self.settle_once(from, "ack", &body, within).await
     }
 
-    /// One try of a nack in which each lease has its own error. The errors are left out if the server rejects
-    /// them, as an older one does, because the nack matters more.
+    /// Sends a nack in which each lease has its own error, without retries. The errors are left out if the
+    /// server rejects them, as an older one does, because the nack matters more.
     pub(crate) async fn nack_once(
         &self,
         from: &Source,
@@ -201,7 +201,7 @@ impl Client {
         }
     }
 
-    /// One try of [`Client::extend`].
+    /// Like [`Client::extend`], without retries.
     pub(crate) async fn extend_once(
         &self,
         from: &Source,

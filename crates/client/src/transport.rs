@@ -17,11 +17,11 @@ use self::unix::UnixConnector;
 use crate::error::{Error, Problem};
 use crate::security::Security;
 
-/// How long a connection may take to be made.
+/// The connect timeout.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// How long a connection that nobody uses is kept: shorter than what proxies commonly allow.
+/// How long an idle connection is kept. It is below the idle timeouts that proxies commonly use.
 const IDLE_MAX: Duration = Duration::from_secs(30);
-/// How much of a foreign error page is shown.
+/// The number of characters shown of an error page that is not Millpond's.
 const SHOWN_CHARS: usize = 100;
 
 /// Connections to one server.
@@ -29,11 +29,11 @@ const SHOWN_CHARS: usize = 100;
 pub(crate) struct Transport {
     http: Pool,
     authorization: Option<HeaderValue>,
-    /// The server's URL, without a slash at the end.
+    /// The server's URL, without a trailing slash.
     base: String,
 }
 
-/// An answer with a status of success.
+/// A successful response.
 #[derive(Debug)]
 pub(crate) struct Reply {
     pub(crate) headers: HeaderMap,
@@ -100,7 +100,7 @@ impl Transport {
         }
     }
 
-    /// One try, which must be answered within `most`.
+    /// Sends one attempt of a request, with the timeout `most`.
     pub(crate) async fn exchange(
         &self,
         request: Request<Full<Bytes>>,
@@ -130,11 +130,11 @@ impl Transport {
         Err(self.refusal(parts.status, &parts.headers, &body))
     }
 
-    /// An answer that is an error: a problem of Millpond's, or somebody else's page.
+    /// Converts an error response, either Millpond's problem details or a proxy's page, to an [`Error`].
     fn refusal(&self, status: StatusCode, headers: &HeaderMap, body: &[u8]) -> Error {
         let retry_after = headers.get(RETRY_AFTER).and_then(|value| parse_retry_after(value.to_str().ok()?));
         if let Ok(mut problem) = serde_json::from_slice::<Problem>(body) {
-            // The header has whole seconds and may be a proxy's; the member is the server's own.
+            // Prefer the server's own field: the header has whole seconds and may come from a proxy.
             let header = retry_after.and_then(|wait| u64::try_from(wait.as_millis()).ok());
             problem.retry_after_ms = problem.retry_after_ms.or(header);
             return Error::Refused(Box::new(problem));
@@ -145,7 +145,7 @@ impl Transport {
         Error::Unexpected { url: self.base.clone(), status: status.as_u16(), reason, retry_after }
     }
 
-    /// An answer of success whose body is not what the call promises.
+    /// Returns the error for a successful response whose body cannot be parsed.
     pub(crate) fn misunderstood(&self, error: &serde_json::Error) -> Error {
         let reason = error.to_string();
         Error::Unexpected { url: self.base.clone(), status: 200, reason, retry_after: None }
@@ -160,7 +160,7 @@ impl Transport {
     }
 }
 
-/// Seconds, or the time left until a date.
+/// Parses `Retry-After`, which is a number of seconds or a date.
 fn parse_retry_after(text: &str) -> Option<Duration> {
     if let Ok(seconds) = text.trim().parse() {
         return Some(Duration::from_secs(seconds));
@@ -169,7 +169,7 @@ fn parse_retry_after(text: &str) -> Option<Duration> {
     Some(date.duration_since(std::time::SystemTime::now()).unwrap_or_default())
 }
 
-/// The innermost error: the outer ones only say that a request failed.
+/// Returns the innermost error. The outer ones only say that a request failed.
 fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(inner) = cause.source() {

@@ -188,7 +188,7 @@ impl Deployments<'_> {
     }
 }
 
-/// A removal carries no key: the server remembers none for it.
+/// Returns a delete request. It has no idempotency key, because the server stores none for it.
 fn delete(path: &str, allow_missing: bool) -> Call {
     Call::unkeyed(Method::DELETE, path).query_flag("allow_missing", allow_missing)
 }

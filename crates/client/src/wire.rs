@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-/// Seconds with up to three decimals and an `s`. Finer than a millisecond is cut off, as the server refuses it.
+/// Formats a duration as seconds with up to three decimals and an `s`. Truncates to milliseconds, because the
+/// server rejects finer values.
 pub(crate) fn render_duration(duration: Duration) -> String {
     let (seconds, millis) = (duration.as_secs(), duration.subsec_millis());
     if millis == 0 {
@@ -14,7 +15,7 @@ pub(crate) fn render_duration(duration: Duration) -> String {
     format!("{}s", text.trim_end_matches('0'))
 }
 
-/// Reads what [`render_duration`] writes.
+/// Parses the output of [`render_duration`].
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     let number = text.strip_suffix('s')?;
     let (seconds, decimals) = number.split_once('.').unwrap_or((number, ""));
@@ -48,7 +49,7 @@ pub(crate) mod duration {
     }
 }
 
-/// For durations that are always there: `#[serde(with = "wire::some_duration")]`.
+/// For required durations: `#[serde(with = "wire::some_duration")]`.
 pub(crate) mod some_duration {
     use std::time::Duration;
 
@@ -96,10 +97,10 @@ pub(crate) mod time {
 
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    /// The last moment that can be written: the end of the year 9999.
+    /// The latest representable time: the end of the year 9999.
     const SECONDS_MAX: u64 = 253_402_300_799;
 
-    /// In UTC, with three decimals unless they are zero; what cannot be written is written as the nearest that can.
+    /// Formats a time in UTC, with three decimals unless they are zero. A time that is out of range is clamped.
     pub(crate) fn render(time: SystemTime) -> String {
         let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let time = SystemTime::UNIX_EPOCH + since.min(Duration::from_secs(SECONDS_MAX));

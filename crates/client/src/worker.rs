@@ -42,7 +42,7 @@ use crate::error::Error;
 use crate::message::LeasedMessage;
 use crate::source::Source;
 
-/// The longest wait of a lease call that the server takes.
+/// The longest long poll that the server allows.
 const WAIT: Duration = Duration::from_secs(20);
 
 /// A worker for one queue or consumer group. See the [module documentation](self) for an example.

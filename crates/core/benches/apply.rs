@@ -1,5 +1,6 @@
-//! What does one command cost in the core, hot? A round of 256 messages is sent, leased and acked, each by a command of its
-//! own; the batch is sealed and taken for durable after each third, as the engine would. Divide a round by 768.
+//! Measures the cost of one command in the core, with warm caches. A round sends, leases and acks 256
+//! messages, one per command. After each of the three phases the batch is sealed and marked durable, as the
+//! engine would do. Divide a round's time by 768.
 
 use std::hint::black_box;
 use std::sync::Arc;

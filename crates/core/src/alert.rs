@@ -1,7 +1,7 @@
 //! Alerts: their settings, and an outbox that is written in the commit that causes each one.
 //!
-//! The core decides when to raise an alert and when to try each delivery. Sending is left to whoever receives the
-//! [`AlertDispatch`]. These types can all grow: start from `default()`. The JSON of the rows is stored.
+//! The core decides when to raise an alert and when to try each delivery. The caller that receives the
+//! [`AlertDispatch`] sends it. These types are non-exhaustive: start from `default()`. Rows are stored as JSON.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,11 +93,11 @@ pub struct AlertRow {
     pub kind: AlertKind,
     /// A queue's name, `triggers/{id}`, or empty for the environment.
     pub subject: Box<str>,
-    /// The text for people.
+    /// The human-readable text.
     pub message: Box<str>,
     /// When it was raised.
     pub created_at: Timestamp,
-    /// One per recipient, so that one failure repeats nothing to the others.
+    /// One per recipient, so that retrying one sends no duplicates to the others.
     pub deliveries: Vec<AlertDelivery>,
 }
 

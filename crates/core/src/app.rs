@@ -1,7 +1,7 @@
 //! Apps: Workers-style projects whose code and queues are deployed together, and whose consumers receive batches.
 //!
-//! An environment has at most one app. Its queues are plain queues. These types can all grow: start from
-//! `default()`, then set the public fields. The JSON of the rows is stored.
+//! An environment has at most one app. Its queues are plain queues. These types are non-exhaustive: start from
+//! `default()`, then set the public fields. Rows are stored as JSON.
 
 mod batch;
 mod command;

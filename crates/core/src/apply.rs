@@ -53,12 +53,12 @@ use crate::outcome::{Outcome, Rejection};
 use crate::stamp::Stamp;
 use crate::state::Core;
 
-/// Rows that memory lacks; nothing was changed. The engine reads them, hands them to [`Core::absorb_rows`] and
-/// applies the command again.
+/// The uncached rows that a command needs. Nothing was changed. The engine reads them, passes them to
+/// [`Core::absorb_rows`] and applies the command again.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Needs(pub Vec<RowKey>);
 
-/// Why a command stops before it changes anything.
+/// The reason a command stopped before changing anything.
 #[derive(Debug)]
 pub(crate) enum Stop {
     Needs(Vec<RowKey>),
@@ -75,11 +75,11 @@ impl Core {
     /// Applies one command at the time of `stamp`.
     ///
     /// # Errors
-    /// [`Needs`], with nothing changed, if rows are missing in memory.
+    /// [`Needs`], with nothing changed, if required rows are not cached.
     pub fn apply(&mut self, command: &Command, stamp: &Stamp) -> Result<Outcome, Needs> {
         self.set_stamp(stamp);
         let done = self.dispatch(command, stamp);
-        // What was due may have been worked off on the way to a refusal.
+        // Even a rejected command may have processed due work.
         self.serve_stirred(stamp);
         match done {
             Ok(outcome) => Ok(outcome),
@@ -156,8 +156,8 @@ impl Core {
         }
     }
 
-    /// Rows that the command is known to need, whether memory has them or not. Who had to read for a command before
-    /// reads all of them: memory lets go of some while it waits for others.
+    /// Returns the rows that the command is known to need, cached or not. After a repeated miss the engine
+    /// reads all of them, because some can be evicted while it waits for others.
     #[must_use]
     pub fn needed(&self, command: &Command) -> Vec<RowKey> {
         let key_of = |send: &Send| self.dedup_key(send).map(RowKey::Dedup);
@@ -191,7 +191,7 @@ impl Core {
         }
     }
 
-    /// Rows that the command is known to need and memory lacks: what the engine reads ahead for a whole batch.
+    /// Returns the uncached rows that the command is known to need. The engine prefetches them for a whole batch.
     #[must_use]
     pub fn missing(&self, command: &Command) -> Vec<RowKey> {
         self.needed(command).into_iter().filter(|key| self.lacks(key)).collect()

@@ -10,49 +10,49 @@ use crate::row::{
 };
 use crate::time::Timestamp;
 
-/// All changes of one commit. At most one change a row; the order of the lists carries no meaning, except that
-/// each list is in the order in which its rows were first touched.
+/// All changes of one commit, at most one per row. Each list is in the order in which its rows were first
+/// touched, which has no other significance.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ChangeSet {
-    /// This commit; the store holds `commit − 1` before it.
+    /// This commit's number. The store must be at `commit − 1`.
     pub commit: CommitSequence,
-    /// The environment's row after it.
+    /// The environment's row after the commit.
     pub environment: EnvironmentRow,
     /// Queues written.
     pub queues_put: Vec<QueueRow>,
-    /// Queues whose last row is gone; their counters, segments and runs go too.
+    /// Deleted queues whose last row has been removed. Their counters, segments and runs are removed too.
     pub queues_removed: Vec<QueueNumber>,
     /// Counters written.
     pub counters: Vec<CountersRow>,
-    /// New messages; each has its delivery among `deliveries`.
+    /// New messages. Each has a delivery in `deliveries`.
     pub messages: Vec<MessageRow>,
     /// Deliveries written or removed.
     pub deliveries: Vec<DeliveryChange>,
-    /// Remembered calls written, sends among them.
+    /// Idempotency records written, including those of sends.
     pub dedup_put: Vec<DedupRow>,
-    /// Remembered calls forgotten.
+    /// Idempotency records removed.
     pub dedup_removed: Vec<DedupKey>,
     /// New chunks.
     pub chunks: Vec<ChunkRow>,
-    /// Chunks removed; none of them is new.
+    /// Chunks removed. None of them is new in this commit.
     pub chunks_removed: Vec<ChunkRange>,
     /// Uploads written.
     pub uploads_put: Vec<UploadRow>,
-    /// Uploads that are no more: a message has their chunks, or nobody.
+    /// Uploads removed, because their chunks belong to a message or have all been deleted.
     pub uploads_removed: Vec<Sequence>,
-    /// Logs all of whose segments are removed, before any is written.
+    /// Logs whose segments are all removed, before any is written.
     pub segments_cleared: Vec<QueueNumber>,
     /// Segments written.
     pub segments_put: Vec<SegmentRow>,
-    /// Segments removed, by log and place.
+    /// Segments removed, by log and index.
     pub segments_removed: Vec<(QueueNumber, u64)>,
-    /// Runs removed, by cursor and first number, before any is written.
+    /// Runs removed, by cursor and first offset, before any is written.
     pub runs_removed: Vec<(QueueNumber, LogNumber)>,
     /// Runs written.
     pub runs_put: Vec<RunRow>,
-    /// Copies of contents that are stored; made before anything is removed.
+    /// Copies of stored messages. They are created before anything is removed.
     pub copies: Vec<MessageCopy>,
-    /// Triggers removed, by id, before any is written.
+    /// Triggers removed, by ID, before any is written.
     pub triggers_removed: Vec<Box<str>>,
     /// Triggers written.
     pub triggers_put: Vec<TriggerRow>,
@@ -64,29 +64,29 @@ pub struct ChangeSet {
     pub records_new: usize,
     /// Records removed, before any is written.
     pub records_removed: Vec<RecordKey>,
-    /// Commands that were taken in: what they caused is in this commit.
+    /// External commands that this commit applies.
     pub external_taken: Vec<ExternalId>,
-    /// Leases that ended: claims on them, and settlements of them, are of no use any more.
+    /// Leases that ended, whose claims and settlements are obsolete.
     pub claims_removed: Vec<LeaseKey>,
-    /// Low-water marks written, one an order at most.
+    /// Low-water marks written, at most one per index.
     pub low_water: Vec<LowWater>,
 }
 
-/// An order in which a store can walk through its rows.
+/// An index that a store can scan in order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum StoredOrder {
     /// Ready deliveries of a queue.
     Ready(QueueNumber),
     /// Deliveries of a queue in one state other than ready.
     Due(QueueNumber, DeliveryState),
-    /// All deliveries, by their expiry.
+    /// All deliveries, by expiry time.
     Expiry,
-    /// Remembered calls, by their expiry.
+    /// Idempotency records, by expiry time.
     DedupExpiry,
 }
 
 impl StoredOrder {
-    /// The queue whose rows it orders.
+    /// Returns the index's queue, or `None` if it spans the environment.
     #[must_use]
     pub fn queue(self) -> Option<QueueNumber> {
         match self {
@@ -101,45 +101,45 @@ impl StoredOrder {
 /// keep it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LowWater {
-    /// The order.
+    /// The index.
     pub order: StoredOrder,
-    /// Of an order by time, `order_at` is that time; of remembered calls there may be rows of this very time.
+    /// The mark. In an index by time, `order_at` is that time. Idempotency records may have exactly this time.
     pub after: ReadyKey,
 }
 
-/// A new message with the content of one that is stored: its row, and its chunks.
+/// A copy of a stored message, including its row and its chunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MessageCopy {
-    /// The message that is there.
+    /// The source message.
     pub from: Sequence,
-    /// The new one; its delivery is among the deliveries of the commit.
+    /// The new message. Its delivery is in the same commit.
     pub to: Sequence,
 }
 
-/// Chunks of one sequence that follow each other.
+/// Consecutive chunks of one message or upload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkRange {
-    /// Whose.
+    /// The message or upload.
     pub sequence: Sequence,
-    /// The first.
+    /// The first chunk number, inclusive.
     pub from: u32,
-    /// The one behind the last.
+    /// The end of the range, exclusive.
     pub until: u32,
 }
 
 /// A change of one delivery.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum DeliveryChange {
-    /// A row that the store does not have.
+    /// Inserts a new row.
     Insert(DeliveryRow),
-    /// A row that the store has.
+    /// Replaces a stored row.
     Update(DeliveryRow),
-    /// The delivery and its message leave; chunks stay.
+    /// Removes the delivery and its message, but not the chunks.
     Remove(Sequence),
 }
 
 impl ChangeSet {
-    /// Rows written or removed, as a measure of its work.
+    /// Returns the number of rows written or removed, as a measure of the commit's cost.
     #[must_use]
     pub fn row_count(&self) -> usize {
         self.queues_put.len()
@@ -170,22 +170,22 @@ impl ChangeSet {
     }
 }
 
-/// A row that a command needs and memory lacks.
+/// The key of an uncached row that a command needs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum RowKey {
-    /// A remembered call.
+    /// An idempotency record.
     Dedup(DedupKey),
     /// A delivery.
     Delivery(Sequence),
-    /// A group's progress with one message, of which there is one at most.
+    /// A group's delivery row for a message. There is at most one.
     Progress(ProgressKey),
-    /// The right to end a lease that could be settled from beside the owner. To ask for it is to take it, if it is free.
+    /// The claim on a lease that can be settled from SQL. Reading a free claim acquires it.
     Claim(LeaseKey),
     /// The first job entries of a range.
     Jobs(JobRange),
 }
 
-/// Names a lease.
+/// The key of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LeaseKey {
     /// The delivery.
@@ -198,15 +198,15 @@ pub struct LeaseKey {
 /// cannot be both completed from SQL and redelivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Claim {
-    /// The owner: the key is stored for it now, or was before. Final: nobody settles this lease from beside any more.
+    /// The owner holds the claim, from this read or an earlier one. This is final: SQL cannot settle the lease.
     Free,
-    /// A transaction that is open. It may commit or roll back.
+    /// An open transaction holds the claim. It may commit or roll back.
     Held,
-    /// A settlement that is committed. It is in the intake, or was taken in.
+    /// A transaction has committed a settlement, which is in the intake or already applied.
     Settled,
 }
 
-/// Names a group's progress with one message of a topic.
+/// The key of a group's delivery row for a topic message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ProgressKey {
     /// The cursor.
@@ -215,18 +215,18 @@ pub struct ProgressKey {
     pub message: Sequence,
 }
 
-/// Answers to a batch of point reads.
+/// The results of a batch of point reads.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Rows {
-    /// The commit that the reads saw, all of it and nothing later.
+    /// The commit whose snapshot the reads saw: all of its changes and no later ones.
     pub snapshot: CommitSequence,
-    /// The deliveries asked for, `None` where the store has none.
+    /// The requested deliveries, with `None` for missing ones.
     pub deliveries: Vec<(Sequence, Option<DeliveryRow>)>,
-    /// The remembered calls asked for, `None` where the store has none.
+    /// The requested idempotency records, with `None` for missing ones.
     pub dedup: Vec<(DedupKey, Option<DedupRow>)>,
-    /// The progress asked for, `None` where the store has none.
+    /// The requested delivery rows of groups, with `None` for missing ones.
     pub progress: Vec<(ProgressKey, Option<DeliveryRow>)>,
-    /// The claims asked for.
+    /// The requested claims.
     pub claims: Vec<(LeaseKey, Claim)>,
     /// The job entries of each range, in key order.
     pub jobs: Vec<(JobRange, Vec<JobEntry>)>,
@@ -239,9 +239,9 @@ pub enum Scan {
     Ready {
         /// The queue.
         queue: QueueNumber,
-        /// Begin behind this key.
+        /// Starts after this key.
         after: Option<ReadyKey>,
-        /// At most so many rows.
+        /// The maximum number of rows.
         limit: usize,
     },
     /// Deliveries of a queue in one state other than ready, by `due_at`.
@@ -250,30 +250,30 @@ pub enum Scan {
         queue: QueueNumber,
         /// The state.
         state: DeliveryState,
-        /// Begin behind this key.
+        /// Starts after this key.
         after: Option<DueKey>,
-        /// At most so many rows.
+        /// The maximum number of rows.
         limit: usize,
     },
     /// Deliveries of the environment by `expires_at`.
     Expiry {
-        /// Begin behind this key.
+        /// Starts after this key.
         after: Option<DueKey>,
-        /// At most so many rows.
+        /// The maximum number of rows.
         limit: usize,
     },
-    /// Remembered calls of the environment by `expires_at`.
+    /// Idempotency records of the environment by `expires_at`.
     DedupExpiry {
-        /// Begin with this time, inclusive.
+        /// Starts at this time, inclusive.
         from: Timestamp,
-        /// At most so many rows.
+        /// The maximum number of rows.
         limit: usize,
     },
     /// Uploads of the environment by sequence.
     Uploads {
-        /// Begin behind this key.
+        /// Starts after this key.
         after: Option<Sequence>,
-        /// At most so many rows.
+        /// The maximum number of rows.
         limit: usize,
     },
 }
@@ -281,14 +281,14 @@ pub enum Scan {
 /// One page of a scan.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Page {
-    /// The commit that the scan saw, all of it and nothing later.
+    /// The commit whose snapshot the scan saw: all of its changes and no later ones.
     pub snapshot: CommitSequence,
     /// Rows of a scan over deliveries.
     pub deliveries: Vec<DeliveryRow>,
-    /// Rows of a scan over remembered calls.
+    /// Rows of a scan over idempotency records.
     pub dedup: Vec<DedupRow>,
     /// Rows of a scan over uploads.
     pub uploads: Vec<UploadRow>,
-    /// Nothing lies behind this page.
+    /// Whether this is the last page.
     pub end: bool,
 }

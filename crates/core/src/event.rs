@@ -2,7 +2,7 @@
 //!
 //! An event is a message in a topic that is deduplicated by its producer's identity. A subscription copies a
 //! topic's matching messages into a queue. These types are separate from [`crate::Command`], whose variants are
-//! fixed, and they can all grow: use the constructors, then set the public fields.
+//! fixed, and they are non-exhaustive: use the constructors, then set the public fields.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Evidence of work that was not done: each message's failed attempts, and each queue's recent losses.
 //!
-//! It is recorded by an environment that keeps statistics. These types can all grow, and their JSON is stored.
+//! It is recorded by an environment that keeps statistics. These types are non-exhaustive and stored as JSON.
 
 mod command;
 
@@ -27,7 +27,7 @@ pub const HISTORY_ERROR_BYTES_MAX: usize = 6_144;
 pub const SUMMARY_BYTES_MAX: usize = 200;
 /// How long a loss is reported.
 pub const LOSS_REPORTED_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
-/// How long a failure is reported, and a loss calls for attention.
+/// How long a failure is reported, and how long a loss flags its queue for attention.
 pub const RECENT: Duration = Duration::from_secs(24 * 3600);
 /// The most lost messages that a queue remembers by ID.
 pub const LOST_MESSAGES_KEPT: usize = 10;
@@ -165,7 +165,7 @@ pub struct LastFailure {
     pub error: Option<Box<str>>,
     /// The number of unsuccessful attempts since the last ack.
     pub in_a_row: u64,
-    /// The queue's total of acks at that time. A later ack ends the run without rewriting this row.
+    /// The queue's total of acks at that time. A later ack ends the streak without rewriting this row.
     pub(crate) acked: u64,
 }
 
@@ -183,7 +183,7 @@ pub struct EvidenceRow {
     pub last_failure: Option<LastFailure>,
     /// Whether dead letters have been moved or copied to it.
     pub receives_dead_letters: bool,
-    /// Deliveries that entered up to this may have a history although their counts were reset.
+    /// Deliveries whose `entered` is at most this may have a history even though their counts were reset.
     pub restarted_through: Sequence,
 }
 

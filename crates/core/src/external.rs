@@ -13,7 +13,7 @@ use crate::id::{MessageId, Sequence};
 use crate::job::ExternalJob;
 use crate::time::Timestamp;
 
-/// The intake's number of a command, by which it is taken. Never reused.
+/// A command's number in the intake, by which it is marked as applied. It is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct ExternalId(pub u64);
 
@@ -28,34 +28,36 @@ impl fmt::Display for ExternalId {
 pub struct External {
     /// Its number.
     pub id: ExternalId,
-    /// What it says.
+    /// The command.
     pub command: ExternalCommand,
 }
 
-/// What can be said from beside the owner.
+/// A command written from SQL.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ExternalCommand {
-    /// Put a message into a queue or topic.
+    /// Sends a message to a queue or topic.
     Send(Box<ExternalSend>),
-    /// End a lease, in one transaction with what its holder wrote.
+    /// Ends a lease, in the same transaction as the holder's own writes.
     Settle(ExternalSettle),
-    /// A lease lasts longer. Does nothing if it is not held any more.
+    /// Extends a lease. It has no effect on a stale lease.
     Extend {
-        /// Name of the queue or group that it was taken from.
+        /// The name of the queue or group that granted the lease.
         queue: Box<str>,
         /// The lease.
         lease: LeaseRef,
-        /// How long from the intake on, within the limits of [`SettleAction::Extend`](crate::command::SettleAction::Extend).
+        /// The duration from when the command is applied, within the limits of
+        /// [`SettleAction::Extend`](crate::command::SettleAction::Extend).
         by: Duration,
     },
-    /// End a message before it is done, leased or not. Does nothing if it is done, or while an open transaction holds its lease.
+    /// Cancels a message, leased or not. It has no effect if the message is finished or an open transaction
+    /// holds its lease.
     Cancel(MessageRef),
     /// A job command, and the lease that writing it claimed.
     Job(Box<ExternalJob>, Option<LeaseKey>),
-    /// Leases of a queue or group may be settled from beside the owner from now on: sets
+    /// Allows the leases of a queue or group to be settled from SQL, by setting
     /// [`QueueRow::settled_by_sql`](crate::row::QueueRow::settled_by_sql).
     AllowSettle {
-        /// Its name.
+        /// The name of the queue or group.
         queue: Box<str>,
     },
 }
@@ -72,25 +74,25 @@ impl ExternalCommand {
     }
 }
 
-/// A message whose sender knows its id already.
+/// A send from SQL, whose message ID has already been returned to the sender.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExternalSend {
     /// Name of a queue, a topic or a partition.
     pub queue: Box<str>,
-    /// Id of the topic's partition, which is made if there is none; `None`: what `queue` names itself.
+    /// The ID of the topic's partition, which is created if missing. `None` sends to `queue` itself.
     pub partition: Option<Box<str>>,
-    /// Its id: the sequence is drawn by the store from [`Sequence::FIRST_EXTERNAL`] on.
+    /// The message's ID. The store allocates its sequence, starting at [`Sequence::FIRST_EXTERNAL`].
     pub message: MessageId,
-    /// What is sent. A delay counts from the send.
+    /// The message. Its delay is measured from the send.
     pub content: NewMessage,
-    /// When it becomes visible, in place of a delay.
+    /// When it becomes visible, instead of a delay.
     pub visible_at: Option<Timestamp>,
-    /// Idempotency key: 1 to 255 bytes. What it stands for is not compared.
+    /// The idempotency key, 1 to 255 bytes. The contents of a repeat are not compared.
     pub key: Option<Box<str>>,
 }
 
 impl ExternalSend {
-    /// The name of what takes it.
+    /// Returns the name of the destination queue, topic or partition.
     #[must_use]
     pub fn destination(&self) -> Box<str> {
         match &self.partition {
@@ -115,23 +117,23 @@ pub struct ExternalSettle {
 pub enum ExternalAction {
     /// The work is done.
     Complete {
-        /// What came of it, as JSON text.
+        /// The result, as JSON text.
         output: Option<Box<str>>,
     },
     /// The work failed.
     Fail {
-        /// Why, as JSON text.
+        /// The error, as JSON text.
         output: Option<Box<str>>,
-        /// When it is tried again; `None`: after the queue's backoff.
+        /// The delay before the retry. `None` uses the queue's backoff.
         delay: Option<Duration>,
     },
 }
 
 impl Sequence {
-    /// Sequences from this one on are drawn by stores, for messages that are sent beside the owner; the owner draws below.
+    /// The first sequence that stores allocate for messages sent from SQL. The owner allocates those below it.
     pub const FIRST_EXTERNAL: Self = Self(1 << 47);
 
-    /// Whether a store drew it.
+    /// Returns whether a store allocated it for a message sent from SQL.
     #[must_use]
     pub const fn is_external(self) -> bool {
         self.0 >= Self::FIRST_EXTERNAL.0

@@ -83,7 +83,7 @@ impl Incarnation {
 
     /// The wall-clock time per incarnation number.
     pub const PERIOD_MILLIS: i64 = 125;
-    /// 2020-01-01, where the numbers start to count.
+    /// 2020-01-01, the origin of [`Incarnation::by_clock`].
     const EPOCH_MILLIS: i64 = 1_577_836_800_000;
 
     /// Returns the number of 125 ms periods since 2020-01-01. As long as an environment is opened at most
@@ -158,7 +158,7 @@ impl MessageId {
 
 const _: () = assert!(MessageId::NONCE_BITS + MessageId::SEQUENCE_BITS + MessageId::TIME_BITS == 128);
 
-/// The lowest `bits` bits of a value.
+/// Returns the lowest `bits` bits of a value.
 fn low_bits(value: u128, bits: u32) -> u128 {
     value & ((1 << bits) - 1)
 }

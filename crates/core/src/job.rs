@@ -4,8 +4,8 @@
 //! retention work as they do for plain messages. Jobs live in job queues, whose [`Policy`] restricts the jobs that
 //! share a singleton key. Plain queues have none of these rows.
 //!
-//! These types are separate from [`crate::Command`], whose variants are fixed, and they can all grow: start from
-//! `default()`, then set the public fields.
+//! These types are separate from [`crate::Command`], whose variants are fixed, and they are non-exhaustive: start
+//! from `default()`, then set the public fields.
 
 mod command;
 mod edit;

@@ -1,8 +1,8 @@
 //! A forward jump of the wall clock that the stamps have not followed yet.
 //!
-//! The engine follows a jump only once it has lasted, because a wrong one would expire stored messages. A duration that
-//! starts in between would lose the length of the jump. If it outlasts that wait, it is therefore counted from the wall
-//! clock. Should the jump be undone, such a duration ends late, but nothing ends early.
+//! The engine follows a jump only once it has persisted, because a spurious one would expire stored messages. A
+//! duration that starts in between would be shortened by the jump, so one that outlasts the wait is measured from
+//! the wall clock. If the jump is reverted, such a duration ends late, but nothing ends early.
 
 use std::time::Duration;
 

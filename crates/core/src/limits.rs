@@ -98,7 +98,7 @@ const _: () = assert!(LEASE_MIN.as_millis() < LEASE_MAX.as_millis());
 const _: () = assert!(RETENTION_DEFAULT.as_millis() <= RETENTION_MAX.as_millis());
 const _: () = assert!(LEASED_DEFAULT <= LEASED_MAX);
 const _: () = assert!(DATA_INLINE_BYTES_MAX < CHUNK_BYTES && (CHUNK_BYTES as u64) < DATA_BYTES_MAX);
-// A page of dead letters is revived or moved by one call.
+// One command must be able to replay or redrive a full page of dead letters.
 const _: () = assert!(BROWSE_MESSAGES_MAX <= MOVE_MESSAGES_MAX);
 
 /// Configurable limits and quotas for each environment.

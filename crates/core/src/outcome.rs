@@ -68,7 +68,7 @@ pub enum Outcome {
     },
     /// The totals of a bulk operation. Only appears inside [`Outcome::Repeated`].
     Tallied(Tally),
-    /// Triggers, in the order of their ids.
+    /// Triggers, ordered by ID.
     Triggers(Vec<TriggerView>),
     /// The number of leases revoked.
     Undone(u64),
@@ -430,7 +430,7 @@ pub enum Rejection {
     StorageFull,
     /// A trigger with this ID already exists.
     TriggerAlreadyExists {
-        /// The id.
+        /// The ID.
         id: Box<str>,
     },
     /// Too many triggers.

@@ -5,7 +5,7 @@
 #[cfg(feature = "planted-faults")]
 pub use faults::PlantedFault;
 
-/// Whether a fault is planted here.
+/// Evaluates to whether the named fault is enabled.
 #[cfg(feature = "planted-faults")]
 #[macro_export]
 macro_rules! planted {
@@ -14,7 +14,7 @@ macro_rules! planted {
     };
 }
 
-/// No fault is ever planted in this build.
+/// Evaluates to `false`, because this build has no planted faults.
 #[cfg(not(feature = "planted-faults"))]
 #[macro_export]
 macro_rules! planted {
@@ -33,26 +33,26 @@ mod faults {
 
     thread_local! {
         static PLANTED: Cell<Option<PlantedFault>> = const { Cell::new(None) };
-        /// Dead letters that have left their queue and did not arrive yet.
+        /// Dead letters that have left their queue but not yet reached their destination.
         static MOVES: RefCell<Vec<(Sequence, QueueNumber)>> = const { RefCell::new(Vec::new()) };
     }
 
-    /// Rules that can be broken on purpose, each at the place where it is kept.
+    /// A deliberate bug, injected where the rule that it breaks is enforced.
     #[derive(Clone, Copy, PartialEq, Eq, Debug)]
     pub enum PlantedFault {
-        /// A lease is settled whatever generation its holder names.
+        /// A lease is settled without checking its generation.
         AckWithoutGeneration,
         /// An alert is raised again on the same day.
         AlertRepeated,
-        /// Answers leave before their commit is durable.
+        /// Responses are sent before their commit is durable.
         AnswerBeforeCommit,
         /// More batches run than the consumer allows.
         BatchConcurrencyIgnored,
         /// A partial batch does not wait for its timeout.
         BatchLeavesEarly,
-        /// Those who look at messages see expired and purged ones.
+        /// A peek returns expired and purged messages.
         BrowseShowsGone,
-        /// A call is done and not remembered.
+        /// A command is applied without storing its idempotency record.
         CallRowLost,
         /// A request to cancel all queued jobs does not continue after a restart.
         CancelAllForgotten,
@@ -62,71 +62,71 @@ mod faults {
         CrashSpendsRetry,
         /// The app's operations are counted only in memory.
         OperationsNotStored,
-        /// A message with chunks leaves, and nobody is told to remove them.
+        /// A message is removed without scheduling its chunks for deletion.
         ChunksForgotten,
         /// A queue's ready count is zero after opening.
         CounterNotRestored,
-        /// A remembered send is counted and not stored.
+        /// A send's idempotency record is counted but not stored.
         DedupRowLost,
-        /// A call that ended well gives back a lease that nobody asked to end otherwise.
+        /// A successful push releases its lease although the handler did not change the deadline.
         EndCallFreesAll,
-        /// A call that ended well keeps its lease although its holder asked for another end.
+        /// A successful push keeps its lease although the handler changed the deadline.
         EndCallKeepsSlot,
         /// A published event's identity is not stored.
         EventIdentityLost,
-        /// Fan-outs found at opening are not continued.
+        /// Fan-outs do not resume when the environment opens.
         FanOutForgotten,
         /// A fan-out makes copies without storing its progress.
         FanOutProgressLost,
-        /// A dead letter of a group leaves it, and no copy of it is made.
+        /// A dead letter leaves its group without being copied to the dead-letter queue.
         GroupCopyLost,
-        /// What is taken in from beside the owner is not marked as taken.
+        /// An applied external command is not marked as applied.
         IntakeNotMarked,
-        /// Leases found at opening never end.
+        /// Leases that exist when the environment opens never expire.
         LeaseEndLost,
-        /// A lease is ended although a transaction beside the owner may settle it.
+        /// A lease is ended without a claim, although an application transaction may settle it.
         LeaseEndedUnclaimed,
-        /// A row is written before the place where the store is told that an order begins.
+        /// A row is written below its index's low-water mark without lowering the mark.
         MarkNotLowered,
         /// A dead letter leaves its queue in one commit and arrives in the next.
         MoveInTwoCommits,
-        /// A dead letter that is redriven begins with new generations.
+        /// A redrive resets a dead letter's lease generation.
         MoveLosesGeneration,
-        /// Chunks are removed while somebody reads them.
+        /// Chunks are deleted while a client is reading them.
         PinIgnored,
         /// A promoted message stays in the window of delayed ones.
         PromotionTwice,
         /// A purge forgets the ready window.
         PurgeMissesWindow,
-        /// Messages get their place in the log when they are sent, however long they are delayed.
+        /// Delayed messages get their log offset when they are sent instead of when they become visible.
         PositionPastDelayed,
-        /// Rows leave memory although a read under way began before their change.
+        /// Rows are evicted although a read in flight began before their last change.
         RefillWithoutOverlay,
-        /// A reservation that is taken counts as another delivery.
+        /// Taking a reserved lease counts as another delivery.
         ReservedCountedTwice,
-        /// A reservation that is taken becomes a lease of its own.
+        /// Taking a reserved lease grants a new lease instead.
         ReservedLeasedAnew,
-        /// A restored copy is taken for a restart.
+        /// A restore is mistaken for a restart.
         RestoreForgotten,
-        /// A dead letter that is replayed is as old as it was, so that a purge from before makes it gone.
+        /// A replayed dead letter keeps its `entered`, so an earlier purge deletes it.
         ReviveKeepsEntered,
-        /// Two messages taken by id become one run although one lies between them.
+        /// Two messages leased by ID merge into one run although another lies between them.
         RunMergeOffByOne,
         /// A message that leaves a log is still counted.
         SegmentBitKept,
-        /// Sends of a settle are carried out although a lease is stale.
+        /// A settle's sends are applied although a lease is stale.
         SendsThoughStale,
-        /// Stamps begin at the wall clock, whatever was committed.
+        /// Stamps start at the wall clock even if the last commit is later.
         StampBackwards,
-        /// The policies of triggers found at opening count for nothing.
+        /// The policies of stored triggers are ignored when the environment opens.
         TriggersForgotten,
-        /// An undone grant gives its generation back.
+        /// A revoked lease's generation is reused.
         UndoReusesGeneration,
-        /// A commit that nobody can account for is taken for durable.
+        /// A commit with an unknown outcome is treated as durable.
         UnknownTakenForDone,
-        /// Chunks of nobody that are found at opening stay.
+        /// Orphaned chunks found when the environment opens are not deleted.
         UploadNotSwept,
-        /// A wake-up that comes while the intake is read is taken for one that the read has seen.
+        /// A notification that arrives during a read of the intake is lost.
         WakeLost,
         /// A lease gets no grace period after an outage.
         GraceForgotten,
@@ -151,7 +151,7 @@ mod faults {
     }
 
     impl PlantedFault {
-        /// Those that concern plain queues, topics and events.
+        /// The faults that affect plain queues, topics and events.
         pub const ALL: [Self; 37] = [
             Self::AckWithoutGeneration,
             Self::AnswerBeforeCommit,
@@ -192,14 +192,14 @@ mod faults {
             Self::WakeLost,
         ];
 
-        /// Those that only show in worlds of transactions beside the owner.
+        /// The faults that appear only in the simulation of application transactions.
         pub const BESIDE: [Self; 3] = [Self::IntakeNotMarked, Self::LeaseEndedUnclaimed, Self::WakeLost];
 
-        /// Those that only show in the simulation of subscriptions.
+        /// The faults that appear only in the simulation of subscriptions.
         pub const EVENTS: [Self; 3] =
             [Self::EventIdentityLost, Self::FanOutForgotten, Self::FanOutProgressLost];
 
-        /// Those that only show in the simulation of jobs. They are not in [`Self::ALL`].
+        /// The faults that appear only in the simulation of jobs. They are not in [`Self::ALL`].
         pub const JOBS: [Self; 6] = [
             Self::ChildNotBlocked,
             Self::EditIgnoresStart,
@@ -209,7 +209,7 @@ mod faults {
             Self::SingletonRunsTwice,
         ];
 
-        /// Those that only show in the simulation of apps. They are not in [`Self::ALL`].
+        /// The faults that appear only in the simulation of apps. They are not in [`Self::ALL`].
         pub const APPS: [Self; 5] = [
             Self::AlertRepeated,
             Self::BatchConcurrencyIgnored,
@@ -218,20 +218,20 @@ mod faults {
             Self::OperationsNotStored,
         ];
 
-        /// Those that only show in the simulation of work pools. They are not in [`Self::ALL`].
+        /// The faults that appear only in the simulation of work pools. They are not in [`Self::ALL`].
         pub const POOLS: [Self; 2] = [Self::CancelAllForgotten, Self::CancelNotNotified];
 
-        /// Those that only show in the simulation of workers. They are not in [`Self::ALL`].
+        /// The faults that appear only in the simulation of workers. They are not in [`Self::ALL`].
         pub const WORKERS: [Self; 4] =
             [Self::GraceForgotten, Self::LateFetchAccepted, Self::StallUnnoticed, Self::WakeNotPassedOn];
 
-        /// Breaks this rule on this thread, or none.
+        /// Enables a fault on this thread, or with `None` disables it.
         pub fn plant(fault: Option<Self>) {
             PLANTED.set(fault);
             MOVES.take();
         }
 
-        /// Whether this rule is broken on this thread.
+        /// Returns whether this fault is enabled on this thread.
         #[must_use]
         pub fn is_planted(self) -> bool {
             PLANTED.get() == Some(self)
@@ -239,14 +239,14 @@ mod faults {
     }
 
     impl Core {
-        /// [`PlantedFault::MoveInTwoCommits`]: the first of the two.
+        /// Performs the first half of [`PlantedFault::MoveInTwoCommits`].
         pub(crate) fn move_later(&mut self, mut row: DeliveryRow, target: QueueNumber) {
             MOVES.with_borrow_mut(|moves| moves.push((row.sequence, target)));
             row.state = DeliveryState::Cancelled;
             self.write_row(row);
         }
 
-        /// The second of the two.
+        /// Performs the second half of [`PlantedFault::MoveInTwoCommits`].
         pub(crate) fn finish_moves(&mut self) {
             for (sequence, target) in MOVES.take() {
                 if let Some(row) = self.rows.live(sequence).cloned() {

@@ -28,7 +28,7 @@ pub enum Record {
     DeletedQueue(QueueNumber),
     /// A queue's losses and latest failure.
     Evidence(Arc<EvidenceRow>),
-    /// Copies of a message that have yet to be made.
+    /// The pending copies of a message.
     FanOut(FanOutRow),
     /// The leases of a worker's fetch, or the mark of an abandoned one.
     Fetch(Box<FetchRow>),

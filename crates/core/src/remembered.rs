@@ -9,7 +9,7 @@ use crate::outcome::{Outcome, QueueView, Sent, Stale, Tally, WhyStale};
 use crate::stamp::nonce;
 use crate::time::Timestamp;
 
-/// The first answer to what a key stands for. Persisted; a variant more is a matter of the stores.
+/// The original outcome for an idempotency key. It is persisted, so a new variant needs support in the stores.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Remembered {
     /// [`Outcome::Done`].
@@ -22,31 +22,31 @@ pub enum Remembered {
     Queue(Box<QueueView>),
     /// [`Outcome::QueueDeleted`].
     QueueDeleted(bool),
-    /// [`Outcome::Sent`], from which its ids follow.
+    /// [`Outcome::Sent`], in a form from which the message IDs are derived.
     Sent(SentIds),
     /// [`Outcome::Settled`].
     Settled {
-        /// Leases that were not held any more.
+        /// The stale leases.
         stale: Vec<LeaseRef>,
-        /// Answers to the sends, in order.
+        /// The results of the sends, in order.
         sent: Vec<Sent>,
     },
     /// [`EventOutcome::Subscription`](crate::EventOutcome).
     Subscription(SubscriptionView),
-    /// [`Outcome::Tallied`]: [`Outcome::Moved`] or [`Outcome::Revived`] of all steps of a call.
+    /// [`Outcome::Tallied`]: the totals of [`Outcome::Moved`] or [`Outcome::Revived`] over a bulk operation.
     Tallied(Tally),
 }
 
-/// What the ids of one send are made of.
+/// The values from which one send's message IDs are derived.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SentIds {
     /// When the send was applied.
     pub sent_at: Timestamp,
-    /// Sequence of its first message; the others follow.
+    /// The sequence of its first message. The others are consecutive.
     pub first_sequence: Sequence,
-    /// How many messages it sent; 0 stands for one message whose ID is stored in full.
+    /// The number of messages, or 0 for one message whose ID is stored in full.
     pub count: u32,
-    /// Seed of its messages' nonces; with a count of 0, the nonce itself.
+    /// The seed of its messages' nonces or, with a count of 0, the nonce itself.
     pub nonce_seed: u64,
 }
 
@@ -61,13 +61,13 @@ impl SentIds {
         }
     }
 
-    /// Whether it is of a message that was sent beside the owner: its key answers no call.
+    /// Returns whether the message was sent from SQL. Such a record cannot be replayed as a request's response.
     #[must_use]
     pub fn is_external(&self) -> bool {
         self.count == 0
     }
 
-    /// The ids, in request order.
+    /// Returns the message IDs, in request order.
     #[must_use]
     pub fn ids(&self) -> Vec<MessageId> {
         let first = self.first_sequence.0;
@@ -85,7 +85,7 @@ impl SentIds {
 }
 
 impl Remembered {
-    /// What is to be remembered of a command that was answered so, if anything. Sends see to themselves.
+    /// Returns the record to store for a command's outcome, if any. Sends store their own records.
     pub(crate) fn of(command: &Command, outcome: &Outcome) -> Option<Self> {
         let stored_nothing = match command {
             Command::CreateQueue(create) => create.validate_only,
@@ -141,7 +141,7 @@ impl Remembered {
         }
     }
 
-    /// The answer as it was given.
+    /// Returns the original outcome.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -153,7 +153,7 @@ impl Remembered {
             Self::Sent(sent) => Outcome::Sent(Sent { ids: sent.ids(), repeated: true }),
             Self::Tallied(tally) => Outcome::Tallied(*tally),
             Self::Settled { stale, sent } => {
-                // Why they were stale is not remembered.
+                // The original reason is not stored.
                 let stale = stale.iter().map(|&lease| Stale { lease, why: WhyStale::Over }).collect();
                 Outcome::Settled { stale, sent: sent.clone() }
             }

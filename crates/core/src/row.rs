@@ -12,12 +12,12 @@ use crate::remembered::Remembered;
 use crate::spec::{QueueSpec, TriggerSpec};
 use crate::time::Timestamp;
 
-/// The one row of an environment; rewritten by each commit.
+/// An environment's single row, rewritten by each commit.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct EnvironmentRow {
-    /// The opening that wrote this row.
+    /// The incarnation that wrote this row.
     pub incarnation: Incarnation,
-    /// Stamp of the last commit: time never runs backwards from here.
+    /// The time of the last commit. Later commits never have an earlier one.
     pub stamp: Timestamp,
     /// The next message's sequence.
     pub next_sequence: Sequence,
@@ -31,64 +31,65 @@ pub struct EnvironmentRow {
     pub leases_void_below: LeaseGeneration,
 }
 
-/// What a [`QueueRow`] stands for: all that holds deliveries has a number, counts, orders and sweeps alike.
+/// The kind of resource in a [`QueueRow`]. All kinds share the same numbering, counters, indexes and sweeps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Role {
-    /// A queue: its messages leave when they are settled.
+    /// A queue, whose messages are removed when they are settled.
     #[default]
     Queue,
-    /// A topic: the log of those of its messages that were sent to no partition, in the order in which they became visible.
+    /// A topic, and the log of its unpartitioned messages in the order in which they became visible.
     Topic,
     /// The log of one partition of a topic.
     Partition {
         /// The topic.
         topic: QueueNumber,
     },
-    /// A group: one reader of a topic. Its deliveries are those of its cursors.
+    /// A consumer group of a topic. Its deliveries belong to its cursors.
     Group {
         /// The topic.
         topic: QueueNumber,
     },
-    /// How far a group is with one log: all up to its position was handed out, and what of it is not settled has a delivery.
+    /// A group's progress through one log. Messages up to its position have been delivered, and each
+    /// unsettled one has a delivery row.
     Cursor {
         /// The group.
         group: QueueNumber,
         /// The log.
         log: QueueNumber,
-        /// Up to this number the group begins behind: handed out only by id.
+        /// The offset after which the group starts. Messages up to it are delivered only by ID.
         start: LogNumber,
     },
 }
 
 impl Role {
-    /// Whether its ready deliveries are a log: they stay when they are handed out.
+    /// Returns whether its ready deliveries form a log, which retains them after they are delivered.
     #[must_use]
     pub fn is_log(self) -> bool {
         matches!(self, Self::Topic | Self::Partition { .. })
     }
 
-    /// Whether its deliveries are a group's progress with messages of a log, which counts them.
+    /// Returns whether its deliveries track a group's progress. Their messages are counted in the log.
     #[must_use]
     pub fn is_cursor(self) -> bool {
         matches!(self, Self::Cursor { .. })
     }
 }
 
-/// A queue, or another [`Role`]: what it is called and what it promises.
+/// The name and policies of a queue, or of another [`Role`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueRow {
-    /// Its number; rows refer to it by this.
+    /// The number by which other rows refer to it.
     pub number: QueueNumber,
-    /// What it stands for.
+    /// The kind of resource.
     pub role: Role,
-    /// Its name within the environment: a queue's id, `topics/{topic}`, `topics/{topic}/groups/{group}`,
-    /// `topics/{topic}/partitions/{partition}`, or nothing for a cursor.
+    /// Its name within the environment: a queue's ID, `topics/{topic}`, `topics/{topic}/groups/{group}`,
+    /// `topics/{topic}/partitions/{partition}`, or empty for a cursor.
     pub name: Box<str>,
-    /// Its identity for ever.
+    /// Its permanent unique ID.
     pub uid: Uid,
-    /// Rises with each change of the spec, from 1.
+    /// Increases with each change of the spec, from 1.
     pub generation: u64,
-    /// Rises with each change of anything in this row; the etag is made of it.
+    /// Increases with each change of this row. The etag is derived from it.
     pub revision: u64,
     /// When it was created.
     pub created_at: Timestamp,
@@ -98,18 +99,18 @@ pub struct QueueRow {
     pub annotations: Box<str>,
     /// Its policies.
     pub spec: QueueSpec,
-    /// Since when nothing is handed out by order of an operator.
+    /// When delivery was paused, if it is.
     pub paused_at: Option<Timestamp>,
-    /// Ready and delayed rows that entered at or before this are gone, whether or not they are removed yet; leased ones
-    /// leave when their lease ends.
+    /// The purge watermark. Ready and delayed rows whose `entered` is at most this are purged, even if still
+    /// stored. Leased ones are removed when their lease ends.
     pub purged_through: Sequence,
-    /// The same for dead rows, which entered when they died.
+    /// The purge watermark of dead letters, whose `entered` is assigned when they are dead-lettered.
     pub dead_purged_through: Sequence,
-    /// The queue is deleted: it has no name any more and its rows are being removed in steps.
+    /// Whether the queue is deleted. Its name is released and its rows are removed incrementally.
     pub deleted: bool,
-    /// Rows that are gone may still be stored: the sweeper has work.
+    /// Whether purged or deleted rows may still be stored, so that a sweep is pending.
     pub sweep_owed: bool,
-    /// Leases may be settled from beside the owner, which therefore claims those that it ends. Never unset.
+    /// Whether leases may be settled from SQL, so that the owner must claim a lease to end it. Never unset.
     pub settled_by_sql: bool,
 }
 
@@ -138,42 +139,42 @@ pub struct CountersRow {
     pub dead_bytes: u64,
     /// Bytes of completed and cancelled deliveries.
     pub finished_bytes: u64,
-    /// Ever sent or moved in.
+    /// The total of messages sent or moved in.
     pub total_sent: u64,
-    /// Leases ever granted.
+    /// The total of leases granted.
     pub total_delivered: u64,
     /// Deliveries that were undone because the response never reached the client.
     pub total_undone: u64,
-    /// Ever acked.
+    /// The total of messages acked.
     pub total_acked: u64,
-    /// Ever put out of attempts: dead-lettered, moved or dropped.
+    /// The total of messages that ran out of attempts: dead-lettered, moved or dropped.
     pub total_dead: u64,
-    /// Ever removed because their time was over.
+    /// The total of messages that expired.
     pub total_expired: u64,
-    /// When a consumer last asked, as of the last commit that wrote this row; of a log, when somebody last sent.
+    /// The time of the last poll, as of the last commit that wrote this row. For a log, the time of the last send.
     pub consumer_seen_at: Timestamp,
-    /// Of a log: the number of its last message. Of a cursor: everything up to this number was handed out.
+    /// For a log, the offset of its last message. For a cursor, the offset up to which messages were delivered.
     pub position: LogNumber,
 }
 
 impl CountersRow {
-    /// Deliveries in any state.
+    /// Returns the number of deliveries in all states.
     #[must_use]
     pub fn messages(&self) -> u64 {
         self.ready + self.delayed + self.leased + self.dead + self.completed + self.cancelled
     }
 
-    /// Bytes of deliveries in any state.
+    /// Returns the bytes of deliveries in all states.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.waiting_bytes + self.leased_bytes + self.dead_bytes + self.finished_bytes
     }
 }
 
-/// How `data` is to be shown; the bytes are kept as they came.
+/// How a payload is represented in responses. The bytes are stored unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DataKind {
-    /// There is no data.
+    /// There is no payload.
     None,
     /// JSON text.
     Json,
@@ -183,45 +184,45 @@ pub enum DataKind {
     Binary,
 }
 
-/// What was sent. Opaque to the core.
+/// A message's attributes and payload, opaque to the core.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessageContent {
     /// The attributes, as a flat JSON object.
     pub attributes: Box<str>,
-    /// How the data is to be shown.
+    /// How the payload is represented in responses.
     pub data_kind: DataKind,
-    /// The data.
+    /// The payload.
     pub data: Data,
 }
 
 impl MessageContent {
-    /// Bytes that count against limits, wherever they are.
+    /// Returns the size that counts against limits, including chunks.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.attributes.len().saturating_add(usize::try_from(self.data.size_bytes()).unwrap_or(usize::MAX))
     }
 
-    /// Bytes that are in memory with this value.
+    /// Returns the bytes that this value holds in memory.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.attributes.len() + self.data.held().len()
     }
 }
 
-/// The data of a message.
+/// A message's payload.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Data {
-    /// So many bytes, too many to be held at once: they are in chunks and read one by one.
+    /// A payload too large to hold in memory. It is stored in chunks and read one chunk at a time.
     Chunked {
-        /// In all.
+        /// The total size.
         bytes: u64,
     },
-    /// All of it, exactly as sent.
+    /// The whole payload, exactly as sent.
     Whole(Box<[u8]>),
 }
 
 impl Data {
-    /// Its length.
+    /// Returns the payload's size.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
         match self {
@@ -230,7 +231,7 @@ impl Data {
         }
     }
 
-    /// The bytes that are at hand: all or none.
+    /// Returns the bytes in memory: the whole payload, or nothing if it is chunked.
     #[must_use]
     pub fn held(&self) -> &[u8] {
         match self {
@@ -261,34 +262,34 @@ impl From<&[u8]> for Data {
 /// The immutable part of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MessageRow {
-    /// Key.
+    /// The key.
     pub sequence: Sequence,
-    /// What was sent. Where its data is whole, the store writes it into the row, or, if `chunks` is 1, into chunk 0
-    /// along with the row; where it is chunked, the chunks are stored already.
+    /// The content. The store writes a [`Data::Whole`] payload into the row or, if `chunks` is 1, into chunk 0
+    /// along with the row. The chunks of a [`Data::Chunked`] payload are already stored.
     pub content: Arc<MessageContent>,
-    /// Chunks that hold the data; 0: the row does.
+    /// The number of chunks that hold the payload, or 0 if it is inline.
     pub chunks: u32,
 }
 
-/// A part of a message's data, or of what becomes one. All of a message's chunks have the same length, but for the last,
-/// which may be shorter.
+/// A piece of a message's or upload's payload. All chunks have the same length, except that the last may be
+/// shorter.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChunkRow {
     /// Key: the message's sequence.
     pub sequence: Sequence,
-    /// Key: its place, from 0.
+    /// Key: the chunk's index, from 0.
     pub number: u32,
-    /// The bytes, never none.
+    /// The bytes, never empty.
     pub data: Arc<[u8]>,
 }
 
-/// Says that chunks belong to no message: those of an upload under way, or what a message left that is gone. What is found
-/// when an environment is opened is garbage.
+/// A record of chunks that belong to no message: those of an unfinished upload or a deleted message. Any that
+/// exist when the environment opens are garbage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct UploadRow {
     /// Key: the sequence of the chunks.
     pub sequence: Sequence,
-    /// Chunks 0 to this one, exclusive, are stored and nobody's.
+    /// The number of these chunks that are stored, numbered from 0.
     pub chunks: u32,
 }
 
@@ -298,7 +299,7 @@ pub struct UploadRow {
 pub enum DeliveryState {
     /// Waits for its visible time.
     Delayed,
-    /// Could be handed out.
+    /// Available for delivery.
     Ready,
     /// Held by a consumer until its lease ends.
     Leased,
@@ -306,118 +307,118 @@ pub enum DeliveryState {
     Completed,
     /// Out of attempts; in the queue's dead-letter set.
     Dead,
-    /// Ended before it was done.
+    /// Cancelled before it finished.
     Cancelled,
 }
 
-/// Why and whence a message was put out of attempts, or cancelled.
+/// When, why and where a message was dead-lettered or cancelled.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeadLetter {
-    /// When.
+    /// The time.
     pub at: Timestamp,
-    /// Why.
+    /// The reason.
     pub reason: DeadReason,
-    /// Name of the queue in which it happened, or that was to take it.
+    /// The name of the queue in which it happened, or to which the message was sent.
     pub queue: Box<str>,
 }
 
-/// Why a message was put out of attempts, or cancelled.
+/// The reason a message was dead-lettered or cancelled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DeadReason {
     /// The queue's attempt limit was reached.
     AttemptsSpent,
-    /// Its lease ran out too often in a row.
+    /// Too many consecutive leases expired.
     LeasesLost,
-    /// Somebody cancelled it.
+    /// A client cancelled it.
     Cancelled,
-    /// Its idempotency key was remembered when it was taken in.
+    /// It was sent from SQL, and its idempotency key was already in use at intake.
     Deduplicated,
-    /// There was no such queue when it was taken in.
+    /// It was sent from SQL, and its queue did not exist at intake.
     QueueDeleted,
     /// The server refused it: it broke its queue's limits at intake or, for a dead letter, its stored content is damaged.
     Refused,
 }
 
-/// What is known of a lease beyond its end.
+/// Whether a lease has been extended or is reserved.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Hold {
-    /// Its end is that of its grant.
+    /// It has its original deadline.
     #[default]
     Granted,
-    /// Its holder asked for another end.
+    /// Its holder changed the deadline.
     Extended,
-    /// Nobody was told of it: whoever takes the message by its id gets this very lease.
+    /// No client holds it yet. The first to lease the message by ID receives this same lease.
     Reserved,
 }
 
-/// A queue's progress with one message.
+/// The processing record of one message for one queue or group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DeliveryRow {
-    /// Key; the message's sequence, or, for a group's progress with a message of a topic, one of its own.
+    /// The key. It equals the message's sequence, except that a group's delivery has a sequence of its own.
     pub sequence: Sequence,
     /// The message's sequence.
     pub message: Sequence,
-    /// The queue it is in; [`QueueNumber::NONE`]: it was cancelled when it was taken in, and is in none.
+    /// Its queue, or [`QueueNumber::NONE`] if it was cancelled at intake and belongs to none.
     pub queue: QueueNumber,
-    /// Chunks of its message's data, as in its [`MessageRow`].
+    /// The number of chunks in its message's payload, as in its [`MessageRow`].
     pub chunks: u32,
-    /// Its nonce; with `sent_at` and `sequence` the message id.
+    /// The nonce, which forms the message ID with `sent_at` and `message`.
     pub nonce: u64,
     /// When the message was sent.
     pub sent_at: Timestamp,
-    /// Bytes of its content: attributes and data.
+    /// The size of its attributes and payload.
     pub size_bytes: u64,
-    /// Sequence drawn when it entered this queue, its dead-letter set, or its ready messages from there: its own, or a
-    /// later one. What a purge makes gone is told by it. Of a group's progress: the message's [`LogNumber`].
+    /// The sequence allocated when it entered this queue, entered the dead-letter set or was replayed: its own or a
+    /// later one. Purge watermarks are compared with it. For a group's delivery, the message's [`LogNumber`].
     pub entered: Sequence,
-    /// Its state; never derived from a comparison with the time.
+    /// Its state, which is never derived from the current time.
     pub state: DeliveryState,
-    /// Higher is handed out first.
+    /// Higher values are delivered first.
     pub priority: i32,
-    /// Delivered before; sorts behind fresh ones where the queue says so.
+    /// Whether it is a retry that sorts after new messages. Set only if the queue is `fresh_first`.
     pub retried: bool,
-    /// The time in the ready order, kept while leased so that an undone lease finds its old place. In a log, its
-    /// [`LogNumber`] in place of a time.
+    /// Its sort time in the ready index, kept while leased so that revoking the lease restores its position. In a
+    /// log, this holds its [`LogNumber`] instead.
     pub order_at: Timestamp,
-    /// Delayed: visible then. Leased: the lease ends then. Dead, completed, cancelled: since then.
-    /// Ready: since when.
+    /// If delayed, when it becomes visible. If leased, when the lease expires. Otherwise, when it entered its
+    /// state.
     pub due_at: Timestamp,
-    /// When its present or last lease began; bounds the hold of a lease that is extended.
+    /// When its current or last lease began. The limit on extensions is measured from it.
     pub leased_at: Timestamp,
-    /// Removed from then on, unless leased.
+    /// When it expires. It is not removed while leased.
     pub expires_at: Timestamp,
-    /// Generation of the present or last lease.
+    /// The generation of its current or last lease.
     pub lease_generation: LeaseGeneration,
-    /// Of the present lease. A group's delayed delivery is [`Hold::Extended`] while its last holder can still settle
-    /// it. Otherwise [`Hold::Granted`].
+    /// The status of its current lease. A group's delayed delivery is [`Hold::Extended`] while its last holder can
+    /// still settle it. Otherwise [`Hold::Granted`].
     pub hold: Hold,
     /// Leases granted.
     pub delivery_count: u32,
     /// Attempts spent.
     pub failure_count: u32,
-    /// Leases that ran out in a row.
+    /// The number of consecutive expired leases.
     pub lost_lease_count: u32,
-    /// Set once it was put out of attempts, here or in the queue it came from, or cancelled.
+    /// Set once it has been cancelled or dead-lettered, here or in its source queue.
     pub dead_letter: Option<Box<DeadLetter>>,
 }
 
-/// Sort key of the ready order: priority descending, class, order time, sequence.
+/// The sort key of the ready index: priority descending, retry class, time, sequence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadyKey {
-    /// Minus the priority, so that ascending order hands out the highest first.
+    /// The negated priority, so that ascending order delivers the highest first.
     pub priority_descending: i64,
-    /// Fresh before retried, where the queue wants it.
+    /// Sorts new messages before retries, if the queue is `fresh_first`.
     pub retried: bool,
-    /// The time in the order.
+    /// [`DeliveryRow::order_at`].
     pub order_at: Timestamp,
     /// Last tie-break.
     pub sequence: Sequence,
 }
 
-/// Sort key of the orders by due time.
+/// The sort key of the indexes by time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct DueKey {
-    /// The row's `due_at`, or `expires_at` in the expiry order.
+    /// The row's `due_at`, or `expires_at` in the expiry index.
     pub due_at: Timestamp,
     /// Tie-break.
     pub sequence: Sequence,
@@ -441,7 +442,7 @@ impl DeliveryRow {
         self.state == DeliveryState::Delayed && self.hold == Hold::Extended && self.is_progress()
     }
 
-    /// The id that the sender got.
+    /// Returns the message's ID.
     #[must_use]
     pub fn message_id(&self) -> MessageId {
         MessageId { sent_at: self.sent_at, sequence: self.message, nonce: self.nonce }
@@ -453,19 +454,19 @@ impl DeliveryRow {
         LeaseRef { delivery: self.sequence, message: self.message_id(), generation: self.lease_generation }
     }
 
-    /// Whether it is a group's progress with a message that has a delivery of its own.
+    /// Returns whether it is a group's delivery of a message, as opposed to the message's own row.
     #[must_use]
     pub fn is_progress(&self) -> bool {
         self.message != self.sequence
     }
 
-    /// What it is found by, if it is a group's progress with a message.
+    /// Returns its lookup key, if it is a group's delivery.
     #[must_use]
     pub fn progress_key(&self) -> Option<ProgressKey> {
         self.is_progress().then_some(ProgressKey { cursor: self.queue, message: self.message })
     }
 
-    /// Its number in the log that it is in, or that it is a group's progress over.
+    /// Returns the message's offset, for a row of a log or a cursor.
     #[must_use]
     pub fn log_number(&self) -> LogNumber {
         let number =
@@ -473,15 +474,15 @@ impl DeliveryRow {
         LogNumber(number)
     }
 
-    /// Most bytes of its content that are in memory when that is read: data in more than one chunk, all but the last of which
-    /// have so many bytes, stays where it is.
+    /// Returns the most memory that reading its content takes. A payload of several chunks, each but the last of
+    /// `chunk_bytes`, is not loaded.
     #[must_use]
     pub fn held_bytes(&self, chunk_bytes: u64) -> u64 {
         let elsewhere = u64::from(self.chunks.saturating_sub(1)).saturating_mul(chunk_bytes);
         self.size_bytes.saturating_sub(elsewhere)
     }
 
-    /// Its place in the ready order. `retried` is only ever set where the queue is `fresh_first`.
+    /// Returns its key in the ready index. `retried` is set only if the queue is `fresh_first`.
     #[must_use]
     pub fn ready_key(&self) -> ReadyKey {
         ReadyKey {
@@ -492,13 +493,13 @@ impl DeliveryRow {
         }
     }
 
-    /// Its place in the due order of its state.
+    /// Returns its key in the due-time index of its state.
     #[must_use]
     pub fn due_key(&self) -> DueKey {
         DueKey { due_at: self.due_at, sequence: self.sequence }
     }
 
-    /// Its place in the expiry order.
+    /// Returns its key in the expiry index.
     #[must_use]
     pub fn expiry_key(&self) -> DueKey {
         DueKey { due_at: self.expires_at, sequence: self.sequence }
@@ -508,9 +509,9 @@ impl DeliveryRow {
 /// Key of a [`DedupRow`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct DedupKey {
-    /// The queue whose sends it deduplicates; `None`: any other call on the environment.
+    /// The queue whose sends it deduplicates, or `None` for any other request to the environment.
     pub queue: Option<QueueNumber>,
-    /// The idempotency key, whole: 1 to 255 bytes.
+    /// The full idempotency key, 1 to 255 bytes.
     pub key: Box<str>,
 }
 
@@ -530,16 +531,16 @@ impl DedupKey {
     }
 }
 
-/// A remembered call: the same key again gets the first answer until the row expires.
+/// An idempotency record. Until it expires, a repeat of its key returns the original outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DedupRow {
-    /// Key.
+    /// The key.
     pub key: DedupKey,
-    /// Digest of the call; another one under the same key is an error.
+    /// The request's digest. Reusing the key with a different digest is an error.
     pub digest: u128,
-    /// The first answer.
+    /// The original outcome.
     pub answer: Remembered,
-    /// Forgotten from then on.
+    /// When the record expires.
     pub expires_at: Timestamp,
 }
 
@@ -549,64 +550,64 @@ pub struct DedupRow {
 pub struct SegmentRow {
     /// Key: the log.
     pub log: QueueNumber,
-    /// Key: its place in the log, from 0.
+    /// Key: the segment's index in the log, from 0.
     pub index: u64,
-    /// A bit for each number, the lowest of the first word for the first. Never all zero: such a row is removed.
+    /// One bit per offset, starting at the lowest bit of the first word. A row whose bits are all zero is removed.
     pub live: [u64; SegmentRow::WORDS],
 }
 
 impl SegmentRow {
-    /// Words of [`SegmentRow::live`].
+    /// The number of words in [`SegmentRow::live`].
     pub const WORDS: usize = 16;
-    /// Numbers that one segment covers.
+    /// The number of offsets per segment.
     pub const NUMBERS: u64 = 64 * Self::WORDS as u64;
 }
 
-/// A run of messages of a log, from one number to another, that a group took by id beyond its position or behind its start. What
-/// of them is not settled has a delivery; the position skips them.
+/// Consecutive offsets that a group leased by ID, ahead of its position or before its start. Each unsettled one
+/// has a delivery row, and the position skips them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RunRow {
     /// Key: the cursor.
     pub cursor: QueueNumber,
-    /// Key: the first number.
+    /// Key: the first offset.
     pub first: LogNumber,
-    /// The last one; not below `first`.
+    /// The last offset, at least `first`.
     pub last: LogNumber,
 }
 
-/// A push consumer: messages of the topics that it matches are pushed to its target, for a group.
+/// A rule that pushes a group's messages from matching topics to a target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TriggerRow {
     /// Key: 1 to 255 of `A-Z`, `a-z`, `0-9`, `_`, `-`.
     pub id: Box<str>,
-    /// Above those of all triggers that there were when it was made; the deployment that has the highest is the current one.
+    /// A number above that of every trigger that existed at its creation. The deployment with the highest is
+    /// current.
     pub number: u64,
-    /// Its identity for ever.
+    /// Its permanent unique ID.
     pub uid: Uid,
-    /// When it was made.
+    /// When it was created.
     pub created_at: Timestamp,
-    /// The deployment that it belongs to, which is a partition of its topics. It reads that partition, and if its deployment is the
-    /// current one the messages of none too; `None`: it reads all that no deployment's trigger of its group
-    /// reads.
+    /// Its deployment. The trigger reads the partition with that ID and, if the deployment is current, the
+    /// unpartitioned messages. With `None`, it reads all that no deployment's trigger for its group reads.
     pub deployment: Option<Box<str>>,
-    /// The topic, or a prefix of topics' names followed by `*`.
+    /// The topic, or a prefix followed by `*`.
     pub topic: Box<str>,
-    /// The group that it consumes for.
+    /// The consumer group's ID.
     pub group: Box<str>,
-    /// Where to, opaque to the core.
+    /// The URL to push to, opaque to the core.
     pub target: Box<str>,
     /// Its policies.
     pub spec: TriggerSpec,
 }
 
 impl TriggerRow {
-    /// Nothing is pushed before this time.
+    /// Returns the earliest time of its first push.
     #[must_use]
     pub fn starts_at(&self) -> Timestamp {
         self.created_at.plus(self.spec.initial_delay)
     }
 
-    /// Whether it is for a topic of this id.
+    /// Returns whether it matches the topic with this ID.
     #[must_use]
     pub fn matches(&self, topic: &str) -> bool {
         match self.topic.strip_suffix('*') {
@@ -616,14 +617,14 @@ impl TriggerRow {
     }
 }
 
-/// What the environment's pushes are signed with; none until it is first asked for.
+/// The environment's push signing secret. It is created on first use.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct SecretRow {
     /// The secret.
     pub current: Box<str>,
-    /// The one before, which signs too until the time.
+    /// The previous secret, and the time until which pushes are also signed with it.
     pub previous: Option<(Box<str>, Timestamp)>,
-    /// Since when the current one is.
+    /// When the current secret was set.
     pub since: Timestamp,
 }
 

@@ -90,7 +90,7 @@ use uploads::Uploads;
 pub(crate) use waiters::Waiter;
 use window_sizes::WindowSizes;
 
-/// What the core starts from.
+/// The stored state from which the core opens an environment.
 #[derive(Clone, Debug)]
 pub struct OpenState {
     /// The last commit of the store.
@@ -105,11 +105,11 @@ pub struct OpenState {
     pub runs: Vec<RunRow>,
     /// All triggers.
     pub triggers: Vec<TriggerRow>,
-    /// What pushes are signed with, `Default` if there is nothing yet.
+    /// The push signing secret, `Default` if there is none yet.
     pub secret: SecretRow,
-    /// The beginnings of orders that the store has kept.
+    /// The stored low-water marks.
     pub low_water: Vec<LowWater>,
-    /// The data is an older copy: leases found in it belong to nobody.
+    /// Whether the data is a restored copy, whose leases are void.
     pub restored: bool,
     /// The wall clock.
     pub now: Timestamp,
@@ -123,9 +123,9 @@ pub struct Core {
     pub(crate) queues: NumberMap<QueueNumber, QueueState>,
     /// Queues by name.
     pub(crate) names: BTreeMap<Box<str>, QueueNumber>,
-    /// Topics by id.
+    /// Topics by ID.
     pub(crate) topics: BTreeMap<Box<str>, QueueNumber>,
-    /// When unused groups and partitions are looked for again, and behind which topic.
+    /// The time of the next scan for unused groups and partitions, and the topic after which it resumes.
     pub(crate) retirement: Retirement,
     pub(crate) triggers: Triggers,
     pub(crate) secret: SecretRow,
@@ -140,31 +140,31 @@ pub struct Core {
     pub(crate) keeps_records: bool,
     pub(crate) rows: Rows,
     window_sizes: WindowSizes,
-    /// What all queues hold together.
+    /// The totals of all queues.
     pub(crate) totals: Totals,
     pub(crate) dedup: BTreeMap<DedupKey, ResidentDedup>,
     dedup_unsettled: VecDeque<(CommitSequence, DedupKey)>,
-    /// When which queue has to be looked at.
+    /// The next time at which each queue may have due work.
     pub(crate) wakes: BTreeSet<(Timestamp, QueueNumber)>,
-    /// When which waiting call has to be answered.
+    /// The deadline of each waiting request.
     pub(crate) deadlines: BTreeSet<(Timestamp, WaiterId)>,
     pub(crate) waiting_in: BTreeMap<WaiterId, QueueNumber>,
-    /// Those of them that wait for what they push.
+    /// The number of waiting requests that belong to triggers.
     pub(crate) pushes_waiting: usize,
-    /// Calls that look at messages and wait for a page.
+    /// Peek requests that are waiting for a page.
     pub(crate) browses: BTreeMap<WaiterId, Browsing>,
     pub(crate) sweeps: Sweeps,
     pub(crate) uploads: Uploads,
     pub(crate) claims: Claims,
-    /// Leases do not end by time: what was written beside the owner before it came is not taken in yet.
+    /// Whether lease expiry is suspended until the external commands from before this opening are applied.
     pub(crate) leases_wait: bool,
     pub(crate) space_low: bool,
     pub(crate) space_exhausted: bool,
     pub(crate) jump: ClockJump,
     busy: bool,
-    /// The last batch left due rows over.
+    /// Whether the last batch left due rows unprocessed.
     pub(crate) more_due: bool,
-    /// Queues whose waiters the last batch could not serve to the end.
+    /// Queues whose waiters the last batch could not finish serving.
     pub(crate) restir: Vec<QueueNumber>,
     /// The last sealed commit; the batch that is being applied becomes the next.
     sealed: CommitSequence,
@@ -179,13 +179,13 @@ pub(crate) struct ResidentDedup {
 }
 
 impl ResidentDedup {
-    /// It is as the store has it.
+    /// Returns whether it matches the store.
     pub(crate) fn is_clean(&self) -> bool {
         !self.touched && self.changed_in == CommitSequence::default()
     }
 }
 
-/// What the commands since the last seal changed.
+/// The changes since the last seal.
 #[derive(Debug, Default)]
 pub(crate) struct Batch {
     pub(crate) rows: Vec<Sequence>,
@@ -200,14 +200,14 @@ pub(crate) struct Batch {
     pub(crate) effects: Vec<Effect>,
     /// Queues whose waiters may be served.
     pub(crate) stirred: Vec<QueueNumber>,
-    /// Pages that memory asks for.
+    /// The scans to request from the store.
     pub(crate) scans: Vec<WantedScan>,
-    /// Logs that are empty from now on.
+    /// Logs that were emptied.
     pub(crate) logs_cleared: Vec<QueueNumber>,
     pub(crate) runs_put: BTreeMap<(QueueNumber, LogNumber), LogNumber>,
     pub(crate) runs_removed: BTreeSet<(QueueNumber, LogNumber)>,
     pub(crate) copies: Vec<MessageCopy>,
-    /// Triggers made or removed.
+    /// Triggers created or removed.
     pub(crate) triggers: BTreeSet<Box<str>>,
     pub(crate) secret_touched: bool,
     /// Records written or removed.
@@ -216,28 +216,28 @@ pub(crate) struct Batch {
     pub(crate) routed: Totals,
     /// The first fan-out that this batch began. Its message, and those of later ones, are not stored yet.
     pub(crate) first_fan_out: Option<Sequence>,
-    /// Commands of others that were taken in.
+    /// The external commands that were applied.
     pub(crate) external_taken: Vec<ExternalId>,
-    /// Leases that ended, where they could be settled from beside.
+    /// Ended leases of queues that can be settled from SQL.
     pub(crate) claims_removed: Vec<LeaseKey>,
-    /// Leases that ran out and can end once these are known.
+    /// Expired leases that cannot end until their claims are read.
     pub(crate) claims_wanted: Vec<LeaseKey>,
-    /// The environment's row changed by itself.
+    /// Whether the environment's row needs a commit even if nothing else changed.
     pub(crate) environment_touched: bool,
-    /// Due rows worked off so far.
+    /// The number of due rows processed so far.
     pub(crate) due_done: usize,
 }
 
 impl Core {
-    /// Takes over an environment. Nothing is written yet: the first commit carries the new incarnation, before any
-    /// lease of it is answered.
+    /// Opens an environment without writing anything. The first commit stores the new incarnation, before any of
+    /// its leases is returned to a client.
     #[must_use]
     pub fn open(settings: CoreSettings, open: OpenState) -> Self {
         let mut environment = open.environment;
         environment.incarnation = environment.incarnation.next().max(Incarnation::by_clock(open.now));
         // Sequences start at 1: a watermark of 0 means that nothing was purged.
         environment.next_sequence = environment.next_sequence.max(Sequence(1));
-        // What a store marked when it found a restored copy ends at the first opening that commits.
+        // A store's restore marker stays until an incarnation commits and replaces it with its own floor.
         let floor = environment.incarnation.generation_floor();
         let restored =
             (open.restored || environment.leases_void_below > floor) && !planted!(RestoreForgotten);
@@ -302,7 +302,7 @@ impl Core {
         core
     }
 
-    /// Gives no generation that the opening `before` could have given. Called before the first command.
+    /// Skips every lease generation that incarnation `before` could have issued. Call it before the first command.
     pub fn begin_after(&mut self, before: Incarnation) {
         self.environment.incarnation = self.environment.incarnation.max(before.next());
     }
@@ -315,7 +315,7 @@ impl Core {
         for mark in marks.remove(&None).unwrap_or_default() {
             self.sweeps.begin_at(mark.order, mark.after);
         }
-        // What belongs to another was made after it.
+        // Parents were created before their children, so this loads them first.
         queues.sort_unstable_by_key(|(row, _)| row.number);
         for (row, counters) in queues {
             let mut queue = QueueState::stored(row, counters);
@@ -345,19 +345,19 @@ impl Core {
         self.refresh_wake(number);
     }
 
-    /// The environment's row as the next commit will write it.
+    /// Returns the environment's row as the next commit will write it.
     #[must_use]
     pub fn environment(&self) -> &EnvironmentRow {
         &self.environment
     }
 
-    /// The commit that the batch being applied will be.
+    /// Returns the commit number that the current batch will get.
     #[must_use]
     pub fn next_commit(&self) -> CommitSequence {
         self.sealed.next()
     }
 
-    /// The queue of a name.
+    /// Returns the queue with this name.
     pub(crate) fn queue_named(&self, name: &str) -> Option<&QueueState> {
         self.queues.get(&self.number_of(name)?)
     }
@@ -366,14 +366,14 @@ impl Core {
         self.queues.get_mut(&number)
     }
 
-    /// Draws a sequence.
+    /// Allocates a sequence.
     pub(crate) fn draw_sequence(&mut self) -> Sequence {
         let drawn = self.environment.next_sequence;
         self.environment.next_sequence = drawn.next();
         drawn
     }
 
-    /// The row of a queue will be written.
+    /// Marks a queue's row as dirty.
     pub(crate) fn touch_queue(&mut self, number: QueueNumber) {
         if let Some(queue) = self.queues.get_mut(&number) {
             if !queue.row_touched && !queue.counters_touched {
@@ -391,7 +391,8 @@ impl Core {
         queue.counters_touched = true;
     }
 
-    /// Whether leases end by time. They do not before everything is taken in that was written beside the owner before it came.
+    /// Suspends or resumes lease expiry. It must stay suspended until the external commands from before this
+    /// opening are applied.
     pub fn set_leases_wait(&mut self, wait: bool) {
         if self.leases_wait == wait {
             return;
@@ -404,7 +405,7 @@ impl Core {
         }
     }
 
-    /// Something of a queue is due at `due`.
+    /// Records that a queue has work due at `due`.
     pub(crate) fn note_wake(&mut self, number: QueueNumber, due: Timestamp) {
         let Some(queue) = self.queues.get_mut(&number) else { return };
         if let Some(known) = queue.next_wake {
@@ -417,8 +418,7 @@ impl Core {
         self.wakes.insert((due, number));
     }
 
-    /// Sets the time at which a queue has to be looked at from what its windows hold; asks for pages where they
-    /// hold nothing although the store does.
+    /// Recomputes a queue's wake time from its windows, and refills those that are empty while the store has rows.
     pub(crate) fn refresh_wake(&mut self, number: QueueNumber) {
         let Some(queue) = self.queues.get_mut(&number) else { return };
         if let Some(known) = queue.next_wake.take() {
@@ -437,7 +437,7 @@ impl Core {
         self.refill_due(number);
     }
 
-    /// When [`crate::Command::Tick`] has something to do. A time in the past means at once.
+    /// Returns when [`crate::Command::Tick`] next has work. A time in the past means immediately.
     #[must_use]
     pub fn next_due(&self) -> Option<Timestamp> {
         let wake = self.wakes.first().map(|(due, _)| *due);
@@ -461,12 +461,12 @@ impl Core {
         .min()
     }
 
-    /// When a closed environment has to be opened again by itself: as [`Self::next_due`], without what only
-    /// matters while it is open.
+    /// Returns when a closed environment must be reopened: [`Self::next_due`] without the work that only matters
+    /// while it is open.
     #[must_use]
     pub fn next_due_when_closed(&self) -> Option<Timestamp> {
         let wake = self.wakes.first().map(|(due, _)| *due);
-        // Pushes go on by themselves: whoever makes them waits in an environment that is open.
+        // No request drives pushes: they long-poll, which needs the environment to be open.
         let at_once = (self.has_fed_topics() || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
         let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
         [
@@ -482,17 +482,17 @@ impl Core {
         .min()
     }
 
-    /// Commands wait, or do not: how much of what is due the next batches may work off.
+    /// Sets whether commands are waiting, which lowers the limit on due work per batch.
     pub fn set_busy(&mut self, busy: bool) {
         self.busy = busy;
     }
 
-    /// Due rows that one batch may work off.
+    /// Returns the maximum number of due rows per batch.
     pub(crate) fn due_allowance(&self) -> usize {
         if self.busy { self.settings.due_per_busy_batch } else { self.settings.due_per_batch }.max(1)
     }
 
-    /// Whether one more due row may be worked off in this batch.
+    /// Counts one due row against the batch's limit. Returns `false` if the limit is reached.
     pub(crate) fn take_due(&mut self) -> bool {
         if self.batch.due_done >= self.due_allowance() {
             self.more_due = true;
@@ -502,14 +502,14 @@ impl Core {
         true
     }
 
-    /// The counters of a queue will be written.
+    /// Marks a queue's counters as dirty.
     pub(crate) fn touch_counters_of(&mut self, number: QueueNumber) {
         if let Some(queue) = self.queues.get_mut(&number) {
             Self::touch_counters(queue, &mut self.batch);
         }
     }
 
-    /// Takes a queue's state in, under its name.
+    /// Adds a queue and indexes its name.
     pub(crate) fn insert_queue(&mut self, queue: QueueState) {
         let number = queue.number();
         if !queue.row.deleted {
@@ -518,7 +518,7 @@ impl Core {
         self.queues.insert(number, queue);
     }
 
-    /// The highest generation given so far plus one, at least this incarnation's floor.
+    /// Returns a delivery's next lease generation, which is at least this incarnation's floor.
     pub(crate) fn next_generation(&self, row: &DeliveryRow) -> crate::id::LeaseGeneration {
         row.lease_generation.next().max(self.environment.incarnation.generation_floor())
     }

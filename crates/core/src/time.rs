@@ -13,12 +13,12 @@ const DAY_MILLIS: i64 = 86_400_000;
 pub struct Timestamp(i64);
 
 impl Timestamp {
-    /// The epoch itself; also the smallest key of every time order.
+    /// The epoch, which is also the lowest key of every index by time.
     pub const ZERO: Self = Self(0);
     /// Later than every time that can be stored (year 292,000); stands for "never".
     pub const NEVER: Self = Self(i64::MAX / 1_000);
 
-    /// From milliseconds since the epoch.
+    /// Creates a timestamp from milliseconds since the epoch.
     #[must_use]
     pub const fn from_millis(millis: i64) -> Self {
         Self(millis)
@@ -36,13 +36,13 @@ impl Timestamp {
         Self((self.day() + 1) * DAY_MILLIS)
     }
 
-    /// As milliseconds since the epoch.
+    /// Returns the milliseconds since the epoch.
     #[must_use]
     pub const fn as_millis(self) -> i64 {
         self.0
     }
 
-    /// This time plus `duration`, rounded up to a whole millisecond and held below [`Self::NEVER`].
+    /// Returns this time plus `duration`, rounded up to a whole millisecond and capped below [`Self::NEVER`].
     #[must_use]
     pub fn plus(self, duration: Duration) -> Self {
         let millis = i64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX);
@@ -55,7 +55,7 @@ impl Timestamp {
         Self(self.0 - self.0.rem_euclid(i64::try_from(window.as_millis()).unwrap_or(i64::MAX).max(1)))
     }
 
-    /// The time from `earlier` to this one; zero if `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if that is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))

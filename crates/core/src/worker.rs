@@ -1,7 +1,7 @@
 //! Workers: the processes that run jobs and batches.
 //!
 //! A worker waits with a [`Watch`], which leases nothing, and then fetches without waiting. A process that is blocked,
-//! frozen or gone behind a proxy therefore never takes a job. These types can all grow.
+//! frozen or dead behind a proxy therefore never takes a job. These types are non-exhaustive.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,7 +119,7 @@ pub enum WorkerOutcome {
     Workers(Vec<WorkerView>),
 }
 
-/// What is known about whether a worker is alive.
+/// A worker's liveness.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

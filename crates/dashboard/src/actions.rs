@@ -43,7 +43,7 @@ struct Action {
     fields: &'static [Field],
     /// The [kinds](crate::resource::Resource::kind) that its `resource` field accepts.
     kinds: &'static [&'static str],
-    /// Replaces it in a queue where no moved dead letters are waiting.
+    /// The action to use instead in a queue that holds no moved dead letters.
     #[serde(skip)]
     in_ordinary_queue: Option<&'static Action>,
     /// What the confirmation counts.

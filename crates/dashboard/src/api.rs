@@ -1,6 +1,6 @@
 //! The in-process client of the HTTP API.
 //!
-//! Only the `Host` header and the key cross from the browser's request. Cookies never do.
+//! Only the `Host` header and the key are forwarded from the browser's request. Cookies never are.
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};

@@ -33,12 +33,12 @@ impl Payload {
         Self { bytes, is_json: is_json(content_type) }
     }
 
-    /// Takes a field that [`json::with_payloads`] kept as text.
+    /// Builds a payload from a field that [`json::with_payloads`] kept as text.
     pub(crate) fn of_json(field: &Value) -> Option<Self> {
         Some(Self { bytes: field.as_str()?.into(), is_json: true })
     }
 
-    /// Takes an event's inline payload.
+    /// Builds a payload from an event's inline data.
     pub(crate) fn of_event(event: &Value) -> Option<Self> {
         let content_type = text(&event["data_content_type"]);
         if let Some(encoded) = event["data_base64"].as_str() {

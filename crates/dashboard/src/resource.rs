@@ -47,7 +47,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    /// A job queue is a `queue` here, because its path does not tell it apart.
+    /// Returns the kind. A job queue is a `queue` here, because its path is the same.
     pub(crate) fn kind(self) -> &'static str {
         match self {
             Self::Queue(_) => "queue",
@@ -111,8 +111,8 @@ impl<'a> Resource<'a> {
     }
 
     async fn job_queue(self, api: &Api, spec: &Value) -> Result<Option<Value>> {
-        // A job queue has no `max_deliveries`. Asking for every queue would add a refusal to the server's error
-        // metrics with each refresh.
+        // A job queue has no `max_deliveries`. Querying the job API for every queue would add a failed
+        // request to the server's error metrics on each refresh.
         let (Self::Queue(queue), Value::Null) = (self, &spec["max_deliveries"]) else { return Ok(None) };
         match api.get(&format!("jobQueues/{queue}")).await {
             Err(error) if error.code == "unsuited_resource" => Ok(None),

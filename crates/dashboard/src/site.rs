@@ -121,7 +121,7 @@ async fn sign_in(router: Router, parts: &Parts, body: Body) -> Result<Response> 
 }
 
 async fn check_key(api: &Api, key: &str) -> Result<()> {
-    // The API would answer that the `Authorization` header is missing.
+    // The API would report a missing `Authorization` header.
     if key.is_empty() || !key.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Err(Error::new(StatusCode::UNAUTHORIZED, "this key is unknown"));
     }

@@ -23,7 +23,8 @@ use millpond_core::row::{DeliveryRow, DeliveryState};
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome, Rejection};
 
-/// So many skipped messages are remembered; those that are met again in another order after that are counted twice.
+/// The maximum number of skipped IDs to track. An untracked message that reappears in another index is
+/// counted twice.
 const SKIPPED_KEPT: usize = 100_000;
 
 /// The dead letters to replay or redrive.
@@ -64,22 +65,22 @@ enum Verb {
     Redrive { to: Option<Box<str>> },
 }
 
-/// What is walked through.
+/// The source of the messages to process.
 #[derive(Clone, Debug)]
 enum Way {
     Orders(Orders),
     Named(VecDeque<MessageId>),
 }
 
-/// A range of time through the orders of several states.
+/// A time-range scan over the indexes of several states.
 #[derive(Clone, Debug)]
 struct Orders {
     from: Option<Timestamp>,
     until: Option<Timestamp>,
-    /// The states still to walk through, the present one first.
+    /// The states left to scan, starting with the current one.
     states: VecDeque<DeliveryState>,
     after: Option<Cursor>,
-    /// When the first page was seen: what dies later is not meant.
+    /// The time of the first page. Messages dead-lettered later are excluded.
     began_at: Option<Timestamp>,
 }
 
@@ -90,7 +91,7 @@ pub struct BulkWalk {
     verb: Verb,
     way: Way,
     totals: Tally,
-    /// Those that were counted as skipped and may be met again.
+    /// Messages that were counted as skipped and may reappear.
     skipped: BTreeSet<MessageId>,
     idempotency: Option<Idempotency>,
 }
@@ -105,7 +106,7 @@ impl BulkWalk {
     /// See [`crate::Engine::redrive`].
     #[must_use]
     pub fn redrive(queue: &str, to: Option<&str>, which: Which) -> Self {
-        // Delayed before ready: what becomes ready meanwhile is met there.
+        // Scan delayed before ready, so that a message promoted in between is not missed.
         let states = [DeliveryState::Dead, DeliveryState::Delayed, DeliveryState::Ready];
         let mut walk = Self::new(queue, Verb::Redrive { to: to.map(Into::into) }, which, &states);
         if walk.counts_own()
@@ -134,12 +135,12 @@ impl BulkWalk {
         }
     }
 
-    /// Dead letters of the queue's own set have no home to go to.
+    /// Returns whether the queue's own dead-letter set is skipped, because its messages have no source queue.
     fn leaves_own(&self) -> bool {
         matches!((&self.verb, &self.way), (Verb::Redrive { to: None }, Way::Orders(_)))
     }
 
-    /// How many they are stands in the counts of the queue.
+    /// Returns whether that skipped set can be counted from the queue's counters, without a scan.
     fn counts_own(&self) -> bool {
         let Way::Orders(orders) = &self.way else { return false };
         self.leaves_own() && orders.from.is_none() && orders.until.is_none()
@@ -156,7 +157,7 @@ impl BulkWalk {
     pub fn begin(&mut self) -> BulkStep {
         let look = Command::GetQueue { queue: self.queue.clone() };
         match &self.idempotency {
-            // A look, which is not remembered.
+            // A read checks the key without recording it.
             Some(idempotency) => BulkStep::Submit(Command::Once(Once {
                 idempotency: idempotency.clone(),
                 command: Box::new(look),
@@ -166,7 +167,7 @@ impl BulkWalk {
         }
     }
 
-    /// With no messages this only checks that the verb can be done.
+    /// Returns the first write step. With no messages, it only validates the operation.
     fn begin_work(&mut self) -> BulkStep {
         let first = match &mut self.way {
             Way::Orders(_) => Vec::new(),
@@ -180,7 +181,7 @@ impl BulkWalk {
         match outcome {
             Outcome::Browsed(page) => return self.go_through(&page),
             Outcome::Moved { moved, skipped } => self.count(moved.len(), &skipped),
-            // The key is free.
+            // The idempotency key, if any, is unused.
             Outcome::Queue(view) => {
                 if self.counts_own() {
                     self.totals.skipped += view.counters.dead;
@@ -208,7 +209,7 @@ impl BulkWalk {
         }
     }
 
-    /// What a step did. A last step that is done once counts for itself, from the totals before it.
+    /// Adds a step's result to the totals. With an idempotency key, the core adds the last step itself.
     fn count(&mut self, done: usize, skipped: &[MessageId]) {
         self.totals = self.totals.and(done, skipped.len());
         let room = SKIPPED_KEPT.saturating_sub(self.skipped.len());
@@ -226,7 +227,7 @@ impl BulkWalk {
         }
         match orders.states.front() {
             Some(&state) if meant.is_empty() => BulkStep::Submit(orders.look(&self.queue, state)),
-            // The last step is taken in any case where it has to be remembered.
+            // With an idempotency key, even an empty last step must run to record it.
             None if meant.is_empty() && self.idempotency.is_none() => self.end(),
             _ => BulkStep::Submit(self.act(meant)),
         }
@@ -237,7 +238,7 @@ impl BulkWalk {
     }
 
     fn act(&mut self, messages: Vec<MessageId>) -> Command {
-        // What was skipped before is counted anew.
+        // A message that was skipped earlier is counted by this step instead.
         for message in &messages {
             self.totals.skipped -= u64::from(self.skipped.remove(message));
         }
@@ -276,7 +277,7 @@ impl Orders {
         })
     }
 
-    /// The messages of a page that are meant. What follows is read behind it, or in the next order.
+    /// Returns a page's matching messages, and advances to the next page or the next index.
     fn take_in(&mut self, page: &Browsed) -> Vec<MessageId> {
         let began_at = *self.began_at.get_or_insert(page.at);
         let is_meant = |row: &&DeliveryRow| {
@@ -288,7 +289,7 @@ impl Orders {
             })
         };
         let meant = page.deliveries.iter().filter(is_meant).map(DeliveryRow::message_id).collect();
-        // Dead letters come in the order of their deaths.
+        // Dead letters are ordered by the time they were dead-lettered.
         let too_young = page
             .deliveries
             .last()

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use millpond_core::time::Timestamp;
 use millpond_core::{ClockJump, planted};
 
-/// How far a wall clock may pull the stamps forward at once.
+/// The largest forward jump of the wall clock that is accepted immediately.
 const PULL_AT_ONCE_MILLIS: i64 = 1_000;
-/// How long a wall clock must be further ahead before it is believed.
+/// How long a larger jump must last before it is accepted.
 const PULL_AFTER: Duration = Duration::from_secs(60);
 
 /// A reading of the monotonic and wall clocks.
@@ -72,7 +72,7 @@ impl Clock for SystemClock {
 pub struct StampClock {
     last: Timestamp,
     last_monotonic: Duration,
-    /// Parts of a millisecond that were not given out yet, in microseconds.
+    /// The sub-millisecond remainder carried over to the next advance, in microseconds.
     rest_micros: u64,
     ahead_since: Option<Duration>,
 }

@@ -13,7 +13,7 @@ use millpond_store::checksum::damaged_content;
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     map: HashMap<Sequence, Arc<MessageContent>>,
-    /// In order of arrival, with the commit that carries it.
+    /// The entries in insertion order, each with the commit that stores it.
     order: VecDeque<(CommitSequence, Sequence)>,
     bytes: usize,
     /// Placeholders for messages with a damaged chunk, which a read of their content does not detect.
@@ -23,9 +23,9 @@ pub(crate) struct Contents {
     sources: BTreeMap<Sequence, (CommitSequence, Sequence)>,
 }
 
-/// What an entry costs beyond its content.
+/// The overhead per entry.
 const ENTRY_BYTES: usize = 128;
-/// Places of contents that are gone which are not worth a walk.
+/// The number of stale entries in `order` that does not yet justify compaction.
 const COMPACT_ENTRIES: usize = 4_096;
 
 fn cost(content: &MessageContent) -> usize {
@@ -72,7 +72,7 @@ impl Contents {
         self.damaged.insert(sequence, damaged_content());
     }
 
-    /// The message is gone.
+    /// Removes a deleted message.
     pub(crate) fn remove(&mut self, sequence: Sequence) {
         if !self.damaged.is_empty() {
             self.damaged.remove(&sequence);
@@ -86,7 +86,7 @@ impl Contents {
         }
     }
 
-    /// Lets the oldest go until at most `most` bytes are held.
+    /// Evicts the oldest durable contents until at most `most` bytes remain.
     pub(crate) fn shrink(&mut self, most: usize, durable: CommitSequence) {
         self.compact();
         while let Some(&(commit, sequence)) = self.order.front() {
@@ -99,8 +99,8 @@ impl Contents {
         }
     }
 
-    /// Forgets the places of what is gone, once they are the most: an old content that stays would keep all that came
-    /// after it in line.
+    /// Drops stale entries from `order` once they are the majority. Otherwise one long-lived content at the
+    /// front would retain every entry after it.
     fn compact(&mut self) {
         if self.order.len() > 2 * self.map.len() + COMPACT_ENTRIES {
             self.order.retain(|(_, sequence)| self.map.contains_key(sequence));

@@ -41,13 +41,13 @@ use survey::ClosedSurveys;
 pub use survey::{Conditions, Survey, SurveyPage};
 use timer::Timer;
 
-/// Takes a lock that a panic may have poisoned: whoever panicked has dropped, or is about to drop, the environment whose
-/// data it guards (`open.rs`, `survive_panic`).
+/// Locks a mutex, ignoring poisoning. The thread that panicked discards the environment whose data the mutex
+/// guards (`survive_panic` in `open.rs`).
 pub(crate) fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whoever pushes, and is told of an environment.
+/// A subscriber to push notices, each tagged with its environment.
 type Pusher = UnboundedSender<(Box<str>, PushNotice)>;
 type Alerter = UnboundedSender<(Box<str>, AlertDispatch)>;
 
@@ -63,7 +63,7 @@ pub(crate) struct Shared {
     run: Sender<Arc<Slot>>,
     writers: Vec<Sender<WriteJob>>,
     readers: Sender<ReadJob>,
-    /// A thread of its own, which leaves the others to those who only read.
+    /// A dedicated thread for claims, so that they do not block plain reads.
     claimer: Sender<ReadJob>,
     timer: Timer,
     pushers: Mutex<Vec<Pusher>>,
@@ -171,7 +171,8 @@ impl Shared {
         }
     }
 
-    /// The same, where the store may be asked whether there is such an environment. `false`: it did not say.
+    /// Like [`Self::wake`], but may block to ask the store whether the environment exists. Returns `false` if
+    /// that lookup fails.
     fn wake_closed(self: &Arc<Self>, environment: &str) -> bool {
         match self.slot_blocking(environment) {
             Ok(slot) => slot.wake(),
@@ -181,13 +182,13 @@ impl Shared {
         true
     }
 
-    /// Tells of what concerns those who push, from now on; of environments that are open and have triggers at once.
+    /// Subscribes to push notices, starting with one for each open environment.
     pub(crate) fn watch_pushes(&self) -> UnboundedReceiver<(Box<str>, PushNotice)> {
         let (sender, receiver) = unbounded_channel();
-        // Before those that are open are listed: none may be opened between.
+        // Subscribe before listing, so that an environment that opens in between is not missed.
         lock(&self.pushers).push(sender.clone());
         for name in self.names_open() {
-            // The receiver is here.
+            // Cannot fail: the receiver is still in scope.
             let _ = sender.send((name, PushNotice::Triggers));
         }
         receiver
@@ -210,7 +211,7 @@ impl Shared {
         lock(&self.pushers).retain(|pusher| pusher.send((environment.into(), notice.clone())).is_ok());
     }
 
-    /// It has been told to shut down: nothing is opened any more by itself.
+    /// Returns whether shutdown has begun, after which no environment is opened automatically.
     fn is_closing(&self) -> bool {
         self.closing.load(Ordering::Acquire)
     }
@@ -219,10 +220,10 @@ impl Shared {
         lock(&self.slots).values().cloned().collect()
     }
 
-    /// Forgets a slot that is closed and that nobody uses.
+    /// Removes a slot if it is closed and unused.
     fn forget(&self, slot: &Arc<Slot>) {
         let mut slots = lock(&self.slots);
-        // One count for the map, one for the caller: nobody else can bring anything to it.
+        // The map and the caller hold one reference each, so no other thread can submit to the slot.
         if Arc::strong_count(slot) <= 2 && slot.is_forgettable() && !slot.is_deleted() {
             slots.remove(&*slot.name);
         }

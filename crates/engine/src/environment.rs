@@ -72,12 +72,12 @@ impl Default for EnvironmentSettings {
     }
 }
 
-/// Commands that came within this time are followed by more: callers come back with what they do next as soon as they have
-/// their answers, and must not find a round that is full of what was due.
+/// How long an environment counts as busy after a command. Callers submit again as soon as they get a
+/// response, and must not find the round full of background work.
 const BUSY_AFTER_MAIL: Duration = Duration::from_millis(50);
-/// While busy, one round in so many takes in a page of a sweep.
+/// While busy, only every Nth round applies a page of a sweep.
 const SWEEP_EVERY_ROUNDS: u64 = 4;
-/// A command that still needs rows after so many rounds of reading goes first in the next.
+/// A command that still needs rows after this many reads goes first in the next round.
 const READ_ROUNDS_MAX: u8 = 3;
 
 /// A durable change that affects push delivery.
@@ -124,14 +124,14 @@ pub enum Action {
 /// A command that waits to be applied.
 #[derive(Debug)]
 pub(crate) struct Mail {
-    /// `None`: nobody waits for its answer.
+    /// `None` if it needs no response.
     pub(crate) ticket: Option<Ticket>,
     pub(crate) request: Request,
-    /// So often it was set aside for rows.
+    /// How many times it has been deferred to read rows.
     pub(crate) rounds: u8,
-    /// When it was first set aside for a look at the intake.
+    /// When it was first deferred for an intake read.
     looks_since: Option<Timestamp>,
-    /// What a lease call has waited before that: it waits no longer.
+    /// The part of a long poll's wait that was spent before that, and is not repeated.
     waited: Duration,
 }
 
@@ -140,8 +140,8 @@ impl Mail {
         Self { ticket, request: request.into(), rounds: 0, looks_since: None, waited: Duration::ZERO }
     }
 
-    /// Whether this caller has left, and the command is not worth applying any more: others are applied and answered, as what they brought is
-    /// counted until then.
+    /// Returns whether this is a waiting request of the departed caller `by`, and so can be dropped. Other
+    /// commands run to completion, because their bytes count against the mailbox until then.
     pub(crate) fn is_abandoned(&self, by: Ticket) -> bool {
         let waits = matches!(
             self.request.command(),
@@ -151,7 +151,7 @@ impl Mail {
         (waits || fetches) && self.ticket == Some(by)
     }
 
-    /// As it came, for an environment that knows nothing of the time that passed in another.
+    /// Restores the command as it was submitted, for a reopened environment that does not know how long it waited.
     fn anew(mut self) -> Self {
         if let Request::Queue(Command::Lease(lease)) = &mut self.request {
             lease.wait += self.waited;
@@ -164,7 +164,7 @@ impl Mail {
 struct InFlight {
     commit: CommitSequence,
     sealed_at: Timestamp,
-    /// Commands of its round.
+    /// The number of commands in its round.
     commands: usize,
     answers: Vec<Held>,
     event_answers: Vec<(Ticket, EventOutcome)>,
@@ -178,29 +178,29 @@ pub struct Environment {
     settings: EnvironmentSettings,
     core: Core,
     mailbox: VecDeque<Mail>,
-    /// Chunks of uploads; a line of their own, so that nobody waits behind all of them.
+    /// Upload chunks. They are queued separately so that they do not delay other commands.
     chunks: VecDeque<Mail>,
-    /// Commands that wait for rows, with the read that brings them.
+    /// Commands that wait for rows, by read.
     parked: BTreeMap<ReadId, Vec<Mail>>,
-    /// Calls that wait inside the core: for messages, for pages to look at, or for an upload's turn.
+    /// Requests that wait in the core for messages, browse pages or an upload slot.
     waiters: BTreeMap<WaiterId, Mail>,
-    /// Job commands that the core has not answered.
+    /// Job commands that the core has not finished.
     job_calls: BTreeMap<Ticket, Mail>,
     commits: VecDeque<InFlight>,
     durable: CommitSequence,
     reads: BTreeMap<ReadId, OpenRead>,
     next_read: ReadId,
     content_reads: BTreeMap<ReadId, ContentRead>,
-    /// What the round has for those who push.
+    /// The round's push notices and alerts.
     notices: Vec<Action>,
     /// The outcomes of the round's event commands.
     event_answers: Vec<(Ticket, EventOutcome)>,
     pages: VecDeque<(ReadId, ScanTicket, Page)>,
     sweep_pages: VecDeque<(ReadId, ScanTicket, Page)>,
     intake: Intake,
-    /// Reads of claims that were not begun, each with the commit that has to be durable first.
+    /// Claim reads that have not started, each with the commit that must be durable first.
     claim_reads: Vec<(CommitSequence, ReadId, Vec<RowKey>)>,
-    /// Commands that would end a lease by time, while leases wait for the intake.
+    /// Commands that would expire a lease, deferred until the intake has been read.
     held_back: Vec<Mail>,
     contents: Contents,
     /// Whether a download has found damage since the last round.
@@ -208,7 +208,7 @@ pub struct Environment {
     rounds: u64,
     /// When a round last found commands.
     mail_seen_at: Timestamp,
-    /// Commands came lately: what is due goes slower.
+    /// Whether commands arrived recently, which throttles background work.
     busy: bool,
     /// When the driver last checked for a stall.
     checked_at: Timestamp,
@@ -449,7 +449,7 @@ impl Environment {
         actions.extend(done.notices);
     }
 
-    /// Lets memory go of what is durable and visible to every read under way.
+    /// Allows the eviction of changes that are durable and visible to every read in flight.
     fn settle(&mut self) {
         let oldest_read = self.reads.values().filter_map(|read| read.began_at).min();
         let oldest_read = oldest_read.filter(|_| !planted!(RefillWithoutOverlay));
@@ -466,7 +466,7 @@ fn event_answer((ticket, outcome): (Ticket, EventOutcome)) -> Action {
     Action::EventAnswer(ticket, outcome)
 }
 
-/// What a message that is moved or revived counts for, so that a round has only a few pages of them.
+/// The nominal size of a moved or replayed message, which limits a round to a few pages of them.
 const MOVED_BYTES: usize = 1_024;
 
 /// Returns a command's size as counted against `mailbox_bytes` and `batch_bytes`.

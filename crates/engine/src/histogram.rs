@@ -29,7 +29,7 @@ pub const COUNT_BOUNDS: &[u64] = &[1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024]
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static [u64],
-    /// One a bound, and one for what is beyond the last.
+    /// One bucket per bound, plus an overflow bucket.
     buckets: Box<[AtomicU64]>,
     sum: AtomicU64,
 }

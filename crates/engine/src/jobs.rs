@@ -9,7 +9,7 @@ use crate::driver::Response;
 use crate::environment::Request;
 use crate::{Engine, EngineError, Receipt};
 
-/// How often a page of jobs is read while updates keep replacing their messages.
+/// The maximum number of reads of a page of jobs while updates keep replacing their messages.
 const READS_MAX: usize = 8;
 
 /// The durable response to a job command.

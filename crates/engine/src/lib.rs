@@ -71,7 +71,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// To a lease call for which there is nothing.
+    /// Returns an empty lease response.
     pub(crate) fn nothing() -> Self {
         Self { outcome: Outcome::Leased(Vec::new()), contents: Vec::new(), receipt: None, pin: None }
     }

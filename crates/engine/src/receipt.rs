@@ -23,7 +23,7 @@ pub struct Receipt {
 enum Given {
     Leases(Vec<LeaseRef>),
     Upload(UploadId),
-    /// It need not be taken back any more.
+    /// Nothing is left to revoke.
     Nothing,
 }
 
@@ -52,7 +52,7 @@ impl Receipt {
         Self::of_leases(Arc::clone(&self.slot), given)
     }
 
-    /// These grants were not put into the answer: they go back at once.
+    /// Immediately revokes leases that were left out of the response.
     pub(crate) fn give_back(&mut self, given_back: Vec<LeaseRef>) {
         if let Given::Leases(leases) = &mut self.given {
             leases.retain(|lease| !given_back.contains(lease));
@@ -78,7 +78,7 @@ impl Drop for Receipt {
 #[derive(Debug)]
 pub struct Pin {
     slot: Arc<Slot>,
-    /// A stream does not go on in the next opening: there the same sequence may be another message.
+    /// The opening that the pin is valid for. After a reopen, the same sequence may be another message.
     opening: u64,
     message: MessageId,
     pin: PinId,

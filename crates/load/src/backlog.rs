@@ -20,12 +20,12 @@ enum Step {
     Drain,
 }
 
-/// Sends `count` messages; how many a second.
+/// Sends `count` messages, and returns the rate per second.
 pub(crate) async fn fill<S: System>(system: &S, count: u64, progress: &Progress) -> anyhow::Result<f64> {
     work_off(system, count, Step::Fill, progress).await
 }
 
-/// Leases and acks `count` messages; how many a second.
+/// Leases and acks `count` messages, and returns the rate per second.
 pub(crate) async fn drain<S: System>(system: &S, count: u64, progress: &Progress) -> anyhow::Result<f64> {
     work_off(system, count, Step::Drain, progress).await
 }

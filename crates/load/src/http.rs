@@ -14,8 +14,8 @@ use tokio::net::TcpStream;
 
 type Driver = http1::Connection<TokioIo<TcpStream>, Full<Bytes>>;
 
-/// A connection. What hyper does for it is done within [`Connection::call`]: a task of its own would cost two wake-ups a
-/// call.
+/// A connection. [`Connection::call`] drives hyper inline, because a separate task would cost two wake-ups
+/// per request.
 pub(crate) struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
     driver: Pin<Box<Driver>>,
@@ -23,7 +23,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// To `HOST:PORT`.
+    /// Connects to `HOST:PORT`.
     pub(crate) async fn open(authority: &str) -> anyhow::Result<Self> {
         let stream = TcpStream::connect(authority).await;
         let stream = stream.with_context(|| format!("cannot connect to {authority}"))?;
@@ -32,7 +32,7 @@ impl Connection {
         Ok(Self { sender, driver: Box::pin(driver), host: HeaderValue::from_str(authority)? })
     }
 
-    /// Makes a call and gives its answer, which has to be a success.
+    /// Sends a request that must succeed, and returns the response body.
     pub(crate) async fn call(&mut self, method: Method, uri: &Uri, body: Vec<u8>) -> anyhow::Result<Bytes> {
         let (status, body) = self.request(method, uri, ("content-type", "application/json"), body).await?;
         if status != StatusCode::OK {
@@ -41,7 +41,7 @@ impl Connection {
         Ok(body)
     }
 
-    /// Makes a call with one header and gives its answer, whatever that is.
+    /// Sends a request with one header, and returns the response whatever its status.
     pub(crate) async fn request(
         &mut self,
         method: Method,
@@ -63,7 +63,7 @@ impl Connection {
     }
 }
 
-/// Lets the connection work until `work` is done.
+/// Drives the connection until `work` completes.
 async fn driven<F: Future>(driver: &mut Pin<Box<Driver>>, work: F) -> anyhow::Result<F::Output> {
     let mut work = pin!(work);
     std::future::poll_fn(|context| {
@@ -71,7 +71,7 @@ async fn driven<F: Future>(driver: &mut Pin<Box<Driver>>, work: F) -> anyhow::Re
             return Poll::Ready(Ok(output));
         }
         let ended = driver.as_mut().poll(context);
-        // What the connection has just read may be what was waited for.
+        // The data that the connection has just read may complete `work`.
         if let Poll::Ready(output) = work.as_mut().poll(context) {
             return Poll::Ready(Ok(output));
         }

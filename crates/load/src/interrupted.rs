@@ -14,11 +14,11 @@ impl fmt::Display for Interrupted {
 
 impl std::error::Error for Interrupted {}
 
-/// Runs a measurement on one thread. Servers and directories that it holds are gone when this returns, also after
-/// [`Interrupted`].
+/// Runs a measurement on one thread. Its servers and directories are cleaned up before this returns, even
+/// after [`Interrupted`].
 ///
 /// # Errors
-/// Those of the measurement; [`Interrupted`]; there is no runtime to be had.
+/// The measurement fails, is [`Interrupted`], or the runtime cannot be created.
 pub fn block_on<T>(measurement: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {

@@ -15,21 +15,21 @@ use crate::running::{Running, Tally};
 use crate::statistics::Figures;
 use crate::system::{Caller, Stamp, System};
 
-/// Callers that wait for messages in an open loop, each for one at a time.
+/// The number of consumers that wait for messages in an open loop.
 pub const HANDLERS: usize = 4;
 
-/// What each caller of a closed loop does again and again.
+/// The operation that each closed-loop caller repeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
     /// Sends one message.
     Sends,
-    /// Leases and acks up to so many messages that somebody else sent.
+    /// Leases and acks up to N messages from a separate producer.
     Receives(usize),
-    /// Sends, leases and acks so many messages, each step in one call.
+    /// Sends, leases and acks N messages, with one request per step.
     Lifecycle(usize),
 }
 
-/// `callers` callers, each doing `work` again as soon as it is answered.
+/// Measures `callers` callers that each repeat `work` as soon as it completes.
 ///
 /// # Errors
 /// A call failed.
@@ -43,10 +43,10 @@ pub async fn closed_loop<S: System>(
     start(system, work).await?.measure(options, server, progress).await
 }
 
-/// The same for as long as it is wanted.
+/// Starts a closed loop that runs until it is dropped.
 ///
 /// # Errors
-/// A caller has no connection.
+/// A caller cannot connect.
 pub async fn start<S: System>(system: &S, (work, callers): (Work, usize)) -> anyhow::Result<Running> {
     let mut running = Running::default();
     for _ in 0..callers {
@@ -89,7 +89,7 @@ async fn live_again<C: Caller>(mut caller: C, batch: usize, tally: &Tally) -> an
         let begun = Stamp::now();
         caller.send(batch, begun).await?;
         let mut left = batch;
-        // Others may have been faster; what they took of ours, they leave of theirs.
+        // Other callers may lease our messages first, which leaves as many of theirs for us.
         while left > 0 {
             let leases = caller.lease(left).await?;
             let count = leases.len();
@@ -103,8 +103,8 @@ async fn live_again<C: Caller>(mut caller: C, batch: usize, tally: &Tally) -> an
     }
 }
 
-/// `rate` messages a second, each sent when its time comes whether or not those before it were answered, to [`HANDLERS`]
-/// waiting callers. The durations are those from the send to the handler. The queue is empty at the start.
+/// Sends `rate` messages per second on schedule, without waiting for earlier responses, to [`HANDLERS`]
+/// waiting consumers. Measures send-to-handler latency. The queue must start empty.
 ///
 /// # Errors
 /// A call failed.
@@ -150,7 +150,7 @@ async fn arrive<C: Caller>(
     clock.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let mut waiting = std::collections::VecDeque::new();
     loop {
-        // A message that finds no idle connection is late from the moment of its arrival.
+        // Time spent waiting for an idle connection counts towards the message's latency.
         let caller = tokio::select! {
             _ = clock.tick() => {
                 waiting.push_back(Stamp::now());
@@ -163,7 +163,7 @@ async fn arrive<C: Caller>(
         let Some(stamp) = waiting.pop_front() else { bail!("a connection without an arrival") };
         let (idle, failed) = (idle.clone(), failed.clone());
         tokio::spawn(async move {
-            // Nobody listens any more once the measurement has ended.
+            // The receiver is gone once the measurement has ended.
             match caller.send(1, stamp).await {
                 Ok(()) => drop(idle.send(caller)),
                 Err(error) => drop(failed.send(error)),

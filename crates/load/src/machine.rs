@@ -13,7 +13,7 @@ use crate::statistics::Quantiles;
 const BLOCK_BYTES: usize = 4_096;
 const BLOCKS: usize = 256;
 
-/// The machine and the build.
+/// Describes the machine and the build.
 pub fn describe() -> Value {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpu = read("/proc/cpuinfo");
@@ -30,17 +30,17 @@ pub fn describe() -> Value {
     })
 }
 
-/// What one flush of a directory's disk takes.
+/// The flush latency of a directory's disk.
 #[derive(Clone, Copy, Debug)]
 pub struct Flush {
-    /// Half of the flushes took at most so long, in microseconds.
+    /// The median, in microseconds.
     pub p50_micros: f64,
-    /// All but one in a hundred.
+    /// The 99th percentile, in microseconds.
     pub p99_micros: f64,
 }
 
-/// Overwrites blocks of 4 KiB of a file that has its size already, each with a flush (`fdatasync`): the least that any
-/// durable answer costs there.
+/// Overwrites 4 KiB blocks of a preallocated file, with an `fdatasync` after each. This is the minimum
+/// latency of a durable write on that disk.
 ///
 /// # Errors
 /// The directory cannot be written.

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use crate::http::Connection;
 use crate::system::{Caller, Leased, Payload, Stamp, System};
 
-/// Nothing that was leased comes back while it is measured.
+/// Lease options long enough that no message is redelivered during a measurement.
 const LEASE: &str = r#""visibility_timeout":"600s","wait":"20s""#;
 const NO_STALE_LEASES: &[u8] = br#"{"stale_leases":[]}"#;
 
@@ -27,7 +27,7 @@ pub struct Millpond {
 }
 
 impl Millpond {
-    /// The queue of this id at `http://HOST:PORT`, which need not be there yet.
+    /// Refers to a queue at `http://HOST:PORT`. The queue need not exist yet.
     ///
     /// # Errors
     /// The URL is not of this form.
@@ -50,31 +50,31 @@ impl Millpond {
         })
     }
 
-    /// The path of what belongs to the queue.
+    /// Returns the queue's path with a suffix.
     #[must_use]
     pub fn path(&self, behind: &str) -> String {
         format!("/v1/queues/{}{behind}", self.queue_id)
     }
 
-    /// `HOST:PORT`.
+    /// Returns `HOST:PORT`.
     pub(crate) fn authority(&self) -> &str {
         &self.authority
     }
 
-    /// Makes the queue.
+    /// Creates the queue.
     ///
     /// # Errors
-    /// It exists, or the server refuses.
+    /// The queue exists, or the server rejects the request.
     pub async fn create(&self) -> anyhow::Result<()> {
         let mut connection = Connection::open(&self.authority).await?;
         let created = connection.call(Method::POST, &self.queues, b"{}".to_vec()).await;
         created.map(drop).with_context(|| format!("cannot create queue {}", self.queue_id))
     }
 
-    /// Removes the queue with all that is in it.
+    /// Deletes the queue and its messages.
     ///
     /// # Errors
-    /// The server refuses.
+    /// The server rejects the request.
     pub async fn remove(&self) -> anyhow::Result<()> {
         let mut connection = Connection::open(&self.authority).await?;
         connection.call(Method::DELETE, &self.queue, Vec::new()).await.map(drop)
@@ -90,7 +90,7 @@ impl System for Millpond {
     }
 }
 
-/// A caller with a connection of its own.
+/// A caller with its own connection.
 pub struct Client {
     connection: Connection,
     queue: Millpond,
@@ -98,10 +98,10 @@ pub struct Client {
 }
 
 impl Client {
-    /// Makes any call of the native API, and gives what it is answered, whatever that is.
+    /// Sends any native API request, and returns the response whatever its status.
     ///
     /// # Errors
-    /// The path is none; or the connection was lost.
+    /// The path is invalid, or the connection was lost.
     pub async fn call(
         &mut self,
         method: Method,

@@ -10,7 +10,7 @@ use crate::process::Processes;
 
 const READY: &str = "listening on ";
 
-/// A running server. Dropped, it is killed.
+/// A running server. Dropping it kills the process.
 #[derive(Debug)]
 pub struct OwnServer {
     child: Child,
@@ -21,12 +21,12 @@ impl OwnServer {
     /// Starts `binary` on a data directory and waits until it is ready.
     ///
     /// # Errors
-    /// It cannot be run, or ends instead.
+    /// The binary cannot be run, or exits before it is ready.
     pub fn start(binary: &Path, data_dir: &Path) -> anyhow::Result<Self> {
         Self::start_with(binary, |command| command.arg("--data-dir").arg(data_dir))
     }
 
-    /// The same on a PostgreSQL database.
+    /// Starts `binary` on a PostgreSQL database and waits until it is ready.
     ///
     /// # Errors
     /// As [`OwnServer::start`].
@@ -44,7 +44,7 @@ impl OwnServer {
     ) -> anyhow::Result<Self> {
         let mut command = Command::new(binary);
         command.args(["serve", "--listen", "127.0.0.1:0"]);
-        // What the shell sets for a server must not change what is measured.
+        // Server settings in the caller's environment must not affect the measurement.
         let inherited = std::env::vars_os().map(|(name, _)| name);
         for name in inherited.filter(|name| name.as_encoded_bytes().starts_with(b"MILLPOND_")) {
             command.env_remove(name);
@@ -63,27 +63,27 @@ impl OwnServer {
         Ok(server)
     }
 
-    /// Where it listens.
+    /// Returns the server's URL.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// Stops it in order and waits until it has ended.
+    /// Stops the server gracefully and waits for it to exit.
     ///
     /// # Errors
-    /// It cannot be told to, or waited for.
+    /// Signalling or waiting fails.
     pub fn stop(&mut self) -> anyhow::Result<()> {
         let id = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(id, rustix::process::Signal::INT).context("stopping the server")?;
         self.child.wait().map(drop).context("waiting for the server")
     }
 
-    /// Its process.
+    /// Returns the process to measure.
     pub fn processes(&self) -> Processes {
         Processes::One(self.child.id())
     }
@@ -91,7 +91,7 @@ impl OwnServer {
 
 impl Drop for OwnServer {
     fn drop(&mut self) {
-        // If it has ended there is nothing to kill.
+        // It may have exited already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -2,23 +2,23 @@
 
 use std::fs;
 
-/// Processes whose use is counted together.
+/// A set of processes whose resource use is summed.
 #[derive(Clone, Copy, Debug)]
 pub enum Processes {
-    /// This one.
+    /// The current process.
     Own,
-    /// One by its id.
+    /// One process, by ID.
     One(u32),
-    /// All of a process group: a server that is started through scripts, or is several processes.
+    /// A process group, for a server that is started by scripts or has several processes.
     Group(u32),
-    /// A process and its children, those that have ended too: a PostgreSQL, by its first process.
+    /// A process and its children, including those that have exited, such as PostgreSQL's postmaster.
     Tree(u32),
-    /// A server, and the first process of the PostgreSQL that it stands on.
+    /// A server, and the postmaster of its PostgreSQL.
     Beside(u32, u32),
 }
 
 impl Processes {
-    /// The queue's server alone; none where the queue is in PostgreSQL and its clients.
+    /// Returns the queue server alone, or `None` if the queue consists only of PostgreSQL and its clients.
     pub fn server(self) -> Option<Self> {
         match self {
             Self::Tree(_) => None,
@@ -27,7 +27,7 @@ impl Processes {
         }
     }
 
-    /// The PostgreSQL alone, if there is one.
+    /// Returns PostgreSQL alone, if it is part of the set.
     pub fn database(self) -> Option<Self> {
         match self {
             Self::Tree(first) | Self::Beside(_, first) => Some(Self::Tree(first)),
@@ -35,7 +35,7 @@ impl Processes {
         }
     }
 
-    /// Processor time so far, in microseconds. The kernel counts in ticks, of 10 ms as a rule.
+    /// Returns the CPU time so far, in microseconds. The kernel counts in ticks, usually of 10 ms.
     pub fn cpu_micros(self) -> u64 {
         let ended = match self {
             Self::Tree(first) | Self::Beside(_, first) => ticks_of_ended(&first.to_string()),
@@ -45,12 +45,12 @@ impl Processes {
         ticks * 1_000_000 / rustix::param::clock_ticks_per_second().max(1)
     }
 
-    /// Highest resident memory so far (`VmHWM`), in KiB; the sum of each one's own if they are several.
+    /// Returns the sum of each process's peak resident memory (`VmHWM`), in KiB.
     pub fn peak_memory_kib(self) -> u64 {
         self.ids().iter().map(|id| status_kib(id, "VmHWM:")).sum()
     }
 
-    /// Resident memory now (`VmRSS`), in KiB.
+    /// Returns the current resident memory (`VmRSS`), in KiB.
     pub fn memory_kib(self) -> u64 {
         self.ids().iter().map(|id| status_kib(id, "VmRSS:")).sum()
     }
@@ -66,7 +66,7 @@ impl Processes {
     }
 }
 
-/// Fields of [`stat`].
+/// Field indexes in the result of [`stat`].
 const PARENT: usize = 1;
 const GROUP: usize = 2;
 
@@ -81,7 +81,7 @@ fn those_with(field: usize, value: u32) -> Vec<String> {
     processes.filter(|id| stat_field(&stat(id), field) == Some(u64::from(value))).collect()
 }
 
-/// The fields of `/proc/ID/stat` that follow the name, which may hold anything.
+/// Returns the fields of `/proc/ID/stat` after the process name, which may contain any character.
 fn stat(id: &str) -> String {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).unwrap_or_default();
     stat.rsplit(')').next().unwrap_or_default().to_owned()
@@ -91,13 +91,13 @@ fn stat_field(stat: &str, index: usize) -> Option<u64> {
     stat.split_ascii_whitespace().nth(index)?.parse().ok()
 }
 
-/// utime and stime.
+/// Returns utime plus stime.
 fn ticks(id: &str) -> u64 {
     let stat = stat(id);
     stat_field(&stat, 11).unwrap_or(0) + stat_field(&stat, 12).unwrap_or(0)
 }
 
-/// cutime and cstime: of children that were waited for.
+/// Returns cutime plus cstime, the CPU time of reaped children.
 fn ticks_of_ended(id: &str) -> u64 {
     let stat = stat(id);
     stat_field(&stat, 13).unwrap_or(0) + stat_field(&stat, 14).unwrap_or(0)

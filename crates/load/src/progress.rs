@@ -4,14 +4,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 const TEMPLATE: &str = "[{bar:30}] {pos} of {len} done, about {eta} left: {msg}";
 
-/// How far a measurement is.
+/// The progress of a benchmark run.
 #[derive(Debug)]
 pub struct Progress {
     bar: ProgressBar,
 }
 
 impl Progress {
-    /// Of so many steps of about the same length.
+    /// Creates a bar for `steps` steps of similar length.
     pub fn new(steps: u64) -> Self {
         let bar = ProgressBar::new(steps);
         if let Ok(style) = ProgressStyle::with_template(TEMPLATE) {
@@ -20,17 +20,17 @@ impl Progress {
         Self { bar }
     }
 
-    /// The next step begins.
+    /// Begins the next step.
     pub fn begin(&self, label: String) {
         self.bar.set_message(label);
     }
 
-    /// The step that was begun has ended.
+    /// Ends the current step.
     pub fn end(&self) {
         self.bar.inc(1);
     }
 
-    /// Shows the line anew.
+    /// Redraws the line.
     pub fn show(&self) {
         self.bar.tick();
     }

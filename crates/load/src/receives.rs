@@ -16,7 +16,7 @@ use crate::system::Stamp;
 
 const ACCEPT: (&str, &str) = ("accept", "multipart/mixed");
 
-/// So many receives a second in all, each connection at a steady rate of its own, of a group that nothing is sent to.
+/// Polls an empty group at a fixed total rate, with each connection at its own steady rate.
 ///
 /// # Errors
 /// A call failed, or something was received.

@@ -9,7 +9,7 @@ use crate::options::Arguments;
 use crate::scenario::Scenario;
 use crate::statistics::{Figures, Summary, json_of, sum_up};
 
-/// What was measured, round by round.
+/// The results of every round.
 #[derive(Debug)]
 pub(crate) struct Report<'a> {
     pub(crate) arguments: &'a Arguments,
@@ -18,7 +18,7 @@ pub(crate) struct Report<'a> {
 }
 
 impl Report<'_> {
-    /// One object.
+    /// Renders one JSON object.
     pub(crate) fn json(&self) -> Value {
         let load = &self.arguments.load;
         let scenarios = self.scenarios.iter();
@@ -48,7 +48,7 @@ impl Report<'_> {
         report
     }
 
-    /// Lines for a terminal.
+    /// Renders a table for a terminal.
     pub(crate) fn text(&self) -> String {
         let mut out = self.heading();
         out.push_str("              messages/s (lowest to highest)    p50 ms   p99 ms  server µs*  load µs*  server MiB\n");

@@ -1,4 +1,4 @@
-//! `millpond bench`: rounds of scenarios against a server, one after the other.
+//! `millpond bench`: runs rounds of scenarios against a server, in sequence.
 
 use std::path::Path;
 use std::time::Instant;
@@ -20,10 +20,10 @@ use crate::report::Report;
 use crate::scenario::Scenario;
 use crate::statistics::Figures;
 
-/// Measures as asked for; `binary` is what an own server is started from. Gives the report to print.
+/// Runs the benchmark and returns the report to print. `binary` is the server that `--own` starts.
 ///
 /// # Errors
-/// The server cannot be started or reached, or refuses a call; [`crate::Interrupted`].
+/// The server cannot be started or reached, it rejects a request, or the run is [`crate::Interrupted`].
 pub fn run(arguments: &Arguments, binary: &Path) -> anyhow::Result<String> {
     let report = block_on(measure_all(arguments, binary))?;
     Ok(if arguments.json { format!("{}\n", report.json()) } else { report.text() })
@@ -56,7 +56,7 @@ async fn measure_all<'a>(arguments: &'a Arguments, binary: &Path) -> anyhow::Res
     Ok(Report { arguments, flushes, scenarios })
 }
 
-/// In a directory like the one that a server of our own gets.
+/// Measures flush latency in a directory like that of a temporary server.
 fn flush_of(directory: &Path) -> anyhow::Result<Flush> {
     measure_flush(data_dir(directory)?.path())
 }

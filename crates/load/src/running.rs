@@ -13,10 +13,10 @@ use crate::progress::Progress;
 use crate::statistics::{Figures, Quantiles};
 use crate::system::Stamp;
 
-/// How often the progress is shown anew.
+/// The interval between redraws of the progress bar.
 const SHOW_EVERY: Duration = Duration::from_millis(250);
 
-/// What the tasks of a load count.
+/// Counters shared by the workload's tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Tally {
     counts: AtomicBool,
@@ -29,7 +29,7 @@ impl Tally {
         self.messages.fetch_add(messages as u64, Ordering::Relaxed);
     }
 
-    /// Durations count in a window only.
+    /// Records a latency, but only during a measurement window.
     pub(crate) fn took(&self, since: Stamp) {
         if self.counts.load(Ordering::Relaxed) {
             self.micros.lock().unwrap_or_else(PoisonError::into_inner).push(since.elapsed_micros());
@@ -37,7 +37,7 @@ impl Tally {
     }
 }
 
-/// Tasks that go on until this is dropped.
+/// Tasks that run until this is dropped.
 #[derive(Debug, Default)]
 pub struct Running {
     tasks: JoinSet<anyhow::Result<Infallible>>,
@@ -53,12 +53,12 @@ impl Running {
         self.tasks.spawn(task);
     }
 
-    /// Messages that went all the way so far.
+    /// Returns the number of messages completed so far.
     pub fn messages(&self) -> u64 {
         self.tally.messages.load(Ordering::Relaxed)
     }
 
-    /// Lets it warm up, says what it did in the measured time, and ends it.
+    /// Warms up, measures one window and stops the workload.
     pub(crate) async fn measure(
         mut self,
         options: &LoadOptions,
@@ -71,7 +71,7 @@ impl Running {
         Ok(figures)
     }
 
-    /// Lets it run so long, and says what it did meanwhile.
+    /// Measures the running workload for one window.
     ///
     /// # Errors
     /// A task failed.
@@ -109,7 +109,7 @@ impl Running {
         })
     }
 
-    /// The tasks never end by themselves; one that does has failed.
+    /// Waits for `time`. Tasks exit only on failure, so an exit is an error.
     async fn keep_running(&mut self, time: Duration, progress: &Progress) -> anyhow::Result<()> {
         let end = tokio::time::Instant::now() + time;
         loop {

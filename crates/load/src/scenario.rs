@@ -9,7 +9,7 @@ use crate::progress::Progress;
 use crate::statistics::Figures;
 use crate::system::System;
 
-/// Messages of a batch.
+/// Messages per batch.
 pub(crate) const BATCH: usize = 100;
 
 /// One kind of load.
@@ -30,7 +30,7 @@ pub enum Scenario {
 }
 
 impl Scenario {
-    /// Its name on the command line and in reports.
+    /// Returns the name used on the command line and in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Sends => "sends",
@@ -42,8 +42,9 @@ impl Scenario {
         }
     }
 
-    /// Puts a system with an empty queue under this load. A backlog is the caller's to make; without it that is a lifecycle. Receives
-    /// of nothing are the caller's as well: other systems have no such call.
+    /// Runs this scenario on a system with an empty queue. The caller must preload the backlog scenario,
+    /// which is otherwise the same as lifecycle. The caller also runs the receives scenario, which other
+    /// systems do not support.
     ///
     /// # Errors
     /// A call failed.

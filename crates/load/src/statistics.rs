@@ -2,20 +2,20 @@
 
 use serde_json::{Map, Value, json};
 
-/// Durations in order.
+/// Sorted latencies.
 #[derive(Clone, Debug, Default)]
 pub struct Quantiles {
     sorted: Vec<u32>,
 }
 
 impl Quantiles {
-    /// Of these durations.
+    /// Sorts the latencies.
     pub fn of(mut values: Vec<u32>) -> Self {
         values.sort_unstable();
         Self { sorted: values }
     }
 
-    /// The value below which this part of them lies, from 0 to 1; 0 where there are none.
+    /// Returns the quantile `part`, from 0 to 1, or 0 if there are no values.
     pub fn at(&self, part: f64) -> f64 {
         let last = self.sorted.len().saturating_sub(1);
         let index = (last as f64 * part).round() as usize;
@@ -23,29 +23,29 @@ impl Quantiles {
     }
 }
 
-/// What one measurement of one scenario gave.
+/// The results of one measurement of one scenario.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
-    /// Messages that went all the way of the scenario, a second.
+    /// Messages that completed the scenario, per second.
     pub messages_per_second: f64,
-    /// Half of the operations took at most so long, in microseconds.
+    /// The median latency, in microseconds.
     pub p50_micros: f64,
-    /// All but one in a hundred.
+    /// The 99th percentile latency, in microseconds.
     pub p99_micros: f64,
-    /// The server's processor time a message, in microseconds; none where its process is not known.
+    /// The server's CPU time per message, in microseconds, or `None` if its process is unknown.
     pub server_cpu_micros: Option<f64>,
-    /// The same of the PostgreSQL that the queue is in.
+    /// PostgreSQL's CPU time per message, in microseconds, if the queue uses it.
     pub database_cpu_micros: Option<f64>,
-    /// The load generator's processor time a message, in microseconds.
+    /// The load generator's CPU time per message, in microseconds.
     pub load_cpu_micros: f64,
-    /// The server's highest resident memory, in KiB.
+    /// The server's peak resident memory, in KiB.
     pub server_peak_memory_kib: Option<f64>,
-    /// What only this scenario has, named with its unit.
+    /// Figures specific to the scenario, with the unit in each name.
     pub further: Vec<(&'static str, f64)>,
 }
 
 impl Figures {
-    /// All figures by name.
+    /// Returns all figures by name.
     pub fn named(&self) -> Vec<(&'static str, f64)> {
         let mut named = vec![
             ("messages_per_second", self.messages_per_second),
@@ -64,18 +64,18 @@ impl Figures {
 /// A figure over all rounds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
-    /// The middle one, or the mean of the two middle ones.
+    /// The middle value, or the mean of the two middle values.
     pub median: f64,
-    /// The lowest.
+    /// The minimum.
     pub low: f64,
-    /// The highest.
+    /// The maximum.
     pub high: f64,
-    /// Each round's, in order.
+    /// The value of each round, in order.
     pub rounds: Vec<f64>,
 }
 
 impl Summary {
-    /// Of at least one round; none of no rounds.
+    /// Summarises the rounds, or returns `None` if there are none.
     pub fn of(rounds: Vec<f64>) -> Option<Self> {
         let mut sorted = rounds.clone();
         sorted.sort_by(f64::total_cmp);
@@ -84,7 +84,7 @@ impl Summary {
         Some(Self { median: f64::midpoint(*before, *after), low, high, rounds })
     }
 
-    /// As JSON, to a tenth.
+    /// Renders JSON, rounded to one decimal place.
     pub fn json(&self) -> Value {
         let tenths = |value: f64| (value * 10.0).round() / 10.0;
         let rounds: Vec<f64> = self.rounds.iter().copied().map(tenths).collect();
@@ -97,7 +97,7 @@ impl Summary {
     }
 }
 
-/// Each figure of the rounds by name.
+/// Summarises each named figure across rounds.
 pub fn sum_up(rounds: &[Figures]) -> Vec<(&'static str, Summary)> {
     let Some(first) = rounds.first() else { return Vec::new() };
     let named: Vec<_> = rounds.iter().map(Figures::named).collect();
@@ -108,7 +108,7 @@ pub fn sum_up(rounds: &[Figures]) -> Vec<(&'static str, Summary)> {
     first.named().into_iter().filter_map(|(name, _)| Some((name, of_name(name)?))).collect()
 }
 
-/// The same as a JSON object.
+/// Renders summaries as a JSON object.
 pub(crate) fn json_of(summaries: &[(&'static str, Summary)]) -> Value {
     let fields = summaries.iter().map(|(name, summary)| ((*name).to_owned(), summary.json()));
     Value::Object(fields.collect::<Map<_, _>>())

@@ -3,47 +3,47 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-/// Digits of a stamp within a payload.
+/// The width of a timestamp in a payload.
 const STAMP_DIGITS: usize = 20;
 
-/// When a message was given to the system, in microseconds since this process first asked. It travels in the payload.
+/// A message's send time, in microseconds since this process's first timestamp. It is carried in the payload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Stamp(u64);
 
 impl Stamp {
-    /// Now.
+    /// Returns the current time.
     pub fn now() -> Self {
         static BEGUN: OnceLock<Instant> = OnceLock::new();
         let begun = BEGUN.get_or_init(Instant::now);
         Self(u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX))
     }
 
-    /// Microseconds from this moment to now.
+    /// Returns the microseconds since this timestamp.
     pub fn elapsed_micros(self) -> u32 {
         u32::try_from(Self::now().0.saturating_sub(self.0)).unwrap_or(u32::MAX)
     }
 
-    /// The stamp at the front of a payload; none if it is not one of ours.
+    /// Parses the timestamp at the start of a payload, or returns `None` if there is none.
     pub fn of_payload(payload: &[u8]) -> Option<Self> {
         let digits = payload.get(..STAMP_DIGITS)?;
         std::str::from_utf8(digits).ok()?.parse().ok().map(Self)
     }
 }
 
-/// The data of messages: a stamp, then letters. JSON needs no escapes in it.
+/// A payload template: a timestamp followed by letters. It needs no JSON escaping.
 #[derive(Clone, Debug)]
 pub struct Payload {
     filler: Arc<str>,
 }
 
 impl Payload {
-    /// Of so many bytes, and at least as many as a stamp has.
+    /// Creates a template of `bytes` bytes, or the width of a timestamp if that is larger.
     pub fn new(bytes: usize) -> Self {
         let filler: String = ('a'..='z').cycle().take(bytes.saturating_sub(STAMP_DIGITS)).collect();
         Self { filler: filler.into() }
     }
 
-    /// Appends the data of a message with this stamp.
+    /// Appends a payload with this timestamp.
     pub fn push(&self, out: &mut Vec<u8>, stamp: Stamp) {
         let mut digits = [b'0'; STAMP_DIGITS];
         let mut rest = stamp.0;
@@ -55,7 +55,7 @@ impl Payload {
         out.extend_from_slice(self.filler.as_bytes());
     }
 
-    /// The data of a message with this stamp.
+    /// Returns a payload with this timestamp.
     pub fn bytes(&self, stamp: Stamp) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(STAMP_DIGITS + self.filler.len());
         self.push(&mut bytes, stamp);
@@ -63,10 +63,10 @@ impl Payload {
     }
 }
 
-/// A message in hand.
+/// A leased message.
 #[derive(Clone, Debug)]
 pub struct Leased<L> {
-    /// What the system wants back when it is acked.
+    /// The handle needed to ack it.
     pub lease: L,
     /// When it was sent.
     pub stamp: Stamp,
@@ -77,24 +77,24 @@ pub trait System: Send + Sync {
     /// See [`Caller`].
     type Caller: Caller;
 
-    /// A caller with its own connection, or its own share of one.
+    /// Creates a caller with its own connection, or a share of a multiplexed one.
     fn caller(&self) -> impl Future<Output = anyhow::Result<Self::Caller>> + Send;
 }
 
-/// One caller of a queue server. Each call ends when the server has answered it, and so with whatever durability the
-/// server gives to an answer.
+/// One client of a queue server. Each method returns when the server responds, so its durability is that of
+/// the server's acknowledgements.
 pub trait Caller: Send + 'static {
-    /// What names a lease.
+    /// A lease handle.
     type Lease: Send + 'static;
 
-    /// Sends so many messages in one call, or in whatever comes nearest to it.
+    /// Sends `count` messages in one request, or the closest equivalent.
     fn send(&mut self, count: usize, stamp: Stamp) -> impl Future<Output = anyhow::Result<()>> + Send;
 
-    /// Takes up to `most` messages, and waits for the first; none is a wait that ran out.
+    /// Leases up to `most` messages, waiting for the first. Returns none if the wait times out.
     fn lease(&mut self, most: usize)
     -> impl Future<Output = anyhow::Result<Vec<Leased<Self::Lease>>>> + Send;
 
-    /// Removes them for good.
+    /// Acks the messages, which removes them permanently.
     fn ack(&mut self, leases: Vec<Leased<Self::Lease>>) -> impl Future<Output = anyhow::Result<()>> + Send;
 }
 

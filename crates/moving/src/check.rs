@@ -90,7 +90,7 @@ impl Checker {
         let is_damaged = row.is_damaged();
         match row {
             StoredRow::Queue(mut row, stored) => {
-                // Owners come first. What a deleted one owns is gone with it.
+                // Owners precede their rows in a snapshot. Rows of a deleted owner count as deleted too.
                 let is_gone = |owner| self.queues.get(&owner).is_none_or(|owner| owner.row.deleted);
                 row.deleted |= match row.role {
                     Role::Queue | Role::Topic => false,
@@ -163,7 +163,7 @@ impl Checker {
         self.found.push(Damage { queue, message, job: None, problem });
     }
 
-    /// A cursor has no name, so it goes by its group's.
+    /// Returns the name of a queue, topic or group. A cursor has no name, so it uses its group's.
     fn name_of(&self, number: QueueNumber) -> Option<String> {
         let row = &self.queues.get(&number)?.row;
         let named =

@@ -2,47 +2,47 @@
 
 use millpond_store::StoreError;
 
-/// Why an export or an import did not come to its end.
+/// The reason that an export or import failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// A checksum is not that of what stands before it.
+    /// A checksum does not match the preceding lines.
     #[error("checksum mismatch in lines {from} to {to}")]
     Altered {
-        /// The first line that may be another.
+        /// The first line that may have been altered.
         from: u64,
         /// The line of the checksum.
         to: u64,
     },
-    /// The file ends where it must not.
+    /// The file is truncated after this line.
     #[error("the export is truncated after line {0}")]
     EndsEarly(u64),
-    /// A line cannot be what was written.
+    /// A line is invalid.
     #[error("line {line}: {what}")]
     Line {
-        /// Which one, from 1.
+        /// The line number, starting at 1.
         line: u64,
-        /// What is wrong with it.
+        /// The problem.
         what: String,
     },
-    /// The target holds something.
+    /// The target environment is not empty.
     #[error("environment {0} is not empty")]
     NotEmpty(String),
-    /// The target waits for the rest of another file.
+    /// The target has an interrupted import of a different file.
     #[error("line {line}: {environment} has an interrupted import of a different file")]
     OtherFile {
         /// The target.
         environment: String,
-        /// The line behind which that import stopped.
+        /// The last line that the interrupted import committed.
         line: u64,
     },
-    /// The environment has other rows than it counts.
+    /// The number of rows read differs from the environment's counts.
     #[error("environment {environment} is damaged: it has {rows} rows, expected {counted}")]
     Miscounted {
-        /// Which one.
+        /// The environment's name.
         environment: String,
-        /// Rows that were read.
+        /// The number of rows read.
         rows: u64,
-        /// Rows that were counted before.
+        /// The number of rows expected.
         counted: u64,
     },
     /// Reading the file failed.
@@ -51,7 +51,7 @@ pub enum MoveError {
     /// A store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The source waits for the rest of an import.
+    /// The source has an interrupted import.
     #[error("an import into {0} was interrupted: finish it first")]
     Unfinished(String),
     /// Writing the file failed.

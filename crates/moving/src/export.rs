@@ -9,19 +9,19 @@ use millpond_store::{RowCounts, Snapshots};
 use crate::format::{Check, Checksum, Counts, End, Header, Line};
 use crate::{MoveError, MoveProgress, Moved};
 
-/// Who makes an export, and when.
+/// The program and time that an export records in its header.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin<'a> {
     /// The program and its version.
     pub made_by: &'a str,
-    /// When.
+    /// The time of the export.
     pub made_at: Timestamp,
 }
 
-/// Writes all of an environment to `to`, which is flushed but made durable by nobody here.
+/// Writes a whole environment to `to`, and flushes it. The caller must sync it to make it durable.
 ///
 /// # Errors
-/// The store's; `Write`; `Miscounted`; `Unfinished`: an import into the environment was broken off.
+/// `Store`, `Write`, `Miscounted`, or `Unfinished` if an import into the environment was interrupted.
 pub fn export(
     from: &dyn Snapshots,
     environment: &str,

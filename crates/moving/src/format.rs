@@ -15,29 +15,29 @@ use crate::row::RowLine;
 /// The version of the format.
 pub(crate) const VERSION: u32 = 1;
 
-/// Bytes of a line, at most: far more than the largest row takes.
+/// The maximum length of a line, in bytes. It is far above the largest row.
 pub(crate) const LINE_BYTES_MAX: u64 = 64 << 20;
 
-/// Rows between two checksums, at most: they wait in memory for the second. More than any version writes.
+/// The maximum rows between two checksums, which are buffered until verified. No version writes this many.
 pub(crate) const PAGE_ROWS_MAX: u64 = 10_000;
 const _: () = assert!(millpond_store::PAGE_ROWS as u64 <= PAGE_ROWS_MAX);
 
-/// A line: an object with one member, whose name says what it is.
+/// A line of the file: an object with one member, whose name is the kind of line.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Line {
-    /// The first one.
+    /// The first line.
     MillpondExport(Header),
-    /// What was written since the last one, or the first line, is whole.
+    /// A checksum that verifies the lines since the previous one, or since the header.
     Check(Check),
-    /// The last one.
+    /// The last line.
     End(End),
     /// Anything else is a row.
     #[serde(untagged)]
     Row(RowLine),
 }
 
-/// What is exported.
+/// The description of the exported environment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Header {
@@ -87,7 +87,7 @@ fn is_zero(count: &u64) -> bool {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Check {
     pub(crate) rows: u64,
-    /// Of all lines before this one, line breaks included.
+    /// The checksum of all preceding lines, including their line breaks.
     pub(crate) sha256: String,
 }
 
@@ -190,7 +190,7 @@ pub(crate) struct Checksum {
 }
 
 impl Checksum {
-    /// Takes in a line, with its line break.
+    /// Adds a line, including its line break.
     pub(crate) fn take(&mut self, line: &[u8]) {
         self.hash.update(line);
         self.lines += 1;
@@ -200,7 +200,7 @@ impl Checksum {
         self.hash.clone().finalize().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Its first half, as a number.
+    /// Returns the first half of the checksum as an integer.
     pub(crate) fn digest(&self) -> u128 {
         let hash = self.hash.clone().finalize();
         hash.iter().take(16).fold(0, |digest, byte| (digest << 8) | u128::from(*byte))

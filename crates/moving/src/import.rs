@@ -30,16 +30,16 @@ use crate::format::{Check, Checksum, Counts, End, Header, LINE_BYTES_MAX, Line, 
 use crate::row::RowLine;
 use crate::{MoveError, MoveProgress, Moved};
 
-/// The key under which is remembered how far an import is. Callers' keys do not begin with a space.
+/// The idempotency key that stores an import's progress. A client's key cannot start with a space.
 const KEY: &str = " import";
 
-/// Commits all of an export into an environment of this name, or else of the name that it had. The environment is empty, or one
-/// that an import of this very file was broken off in, which then goes on. `progress` is told of rows read, those that were
-/// there already among them.
+/// Imports an export into the named environment, or by default under its original name. The environment must
+/// be empty, or hold an interrupted import of the same file, which is then resumed. `progress` receives the
+/// number of rows read, including those that were already imported.
 ///
 /// # Errors
-/// The store's; `NotEmpty`, `OtherFile`; what is wrong with the file. What was committed by then stays, for the same file to go on
-/// from.
+/// `Store`, `NotEmpty`, `OtherFile`, or a problem with the file. Pages that were committed remain, so that an
+/// import of the same file can resume.
 pub fn import(
     from: &mut dyn BufRead,
     into: &dyn StoreFactory,
@@ -56,7 +56,7 @@ pub fn import(
     };
     let name = environment.unwrap_or(&header.environment).to_owned();
     EnvironmentName::parse("environment", &name).map_err(|error| lines.wrong(error.to_string()))?;
-    // What the first line says is not acted upon before a checksum was right.
+    // The header is not acted on until a checksum has verified it.
     let mut target = None;
     let mut counts = RowCounts::default();
     let rows_total = header.rows.counts().total();
@@ -88,7 +88,7 @@ pub fn import(
     Ok(Moved { environment: name, counts, lines: lines.checksum.lines, sha256: end.sha256 })
 }
 
-/// Rows that wait for their checksum.
+/// Rows that are buffered until their checksum is verified.
 #[derive(Default)]
 struct Page {
     changes: ChangeSet,
@@ -131,13 +131,13 @@ impl Page {
     }
 }
 
-/// The lines of the file, and the checksum of those that were read.
+/// A line reader with a running checksum.
 struct Lines<'a> {
     from: &'a mut dyn BufRead,
     checksum: Checksum,
-    /// The checksum of what stands before the last line, if that states one.
+    /// The checksum of everything before the current line, if that line contains a checksum.
     before: String,
-    /// The last line whose checksum was right.
+    /// The last line covered by a verified checksum.
     checked: u64,
 }
 
@@ -172,12 +172,12 @@ impl Lines<'_> {
         Ok(parsed)
     }
 
-    /// The last line cannot be.
+    /// Returns an error for the current line.
     fn wrong(&self, what: impl Into<String>) -> MoveError {
         MoveError::Line { line: self.checksum.lines, what: what.into() }
     }
 
-    /// The last line states this checksum of what stands before it.
+    /// Verifies the current line's checksum against the preceding lines.
     fn check(&mut self, stated: &str) -> Result<(), MoveError> {
         if self.before != stated {
             return Err(MoveError::Altered { from: self.checked + 1, to: self.checksum.lines });
@@ -186,7 +186,7 @@ impl Lines<'_> {
         Ok(())
     }
 
-    /// The last line is the end, and says the same as the rest.
+    /// Verifies that the current line ends the file and agrees with the rest of it.
     fn end(&mut self, end: &End, counts: RowCounts, header: &Header) -> Result<(), MoveError> {
         self.check(&end.sha256)?;
         if end.lines + 1 != self.checksum.lines || end.rows != Counts::of(&counts) || end.rows != header.rows
@@ -204,7 +204,7 @@ impl Lines<'_> {
     }
 }
 
-/// Why a line is none: what a row lacks, rather than that it is nothing else either.
+/// Explains why a line is invalid by parsing it as a row, which gives a more specific error.
 fn why_not(line: &[u8]) -> String {
     match serde_json::from_slice::<RowLine>(line) {
         Err(error) => error.to_string(),
@@ -216,21 +216,22 @@ fn usize_of(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// The environment that is filled.
+/// The environment being imported into.
 struct Target {
     name: String,
     store: Box<dyn Store>,
     commit: CommitSequence,
     /// Its row when the import is finished.
     row: EnvironmentRow,
-    /// Behind this line the import goes on, whose checksum was that one; none: it is behind it.
+    /// The line and checksum after which a resumed import continues. `None` if there is nothing more to skip.
     done: Option<(u64, u128)>,
-    /// For the first commit: an environment that was used and emptied has marks, and what comes may sort before them.
+    /// Low-water marks to reset in the first commit. An environment that was used and emptied still has
+    /// marks, and imported rows may sort before them.
     low_water: Vec<LowWater>,
 }
 
 impl Target {
-    /// Opens it when it is first needed.
+    /// Opens the target on first use.
     fn once<'a>(
         target: &'a mut Option<Self>,
         into: &dyn StoreFactory,
@@ -253,7 +254,7 @@ impl Target {
             next_sequence: moved.next_sequence.max(before.next_sequence),
             next_queue: moved.next_queue.max(before.next_queue),
             dedup_count: moved.dedup_count,
-            // Whoever holds a lease that is found in it holds it of the source.
+            // Imported leases were granted by the source, so they are void here.
             leases_void_below: LeaseGeneration::HIGHEST,
         };
         let mut done = None;
@@ -272,7 +273,7 @@ impl Target {
         Ok(Self { name: name.to_owned(), store, commit: opened.commit, row, done, low_water })
     }
 
-    /// Commits a page whose checksum was right, unless it is there already.
+    /// Commits a verified page, unless an earlier import already did.
     fn end_page(&mut self, lines: &Lines<'_>, check: &Check, page: &mut Page) -> Result<(), MoveError> {
         if page.counts.total() != check.rows {
             return Err(lines.wrong("the row counts do not match the file"));
@@ -307,7 +308,7 @@ impl Target {
         self.write(changes)
     }
 
-    /// From this commit on it is an environment like others.
+    /// Makes the final commit, after which the environment can be served.
     fn finish(mut self) -> Result<(), MoveError> {
         if let Some((line, _)) = self.done {
             return Err(MoveError::OtherFile { environment: self.name, line });
@@ -315,7 +316,8 @@ impl Target {
         let environment = self.row.clone();
         let ending = ChangeSet { environment, dedup_removed: vec![key()], ..ChangeSet::default() };
         match self.write(ending) {
-            // Nobody could tell by going on: what is finished is not empty.
+            // Resolve an unknown outcome here. A retry could not, because it would reject a finished import
+            // as not empty.
             Err(MoveError::Store(error)) if error.kind == StoreErrorKind::Unknown => {
                 if self.store.resolve(self.commit.next())? == Resolution::Lost {
                     return Err(error.into());
@@ -328,7 +330,7 @@ impl Target {
 
     fn write(&mut self, changes: ChangeSet) -> Result<(), MoveError> {
         let commit = self.commit.next();
-        // What became of a page is found out by the import that goes on.
+        // If a page's outcome is unknown, the resumed import finds it from the stored progress.
         self.store.commit(&ChangeSet { commit, ..changes })?;
         self.commit = commit;
         Ok(())
@@ -344,7 +346,7 @@ fn marker(store: &mut dyn Store) -> Result<Option<DedupRow>, MoveError> {
     Ok(rows.dedup.into_iter().next().and_then(|(_, row)| row))
 }
 
-/// Whether there is no row but the environment's own.
+/// Returns whether the environment has no rows other than its own.
 fn is_empty(store: &mut dyn Store, opened: &Opened) -> Result<bool, MoveError> {
     let Opened { queues, segments, runs, triggers, secret, .. } = opened;
     let is_bare = queues.is_empty() && segments.is_empty() && runs.is_empty() && triggers.is_empty();

@@ -24,24 +24,24 @@ pub use import::import;
 
 use millpond_store::RowCounts;
 
-/// What was moved.
+/// The summary of an export or import.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Moved {
-    /// The environment, by the name that it has where it was moved to.
+    /// The environment's name at the destination.
     pub environment: String,
-    /// Rows of each kind.
+    /// The number of rows of each kind.
     pub counts: RowCounts,
-    /// Lines of the file.
+    /// The number of lines in the file.
     pub lines: u64,
-    /// SHA-256 of all lines but the last, which states it.
+    /// The SHA-256 of all lines except the last, which contains it.
     pub sha256: String,
 }
 
-/// How far a move is.
+/// The progress of an export or import.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct MoveProgress {
-    /// Rows that were written or read.
+    /// The number of rows written or read so far.
     pub rows: u64,
-    /// Rows that there are.
+    /// The total number of rows.
     pub rows_total: u64,
 }

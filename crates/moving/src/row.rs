@@ -191,7 +191,7 @@ pub(crate) struct DeadLetterLine {
     queue: Box<str>,
 }
 
-/// What was sent: with its data, or with the length of what is in chunks.
+/// A message's content, with either its payload or the length of its chunked payload.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ContentLine {
@@ -241,7 +241,7 @@ impl From<StoredRow> for RowLine {
 }
 
 impl RowLine {
-    /// The row; the error names the field that no version of this program can have written.
+    /// Converts the line to a row. The error names a field whose value no version of Millpond writes.
     pub(crate) fn row(self) -> Result<StoredRow, &'static str> {
         Ok(match self {
             Self::Queue(line) => {

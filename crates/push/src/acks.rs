@@ -11,12 +11,12 @@ use millpond_core::command::LeaseRef;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// A group's first ack waits for at most this fraction of its push's duration. The others leave with it.
+/// The first waiting ack waits for at most this fraction of its push's duration. The others are released with it.
 const DURATION_SHARE: u32 = 8;
 /// The timer's resolution, and the longest wait.
 const WAIT_MIN: Duration = Duration::from_millis(1);
 const WAIT_MAX: Duration = Duration::from_millis(5);
-/// Acks go on as soon as this fraction of the pushes in flight is waiting.
+/// Waiting acks are released as soon as they make up this fraction of the pushes in flight.
 const PUSHES_SHARE: usize = 4;
 
 #[derive(Default)]

@@ -28,36 +28,37 @@ use tokio::sync::oneshot;
 use crate::connect::{Connector, Lookup, TcpConnector, system_lookup};
 use crate::target::{AllowList, Target};
 
-/// How long resolving, connecting and encrypting may take together, unless told.
+/// The default timeout for DNS resolution, TCP connect and the TLS handshake combined.
 pub const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
-/// How long a reply's body is read once its head is there, unless told.
+/// The default timeout for reading a response body after its headers have arrived.
 pub const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
-/// Bytes of a reply's body that are read so that its connection can be used again.
+/// The maximum bytes of a response body that are drained so that its connection can be reused.
 pub const DRAINED_BYTES_MAX: usize = 64 << 10;
-/// Bytes of a reply's body that are kept for the log.
+/// The maximum bytes of a response body that are kept for the log.
 pub const SHOWN_BYTES_MAX: usize = 1 << 10;
 
-/// How long a connection is kept that nobody uses. Servers close theirs after a while of their own, 2 s (gunicorn) to 5 s
-/// (Node, uvicorn) by default; a request that meets such a close on its way may or may not have been processed.
+/// The idle timeout of a pooled connection. By default, servers close idle connections after 2 s (gunicorn)
+/// to 5 s (Node, uvicorn). A request that races with such a close may or may not have been processed.
 const IDLE_MAX: Duration = Duration::from_millis(1_500);
-/// Idle connections kept for one target. With fewer than its pushes, a burst of responses would close some.
+/// The maximum idle connections per target. If it were below the push concurrency, a burst of responses would
+/// close some.
 const IDLE_CONNECTIONS_MAX: usize = crate::TRIGGER_CALLS;
 
-/// What a [`Caller`] needs to know.
+/// The settings of a [`Caller`].
 #[derive(Clone)]
 pub struct CallSettings {
-    /// Where calls may go.
+    /// The networks that requests may be sent to.
     pub allowed: AllowList,
-    /// How long resolving, connecting and encrypting may take together.
+    /// The timeout for DNS resolution, TCP connect and the TLS handshake combined.
     pub connect_patience: Duration,
-    /// How long a reply's body is read once its head is there.
+    /// The timeout for reading a response body after its headers have arrived.
     pub drain_patience: Duration,
     lookup: Arc<Lookup>,
     roots: RootCertStore,
 }
 
 impl Default for CallSettings {
-    /// Loopback alone, the system's resolver, and the certificate authorities that browsers trust.
+    /// Allows only loopback, uses the system resolver, and trusts the certificate authorities that browsers trust.
     fn default() -> Self {
         Self {
             allowed: AllowList::default(),
@@ -70,7 +71,7 @@ impl Default for CallSettings {
 }
 
 impl CallSettings {
-    /// Trusts these certificate authorities as well: one or more certificates in PEM.
+    /// Adds trusted certificate authorities, given as one or more PEM certificates.
     pub fn trust(&mut self, pem: &[u8]) -> Result<(), Fault> {
         let none = || Fault::new("one or more certificates in PEM");
         let certificates = CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>();
@@ -84,60 +85,61 @@ impl CallSettings {
         Ok(())
     }
 
-    /// Looks names up in this way instead of the system's.
+    /// Replaces the system's DNS resolver.
     pub fn look_up_by(&mut self, lookup: Arc<Lookup>) {
         self.lookup = lookup;
     }
 }
 
-/// What to send to a target, as a `POST`.
+/// A `POST` request to a target.
 #[derive(Clone, Debug)]
 pub struct CallRequest {
-    /// To whom.
+    /// The destination.
     pub target: Target,
-    /// Headers, but for those that are about the connection.
+    /// The headers, excluding connection-level ones.
     pub headers: HeaderMap,
     /// The body.
     pub body: Bytes,
 }
 
-/// What a target replied.
+/// A target's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
     /// The status.
     pub status: u16,
-    /// How long it wants to be left alone.
+    /// The delay requested by the `Retry-After` header.
     pub retry_after: Option<Duration>,
     /// The beginning of the body as text, for the log: up to [`SHOWN_BYTES_MAX`] bytes.
     pub body_start: String,
 }
 
 impl Reply {
-    /// Whether the status is 2xx.
+    /// Returns whether the status is 2xx.
     #[must_use]
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
 }
 
-/// Why there is no reply.
+/// The reason that a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The connection was lost after something of the request was sent: it may have been processed.
+    /// The connection was lost after part of the request was sent, so it may have been processed.
     #[error("the connection broke: {error}")]
     Broken {
-        /// What went wrong.
+        /// The error message.
         error: String,
     },
-    /// The target has nothing of the request: no such name, not allowed, refused, no answer, no trusted certificate.
+    /// The target received nothing: DNS failed, the address is not allowed, the connection was refused or
+    /// timed out, or the certificate is not trusted.
     #[error("the target cannot be reached: {error}")]
     Unreachable {
-        /// What went wrong.
+        /// The error message.
         error: String,
     },
 }
 
-/// Calls targets. A clone is another handle.
+/// The HTTP client for targets. Clones share one connection pool.
 #[derive(Clone)]
 pub struct Caller {
     http: Client<Connector, Full<Bytes>>,
@@ -151,7 +153,7 @@ impl fmt::Debug for Caller {
 }
 
 impl Caller {
-    /// Keeps connections in the runtime that the calls are made in.
+    /// Creates a client. Its connections run on the runtime in which the requests are made.
     #[must_use]
     pub fn new(settings: CallSettings) -> Self {
         let CallSettings { allowed, connect_patience, drain_patience, lookup, roots } = settings;
@@ -171,14 +173,14 @@ impl Caller {
         Self { http, drain_patience }
     }
 
-    /// Calls once. It is not tried again when the target may have had the request. `connected` is told when there is a connection,
-    /// long before a handler may have done its work.
+    /// Sends a request, and never retries once the target may have received it. `connected` is signalled as
+    /// soon as there is a connection, which can be long before the handler responds.
     pub async fn call(
         &self,
         request: CallRequest,
         connected: oneshot::Sender<()>,
     ) -> Result<Reply, CallError> {
-        // A turn of the runtime lets pooled connections notice what has arrived until now, above all that they were closed.
+        // Yielding lets pooled connections process pending events, in particular a close by the target.
         tokio::task::yield_now().await;
         let mut http = to_http(&request);
         let mut connection = capture_connection(&mut http);
@@ -189,7 +191,7 @@ impl Caller {
             ended = &mut response => Some(ended),
             _ = connection.wait_for_connection_metadata() => None,
         };
-        // Whoever asked need not wait for it.
+        // The caller may have dropped the receiver.
         let _ = if first.is_none() { connected.send(()) } else { Ok(()) };
         let ended = match first {
             Some(ended) => ended,
@@ -211,7 +213,7 @@ impl Caller {
         let retry_after = parts.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok());
         let retry_after = retry_after.and_then(|text| parse_retry_after(text, SystemTime::now()));
         let mut start = Vec::new();
-        // The status counts, so a body that never ends or breaks off changes nothing.
+        // Only the status matters, so an endless or truncated body does not change the result.
         let drained = drain(body, &mut start);
         let _ = tokio::time::timeout(self.drain_patience, drained).await;
         let body_start = String::from_utf8_lossy(&start).into_owned();
@@ -226,15 +228,15 @@ fn to_http(request: &CallRequest) -> Request<Full<Bytes>> {
     http.headers_mut().clone_from(&request.headers);
     let agent = HeaderValue::from_static(concat!("millpond/", env!("CARGO_PKG_VERSION")));
     http.headers_mut().entry(USER_AGENT).or_insert(agent);
-    // hyper leaves it out, and some servers answer such a request with 411.
+    // hyper omits `Content-Length: 0`, and some servers reject such a request with 411.
     if request.body.is_empty() {
         http.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     }
     http
 }
 
-/// Reads a body, so that its connection can serve another call, and keeps its start. If it is too long the rest is left, which
-/// closes the connection.
+/// Drains a body so that its connection can be reused, and keeps its first bytes. An oversized body is left
+/// unread, which closes the connection.
 async fn drain(mut body: Incoming, start: &mut Vec<u8>) {
     let mut read = 0;
     while let Some(Ok(frame)) = body.frame().await {
@@ -248,7 +250,7 @@ async fn drain(mut body: Incoming, start: &mut Vec<u8>) {
     }
 }
 
-/// Whether nothing of the request was sent: there was no connection, or it was found to be closed before hyper began to write.
+/// Returns whether nothing was sent: connecting failed, or the connection closed before hyper began to write.
 fn is_unsent(error: &ClientError) -> bool {
     let causes =
         std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |error| error.source());
@@ -256,13 +258,13 @@ fn is_unsent(error: &ClientError) -> bool {
     error.connect_info().is_none() || of_hyper.any(hyper::Error::is_canceled)
 }
 
-/// The innermost error: the outer ones only say that a request failed.
+/// Returns the innermost error, because the outer ones only say that a request failed.
 fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.last().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Seconds, or the time left until a date.
+/// Parses `Retry-After`, which is a number of seconds or an HTTP date.
 fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
     if let Ok(seconds) = text.trim().parse() {
         return Some(Duration::from_secs(seconds));

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use millpond_core::time::Timestamp;
 
-/// After the first failure.
+/// The backoff after the first failure.
 const WAIT_FIRST: Duration = Duration::from_secs(1);
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// A push that tries and is not heard of for so long is not waited for: it may have been dropped.
+/// How long to wait for a probe's result before admitting another, because its task may have been dropped.
 const PROBE_MAX: Duration = Duration::from_secs(10);
 
 /// Whether the circuit breaker admits a push.
@@ -48,7 +48,7 @@ impl Circuit {
         }
     }
 
-    /// `false`: another push tries already.
+    /// Starts a probe. Returns `false` if another is already in flight.
     pub(crate) fn begin_probe(&mut self, now: Timestamp) -> bool {
         let admitted = self.admit(now) == Admission::Probe;
         if let Some(down) = &mut self.down
@@ -59,8 +59,8 @@ impl Circuit {
         admitted
     }
 
-    /// The target was not reached by a push that began then. Pushes that began before it could be tried again count once. Answers
-    /// whether this one does.
+    /// Records that a push started at `began` did not reach the target, and returns whether the failure
+    /// counts. Pushes that started before the next retry was due count as one failure.
     pub(crate) fn failed(&mut self, began: Timestamp, now: Timestamp, error: &str, entropy: u64) -> bool {
         let wait = match &self.down {
             Some(down) if began < down.next_try => return false,
@@ -75,12 +75,12 @@ impl Circuit {
         true
     }
 
-    /// The target was reached. `true`: it was down.
+    /// Closes the circuit because the target was reached. Returns whether it was down.
     pub(crate) fn reached(&mut self) -> bool {
         self.down.take().is_some()
     }
 
-    /// Since when it is down, what the last try said, and when it is tried again.
+    /// Returns when the outage began, the last error and the time of the next attempt.
     pub(crate) fn trouble(&self) -> Option<(Timestamp, &str, Timestamp)> {
         self.down.as_ref().map(|down| (down.since, &*down.error, down.next_try))
     }
@@ -102,7 +102,7 @@ mod tests {
         let mut waits = Vec::new();
         for _ in 0..9 {
             assert!(circuit.failed(now, now, "refused", u64::MAX));
-            // Others that had begun before.
+            // Pushes that were already in flight do not count.
             assert!(!circuit.failed(now, now.plus(PROBE_MAX), "refused", 0));
             let Admission::Wait(until) = circuit.admit(now) else { panic!("it has to wait") };
             waits.push(until.since(now).as_millis());

@@ -22,23 +22,23 @@ use crate::target::{AllowList, Host, Target};
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Connecting<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
-/// The addresses of a name, with this port.
+/// A pending DNS lookup, which yields socket addresses with the requested port.
 pub type Looking = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
-/// Looks names up: the system, or what a test says.
+/// A DNS resolver: the system's, or a test's stub.
 pub type Lookup = dyn Fn(String, u16) -> Looking + Send + Sync;
 
-/// By the system's resolver.
+/// Resolves a name with the system resolver.
 pub(crate) fn system_lookup(name: String, port: u16) -> Looking {
     Box::pin(async move { Ok(tokio::net::lookup_host((name, port)).await?.collect()) })
 }
 
-/// Makes plain connections.
+/// A connector for plain TCP.
 #[derive(Clone)]
 pub(crate) struct TcpConnector {
     pub(crate) allowed: Arc<AllowList>,
     pub(crate) lookup: Arc<Lookup>,
-    /// For all addresses of a target together.
+    /// The total timeout across all of a target's addresses.
     pub(crate) patience: Duration,
 }
 
@@ -50,7 +50,7 @@ impl TcpConnector {
             Host::Name(name) => (self.lookup)(name.clone(), target.port()).await?,
         };
         let addresses = self.allowed.divide(addresses);
-        // An address that never answers must leave time for the next one.
+        // An unresponsive address must leave time for the next one.
         let share = self.patience / u32::try_from(addresses.allowed.len().max(1)).unwrap_or(u32::MAX);
         let mut failure = None;
         for address in &addresses.allowed {
@@ -92,7 +92,7 @@ impl Service<Uri> for TcpConnector {
     }
 }
 
-/// Makes connections that are ready for requests: resolved, connected and, for `https`, encrypted within the time allowed.
+/// A connector that applies one timeout to DNS resolution, TCP connect and, for `https`, the TLS handshake.
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) inner: HttpsConnector<TcpConnector>,

@@ -34,27 +34,28 @@ pub(crate) struct Delivery {
     pub(crate) content: Arc<MessageContent>,
 }
 
-/// A target that wants to be left alone for less is: nobody is called in a loop.
+/// The minimum applied to `Retry-After`, so that a target is never called in a tight loop.
 const RETRY_AFTER_LEAST: Duration = Duration::from_secs(1);
-/// So often it is looked whether what a call is about is there at all.
+/// The longest interval between checks that an in-flight push's lease still exists.
 const LOOK_AT_LEAST: Duration = Duration::from_secs(30);
 /// How long a call may outlast its last known lease after a handover.
 const UNOWNED_MAX: Duration = Duration::from_secs(15 * 60);
-/// Between two looks at where the end of a lease is by now, at least.
+/// The shortest interval between checks of a lease's deadline.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// `receipt`: dropped before the call begins, it takes the grant back. `_room` is given back when the call is over.
+/// Performs a push. Dropping `receipt` before the request starts revokes the lease. `_room` is released when
+/// the push ends.
 pub(crate) async fn run(delivery: Delivery, receipt: Receipt, _room: Room) {
     let mode = Mode::of(&delivery.content);
     if mode == Mode::Reference && !delivery.reserve().await {
         return;
     }
     let request = delivery.request(mode);
-    // Those that were removed meanwhile push nothing more.
+    // A trigger that was deleted in the meantime must not push.
     if delivery.feed.is_stopped() {
         return;
     }
-    // From here on the target may have the message, whatever becomes of this task.
+    // From here on the target may receive the message, even if this task is cancelled.
     receipt.delivered();
     let (began, began_at) = (Instant::now(), delivery.shared.engine.now());
     let tracked = delivery.feed.environment.acks.track(delivery.grant.lease());
@@ -65,13 +66,13 @@ pub(crate) async fn run(delivery: Delivery, receipt: Receipt, _room: Room) {
     delivery.conclude(mode, (began_at, began.elapsed()), ended, tracked.is_acked()).await;
 }
 
-/// What became of a call.
+/// The result of a push request.
 enum Call {
-    /// The target answered, or did not.
+    /// The request ended, with a response or an error.
     Made(Result<Reply, CallError>),
-    /// Its lease was over.
+    /// The lease ended before a response arrived.
     GivenUp,
-    /// The message cannot be written as a push.
+    /// The message cannot be encoded as a push.
     Unwritable(String),
 }
 
@@ -92,7 +93,7 @@ impl Delivery {
         self.shared.insist_reporting(self.environment(), Command::Settle(settle), errors).await
     }
 
-    /// Whether nobody can have the message but by its id now.
+    /// Reserves the lease so that the message can only be fetched by ID. Returns whether that succeeded.
     async fn reserve(&self) -> bool {
         let outcome = self.settle(SettleAction::Reserve, None).await;
         matches!(outcome, Some(Outcome::Settled { stale, .. }) if stale.is_empty())
@@ -123,12 +124,12 @@ impl Delivery {
         Ok(CallRequest { target, headers: rendered.headers, body: rendered.body })
     }
 
-    /// Calls, for as long as the lease lives: whoever works on the message may move its end.
+    /// Sends the request and waits for as long as the lease lasts. The handler may extend the lease.
     async fn call(&self, request: CallRequest) -> Call {
         let (sender, connected) = oneshot::channel();
         let is_connected = AtomicBool::new(false);
         let call = async {
-            // A target that was down is up as soon as it can be connected to, however long its handlers take.
+            // A target recovers as soon as it accepts a connection, however long its handlers take.
             let reached = async {
                 if connected.await.is_ok() {
                     is_connected.store(true, Ordering::SeqCst);
@@ -148,7 +149,7 @@ impl Delivery {
                 called = &mut call => return Call::Made(called),
                 () = &mut stopped, if !is_stopped => {
                     is_stopped = true;
-                    // A trigger that is removed pushes nothing any more to a target that it is only about to reach.
+                    // When the trigger is deleted, a push that has not connected yet is abandoned.
                     if !is_connected.load(Ordering::SeqCst) && self.shared.engine.owns(self.environment()) {
                         let error = "the trigger was deleted before a connection was established".to_owned();
                         return Call::Made(Err(CallError::Unreachable { error }));
@@ -165,7 +166,7 @@ impl Delivery {
             let now = self.shared.engine.now();
             match state {
                 Some(Outcome::LeaseHeld(Some(until))) => end = until.max(now.plus(LOOK_AGAIN)),
-                // A handler that has settled its message may have something left to do.
+                // A handler that has settled its message may still have work to finish.
                 Some(Outcome::LeaseHeld(None)) if now < end => {}
                 // The handler extends and settles with the environment's new owner.
                 None if !self.shared.engine.owns(self.environment())
@@ -173,7 +174,7 @@ impl Delivery {
                 {
                     end = now.plus(LOOK_AT_LEAST);
                 }
-                // Its time is over, or its group is gone.
+                // The lease has expired, or its group was deleted.
                 _ => return Call::GivenUp,
             }
         }
@@ -190,7 +191,7 @@ impl Delivery {
             Call::Made(Err(CallError::Unreachable { error })) => {
                 self.record(mode, duration, Ended::Unreachable { error: error.clone() });
                 let undo = Command::Undo(vec![self.grant.lease()]);
-                // First, so that nobody leases it anew who would call at once.
+                // Open the circuit before the undo, or the message would be leased and pushed again immediately.
                 self.target_down(began, &error).await;
                 self.shared.insist(self.environment(), undo).await;
                 return;
@@ -207,7 +208,8 @@ impl Delivery {
                 (Ended::Broken { error }, Some(SettleAction::Nack(None)))
             }
             Call::GivenUp => (Ended::GaveUp, None),
-            // It never can be: it is tried again like one that failed, until its deliveries or its time are over.
+            // The error is permanent, but the message is retried like any failure until it runs out of
+            // deliveries or expires.
             Call::Unwritable(error) => {
                 let trigger = &self.feed.trigger().id;
                 tracing::warn!(%trigger, message = %self.grant.message, error, "cannot encode a message as a push");
@@ -276,7 +278,7 @@ impl Delivery {
         }
     }
 
-    /// Tells the core how the target stands by now. One at a time, so that the last word is the last state.
+    /// Reports the target's health to the core. Reports are serialized, so the last one has the latest state.
     async fn report(&self) {
         let _turn = self.feed.standing.reporting.lock().await;
         let trouble = self.feed.standing.circuit().trouble().map(|(since, error, next_try)| Trouble {

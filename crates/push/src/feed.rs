@@ -24,14 +24,14 @@ pub(crate) struct Feed {
     stopped: watch::Sender<bool>,
 }
 
-/// What stays of a trigger when the way in which it is read changes.
+/// The state of a trigger that survives a change of its read options.
 pub(crate) struct Standing {
-    /// Room for pushes under way.
+    /// Permits that limit the trigger's pushes in flight.
     pub(crate) calls: Arc<Semaphore>,
     pub(crate) circuit: Mutex<Circuit>,
-    /// Held by whoever tells the core how the target stands.
+    /// Held while reporting the target's health to the core.
     pub(crate) reporting: tokio::sync::Mutex<()>,
-    /// The target's state changed.
+    /// Notified when the target's health changes.
     pub(crate) turned: Notify,
     records: Mutex<Records>,
     calls_max: usize,
@@ -85,18 +85,18 @@ impl Feed {
         &self.view.trigger
     }
 
-    /// Whether it reads what this says.
+    /// Returns whether this feed was built from the same trigger and read options as `view`.
     pub(crate) fn is_of(&self, view: &TriggerView) -> bool {
         self.view.trigger == view.trigger && self.view.current == view.current
     }
 
-    /// What it reads of its group.
+    /// Returns the options that select which of the group's messages it leases.
     pub(crate) fn reading(&self) -> Reading {
         let partition = self.view.trigger.deployment.clone();
         Reading { partition, unpinned: self.view.current, pushes: true, ..Reading::default() }
     }
 
-    /// Pushes what comes of a topic from now on, unless it does.
+    /// Starts the lease loop for a topic, unless it is already running.
     pub(crate) fn begin(self: &Arc<Self>, shared: &Arc<Shared>, topic: &str) {
         if self.is_stopped() {
             return;
@@ -107,31 +107,31 @@ impl Feed {
             let (feed, ended) = (Arc::clone(self), Box::<str>::from(topic));
             let lane = async move {
                 lane.await;
-                // One that ends by itself, because its topic is gone, leaves nothing behind.
+                // A loop that ends because its topic was deleted removes its own entry.
                 lock(&feed.lanes).remove(&ended);
             };
             lanes.insert(topic.into(), tokio::spawn(lane));
         }
     }
 
-    /// The same, in the place of what may be there for the topic.
+    /// Starts the lease loop for a topic, replacing any existing one.
     pub(crate) async fn begin_anew(self: &Arc<Self>, shared: &Arc<Shared>, topic: &str) {
         let old = lock(&self.lanes).remove(topic);
         if let Some(lane) = old {
             lane.abort();
-            // It was told to end: that it was cut short is no failure.
+            // The task was aborted, so a cancellation error is expected.
             let _ = lane.await;
         }
         self.begin(shared, topic);
     }
 
-    /// Leases nothing any more. Calls under way go on.
+    /// Stops leasing. Pushes in flight continue.
     pub(crate) async fn stop(&self) {
         self.stopped.send_replace(true);
         let lanes: Vec<_> = lock(&self.lanes).drain().map(|(_, lane)| lane).collect();
         lanes.iter().for_each(JoinHandle::abort);
         for lane in lanes {
-            // It was told to end: that it was cut short is no failure.
+            // The task was aborted, so a cancellation error is expected.
             let _ = lane.await;
         }
     }
@@ -140,9 +140,9 @@ impl Feed {
         *self.stopped.borrow()
     }
 
-    /// Until it is stopped.
+    /// Waits until the feed is stopped.
     pub(crate) async fn until_stopped(&self) {
-        // The sender is here.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.stopped.subscribe().wait_for(|stopped| *stopped).await;
     }
 }

@@ -16,7 +16,7 @@ use millpond_core::outcome::Grant;
 use millpond_core::row::{self, Data, MessageContent};
 use millpond_core::time::Timestamp;
 
-/// Bytes of data that go with a push; larger data is announced by reference.
+/// The largest inline payload, in bytes. Larger ones are pushed by reference.
 pub const INLINE_BYTES_MAX: u64 = 256 << 10;
 
 const CE_ID: HeaderName = HeaderName::from_static("ce-id");
@@ -34,17 +34,17 @@ const REGION: HeaderName = HeaderName::from_static("ce-vqsregion");
 const RECEIPT_HANDLE: HeaderName = HeaderName::from_static("ce-vqsreceipthandle");
 const VISIBILITY_DEADLINE: HeaderName = HeaderName::from_static("ce-vqsvisibilitydeadline");
 const OIDC_TOKEN: HeaderName = HeaderName::from_static("x-vercel-oidc-token");
-/// Before the name of a trace header.
+/// The prefix of trace header names.
 const TRACE_PREFIX: &str = "x-vercel-queue-";
 
-/// How pushes look.
+/// The format of a push request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {
     /// Vercel's `queue/v2beta`.
     VercelV2Beta,
 }
 
-/// What is pushed.
+/// The message and context of one push.
 #[derive(Clone, Copy)]
 pub struct Push<'a> {
     /// The topic's id.
@@ -53,29 +53,29 @@ pub struct Push<'a> {
     pub group: &'a str,
     /// The lease or the reservation.
     pub grant: &'a Grant,
-    /// What was sent.
+    /// The message's attributes and payload.
     pub content: &'a Arc<MessageContent>,
-    /// Whether the data goes with it.
+    /// Whether the payload is inline.
     pub mode: Mode,
-    /// The region that the handler's calls are to go to.
+    /// The region that the handler should send its requests to.
     pub region: Option<&'a str>,
-    /// What the handler's calls are let in with.
+    /// The token that authenticates the handler's requests.
     pub token: Option<&'a str>,
     /// The time of the push.
     pub now: Timestamp,
 }
 
-/// Whether data goes with a push.
+/// How a push carries its payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// It does, and the lease with it.
+    /// The push includes the payload and the lease.
     Inline,
-    /// The handler takes the message by its id.
+    /// The handler leases the message by ID.
     Reference,
 }
 
 impl Mode {
-    /// How a message goes: by reference if its data is large, or empty, which handlers take for missing.
+    /// Chooses the mode: by reference if the payload is large, or empty, which handlers treat as missing.
     #[must_use]
     pub fn of(content: &MessageContent) -> Self {
         match &content.data {
@@ -96,27 +96,27 @@ pub struct Rendered {
     pub body: Bytes,
 }
 
-/// Why a push cannot be written. None of it passes by itself.
+/// The reason that a push cannot be encoded. All of these errors are permanent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
-    /// Something cannot stand in a header.
+    /// A value is not valid in a header.
     #[error("{header} is {value:?}, expected printable ascii")]
     IllegalValue {
         /// The header.
         header: HeaderName,
-        /// What was to stand in it, shortened; empty for a token.
+        /// The value, truncated. Empty for a token.
         value: String,
     },
-    /// The data is not at hand.
+    /// The payload is not loaded.
     #[error("the data of the message is in chunks, expected at most {INLINE_BYTES_MAX} bytes")]
     NotInline,
-    /// What is stored of the message is damaged.
+    /// The stored message is corrupt.
     #[error("stored attributes cannot be read: {0}")]
     Unreadable(String),
 }
 
 impl Form {
-    /// Writes a push.
+    /// Encodes a push.
     pub fn render(self, push: &Push<'_>) -> Result<Rendered, FormError> {
         match self {
             Self::VercelV2Beta => render_vercel(push),
@@ -155,13 +155,13 @@ fn render_vercel(push: &Push<'_>) -> Result<Rendered, FormError> {
     }
     let body = match push.mode {
         Mode::Inline => put_inline(&mut headers, push, &event)?,
-        // No content type either: some frameworks refuse a body of JSON that is empty.
+        // The content type is omitted too, because some frameworks reject an empty JSON body.
         Mode::Reference => Bytes::new(),
     };
     Ok(Rendered { headers, body })
 }
 
-/// The lease, and the data that goes under it.
+/// Adds the lease headers, and returns the payload.
 fn put_inline(headers: &mut HeaderMap, push: &Push<'_>, event: &Event) -> Result<Bytes, FormError> {
     let grant = push.grant;
     let handle = ReceiptHandle {
@@ -192,7 +192,7 @@ fn put_inline(headers: &mut HeaderMap, push: &Push<'_>, event: &Event) -> Result
     }
 }
 
-/// Nothing shows the token, not even an error.
+/// Adds the token header, keeping the token out of debug output and errors.
 fn put_token(headers: &mut HeaderMap, token: &str) -> Result<(), FormError> {
     let illegal = |_| FormError::IllegalValue { header: OIDC_TOKEN, value: String::new() };
     let mut value = HeaderValue::from_str(token).map_err(illegal)?;
@@ -201,7 +201,7 @@ fn put_token(headers: &mut HeaderMap, token: &str) -> Result<(), FormError> {
     Ok(())
 }
 
-/// Data as the body of a request, without a copy.
+/// A payload used as a request body without copying.
 struct Held(Arc<MessageContent>);
 
 impl AsRef<[u8]> for Held {
@@ -210,7 +210,7 @@ impl AsRef<[u8]> for Held {
     }
 }
 
-/// Three decimals always: not every parser takes another number of them.
+/// Formats a time with exactly three decimals, which some parsers require.
 fn at(time: Timestamp) -> String {
     time::render_millis(time.as_millis())
 }

@@ -20,16 +20,16 @@ use crate::patience::Patience;
 use crate::pusher::Shared;
 use crate::slots::Slot;
 
-/// Most messages of one lease call.
+/// The maximum messages per lease command.
 const MESSAGES_PER_LEASE: usize = 32;
 
-/// Room for one push under way.
+/// The permits held by one push in flight.
 pub(crate) struct Room {
     _of_all: Slot,
     _of_trigger: OwnedSemaphorePermit,
 }
 
-/// Until the trigger is stopped, or the topic is gone.
+/// Leases and pushes until the trigger is stopped or the topic is deleted.
 pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
     let group: Box<str> = format!("topics/{topic}/groups/{}", feed.trigger().group).into();
     sleep_until(&shared, feed.trigger().starts_at()).await;
@@ -44,7 +44,7 @@ pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
                         return;
                     }
                 }
-                // The topic is gone: if it is made again, another begins.
+                // The topic was deleted. If it is recreated, a new loop starts.
                 Outcome::Rejected(Rejection::QueueNotFound { .. }) => return,
                 Outcome::Rejected(rejection) => {
                     tracing::warn!(%group, ?rejection, "cannot lease messages for a trigger");
@@ -77,7 +77,7 @@ fn lease(feed: &Feed, group: &str, most: usize) -> Command {
     })
 }
 
-/// `false`: there cannot be one, because the topic is gone.
+/// Creates the group. Returns `false` if the topic was deleted.
 async fn make_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
     let create = Command::CreateQueue(CreateQueue {
         name: group.into(),
@@ -97,7 +97,7 @@ async fn make_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
     }
 }
 
-/// Waits until the target may be tried and there is room; answers for how many messages.
+/// Waits until the circuit breaker and the concurrency limits admit a push. Returns how many messages to lease.
 async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
     loop {
         let turned = feed.standing.turned.notified();
@@ -113,7 +113,7 @@ async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
                 continue;
             }
         };
-        // Nobody holds room while it waits for a message: somebody else may have one.
+        // No permit is held during a long poll, because another topic's loop may have a message to push.
         drop(feed.standing.calls.acquire().await);
         let free =
             shared.slots.available(&feed.owner, most).await.min(feed.standing.calls.available_permits());
@@ -123,7 +123,7 @@ async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
     }
 }
 
-/// Begins a push of each message for which there is room; the others go back.
+/// Starts a push for each message that gets a slot, and revokes the leases of the rest.
 fn hand_on(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answer) {
     let Outcome::Leased(grants) = &answer.outcome else { return };
     if grants.is_empty() {
@@ -159,9 +159,9 @@ fn take_room(shared: &Shared, feed: &Feed) -> Option<Room> {
     Some(Room { _of_trigger: of_trigger, _of_all: shared.slots.take(&feed.owner)? })
 }
 
-/// Until the engine's clock shows a time.
+/// Sleeps until the engine's clock reaches `until`.
 pub(crate) async fn sleep_until(shared: &Shared, until: Timestamp) {
-    /// The longest that is slept at once, should the clock be set.
+    /// The longest single sleep, in case the clock is adjusted.
     const AT_ONCE: Duration = Duration::from_secs(60);
     loop {
         let left = until.since(shared.engine.now());

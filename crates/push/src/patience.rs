@@ -17,7 +17,7 @@ impl Default for Patience {
 }
 
 impl Patience {
-    /// For what does not pass soon.
+    /// Starts at the maximum delay, for errors that are unlikely to clear soon.
     pub(crate) fn long() -> Self {
         Self { next: LONGEST }
     }

@@ -30,31 +30,31 @@ use crate::slots::Slots;
 use crate::target::AllowList;
 use crate::token::{Claims, TokenError};
 
-/// Pushes under way at once, unless told.
+/// The default limit on pushes in flight.
 pub const CALLS: usize = 1_024;
-/// Pushes of one trigger under way at once, unless told.
+/// The default limit on pushes in flight per trigger.
 pub const TRIGGER_CALLS: usize = 256;
-/// How long a call that comes with a token waits for the secret.
+/// How long token verification waits for the secret to load.
 const SECRET_PATIENCE: Duration = Duration::from_secs(2);
 /// How long a secret verifies tokens before it is read again. Another server may have owned the environment meanwhile.
 const SECRET_CACHE_MAX: Duration = Duration::from_secs(5);
-/// Topics of one page of a list.
+/// The page size for listing topics.
 const TOPICS_PER_PAGE: usize = 1_000;
 
-/// How pushes are made.
+/// The settings of push delivery.
 #[derive(Clone, Default)]
 pub struct PushSettings {
-    /// How targets are called, and which may be.
+    /// The HTTP client's settings, including the allow-list.
     pub call: CallSettings,
-    /// Pushes under way at once: at least 1; `None`: [`CALLS`].
+    /// The maximum pushes in flight, at least 1. Default: [`CALLS`].
     pub calls: Option<usize>,
-    /// Pushes of one trigger under way at once: at least 1; `None`: [`TRIGGER_CALLS`].
+    /// The maximum pushes in flight per trigger, at least 1. Default: [`TRIGGER_CALLS`].
     pub trigger_calls: Option<usize>,
-    /// Regions of environments, which handlers are told.
+    /// The region of each environment, which is passed to handlers.
     pub regions: HashMap<String, String>,
 }
 
-/// Pushes what triggers of all environments of an engine are for. A clone is another handle.
+/// The service that runs the triggers of all of an engine's environments. Clones share its state.
 #[derive(Clone)]
 pub struct Pusher {
     shared: Arc<Shared>,
@@ -69,12 +69,12 @@ pub(crate) struct Shared {
     stopped: watch::Sender<bool>,
 }
 
-/// One environment.
+/// The push state of one environment.
 pub(crate) struct Pushed {
     name: Box<str>,
-    /// Held by whoever looks at its triggers.
+    /// Held while reconciling the environment's triggers.
     turn: tokio::sync::Mutex<()>,
-    /// With the monotonic time at which they were read.
+    /// The signing secrets, and the monotonic time at which they were read.
     secrets: Mutex<(Arc<Secrets>, Duration)>,
     feeds: Mutex<HashMap<Uid, Arc<Feed>>>,
     pub(crate) acks: Acks,
@@ -99,7 +99,7 @@ impl Pushed {
 }
 
 impl Pusher {
-    /// Begins to push, on the runtime that this is called in.
+    /// Starts pushing, on the current runtime.
     #[must_use]
     pub fn start(engine: Engine, settings: PushSettings) -> Self {
         let slots = Arc::new(Slots::new(settings.calls.unwrap_or(CALLS).max(1)));
@@ -116,9 +116,9 @@ impl Pusher {
         Self { shared }
     }
 
-    /// Looks at the triggers of an environment now: when this ends, those that are gone push nothing any more.
+    /// Reconciles an environment's triggers immediately. Once it returns, deleted triggers start no more pushes.
     pub async fn changed(&self, environment: &str) {
-        // In a task of its own: whoever asked may hang up, and a look that is begun has to be finished.
+        // A separate task, because the client may disconnect and a reconciliation must run to completion.
         let (shared, environment) = (Arc::clone(&self.shared), environment.to_owned());
         let looked = tokio::spawn(async move { look(&shared, &environment).await });
         if let Err(error) = looked.await {
@@ -126,13 +126,13 @@ impl Pusher {
         }
     }
 
-    /// Networks that pushes may go to.
+    /// Returns the networks that pushes may go to.
     #[must_use]
     pub fn allowed(&self) -> &AllowList {
         &self.shared.settings.call.allowed
     }
 
-    /// What became of the pushes of a trigger since this was started; `None`: it has pushed nothing.
+    /// Returns a trigger's push statistics since the pusher started, or `None` if it has pushed nothing.
     #[must_use]
     pub fn statistics(&self, environment: &str, trigger: Uid) -> Option<Statistics> {
         let pushed = self.shared.known(environment)?;
@@ -173,18 +173,18 @@ impl Pusher {
         }
     }
 
-    /// What a token says that came with a push of this environment.
+    /// Verifies one of this environment's push tokens, and returns its claims.
     ///
     /// # Errors
-    /// It is none, or its time is over. While the environment's secret cannot be had, no token is good.
+    /// The token is invalid or has expired. Every token is rejected while the environment's secret is unavailable.
     pub async fn verify(&self, environment: &str, token: &str) -> Result<Claims, TokenError> {
         let now = self.shared.engine.now();
         let pushed = self.shared.pushed(environment);
         let age = self.shared.engine.monotonic().saturating_sub(pushed.learned().1);
         if pushed.secrets().is_empty() || age >= SECRET_CACHE_MAX {
-            // Who comes with a token that may be none does not wait for a store that is away.
+            // A request with a possibly forged token must not block on an unavailable store.
             let learned = tokio::time::timeout(SECRET_PATIENCE, learn_secret(&self.shared, &pushed));
-            // Without an environment. One that has passed to another server is removed by its notice.
+            // The environment does not exist. One that moved to another server is removed when its notice arrives.
             if learned.await == Ok(false) && !self.shared.is_stopped() && pushed.feeds().is_empty() {
                 self.shared.environments().remove(environment);
                 return Err(TokenError::WrongSignature);
@@ -193,7 +193,7 @@ impl Pusher {
         crate::token::verify(token, &pushed.secrets().in_force(now), now)
     }
 
-    /// Begins no push any more and waits until those under way have ended, for so long at most.
+    /// Stops starting pushes, and waits for those in flight to end or for the timeout to expire.
     pub async fn stop(&self, patience: Duration) {
         self.shared.stopped.send_replace(true);
         let environments: Vec<_> = self.shared.environments().values().cloned().collect();
@@ -242,12 +242,13 @@ impl Shared {
         *self.stopped.borrow()
     }
 
-    /// Gives the engine a command until it is carried out; `None`: the server stops, or the environment is gone or has passed to another server.
+    /// Submits a command, retrying until it is applied. Returns `None` if the server is stopping, or the
+    /// environment was deleted or moved to another server.
     pub(crate) async fn insist(&self, environment: &str, command: Command) -> Option<Outcome> {
         self.insist_reporting(environment, command, Vec::new()).await
     }
 
-    /// The same for a command whose nacks have errors.
+    /// Submits a command with the same retries, attaching error messages to its nacks.
     pub(crate) async fn insist_reporting(
         &self,
         environment: &str,
@@ -271,7 +272,7 @@ impl Shared {
     }
 }
 
-/// Follows what the engine tells, each notice in a task of its own.
+/// Handles the engine's notices, each in its own task.
 async fn follow(shared: Arc<Shared>, mut notices: mpsc::UnboundedReceiver<(Box<str>, PushNotice)>) {
     let mut stopped = shared.stopped.subscribe();
     loop {
@@ -290,18 +291,18 @@ async fn follow(shared: Arc<Shared>, mut notices: mpsc::UnboundedReceiver<(Box<s
     }
 }
 
-/// A topic was made.
+/// Starts the matching triggers on a newly created topic.
 async fn see_topic(shared: &Arc<Shared>, environment: &str, topic: &str) {
     let pushed = shared.pushed(environment);
     let _turn = pushed.turn.lock().await;
     let feeds: Vec<_> = pushed.feeds().values().cloned().collect();
     for feed in feeds.iter().filter(|feed| feed.trigger().matches(topic)) {
-        // One of a topic of this name that is gone may be about to end.
+        // The loop of a deleted topic with the same name may be about to exit.
         feed.begin_anew(shared, topic).await;
     }
 }
 
-/// Makes what is pushed what the environment's triggers say.
+/// Reconciles the running feeds with the environment's stored triggers.
 async fn look(shared: &Arc<Shared>, environment: &str) {
     if shared.is_stopped() {
         return;
@@ -309,7 +310,7 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
     let pushed = shared.pushed(environment);
     let _turn = pushed.turn.lock().await;
     if !shared.known(environment).is_some_and(|current| Arc::ptr_eq(&current, &pushed)) {
-        // The task that had the turn removed it.
+        // The task that held the lock removed the environment.
         return Box::pin(look(shared, environment)).await;
     }
     let Some(Outcome::Triggers(views)) = shared.insist(environment, Command::ListTriggers).await else {
@@ -340,7 +341,7 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
                 feeds.push(feed);
                 continue;
             }
-            // It is read in another way now, and stands as it stood.
+            // The read options changed. The circuit breaker, permits and statistics carry over.
             Some(feed) => {
                 feed.stop().await;
                 Arc::clone(&feed.standing)
@@ -362,7 +363,7 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
     }
 }
 
-/// Pushes what comes of each topic for which there is a trigger. One list of the topics serves all triggers.
+/// Starts a lease loop for each trigger and matching topic. One topic listing serves all triggers.
 async fn begin(shared: &Arc<Shared>, pushed: &Pushed, feeds: &[Arc<Feed>]) {
     if feeds.is_empty() {
         return;
@@ -387,7 +388,7 @@ async fn begin(shared: &Arc<Shared>, pushed: &Pushed, feeds: &[Arc<Feed>]) {
     }
 }
 
-/// What pushes are signed with; made if there is nothing yet. Returns whether it was read.
+/// Loads the signing secrets, creating one if there is none. Returns whether they were loaded.
 async fn learn_secret(shared: &Arc<Shared>, pushed: &Pushed) -> bool {
     let Ok(drawn) = Secret::draw() else {
         tracing::error!("cannot generate a random secret; pushes are not signed");

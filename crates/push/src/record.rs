@@ -7,7 +7,7 @@ use std::time::Duration;
 use millpond_core::id::MessageId;
 use millpond_core::time::Timestamp;
 
-/// Pushes that are remembered one by one.
+/// The number of recent pushes that are kept individually.
 pub const RECORDS_MAX: usize = 100;
 
 /// One push.
@@ -17,52 +17,52 @@ pub struct Record {
     pub at: Timestamp,
     /// The message.
     pub message: MessageId,
-    /// How often the message was handed out by then, this time included.
+    /// The message's delivery count, including this push.
     pub delivery_count: u32,
-    /// The data went with it.
+    /// Whether the payload was inline.
     pub inline: bool,
-    /// How long the call took.
+    /// The duration of the request.
     pub duration: Duration,
-    /// What became of it.
+    /// The outcome.
     pub ended: Ended,
 }
 
-/// How a push ended.
+/// The outcome of a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// The connection broke after something was sent.
+    /// The connection broke after part of the request was sent.
     Broken {
-        /// What went wrong.
+        /// The error message.
         error: String,
     },
-    /// The target replied with another status than 2xx.
+    /// The target responded with a status other than 2xx.
     Failed {
         /// The status.
         status: u16,
-        /// How the reply's body begins.
+        /// The start of the response body.
         body: String,
     },
-    /// There was no reply while the lease lasted.
+    /// No response arrived before the lease ended.
     GaveUp,
-    /// The target replied with 2xx: its handler has said what becomes of the message.
+    /// The target responded with 2xx. The handler is responsible for settling the message.
     Succeeded {
         /// The status.
         status: u16,
     },
-    /// The target was not reached; the message was not handed out.
+    /// The target was not reached, so the push does not count as a delivery.
     Unreachable {
-        /// What went wrong.
+        /// The error message.
         error: String,
     },
-    /// The message cannot be written as a push.
+    /// The message cannot be encoded as a push.
     Unwritable {
-        /// Why.
+        /// The error message.
         error: String,
     },
 }
 
 impl Ended {
-    /// The word for it.
+    /// Returns the outcome's name.
     #[must_use]
     pub fn as_str(&self) -> &'static str {
         match self {
@@ -76,7 +76,7 @@ impl Ended {
     }
 }
 
-/// Pushes in all, by how they ended.
+/// Total pushes by outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
     /// [`Ended::Broken`].
@@ -91,23 +91,23 @@ pub struct Totals {
     pub unreachable: u64,
     /// [`Ended::Unwritable`].
     pub unwritable: u64,
-    /// How long all calls took together.
+    /// The total duration of all requests.
     pub duration: Duration,
 }
 
-/// What there is to see of a trigger's pushes.
+/// A trigger's push statistics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
-    /// Under way.
+    /// The number of pushes in flight.
     pub in_flight: usize,
-    /// In all.
+    /// The totals by outcome.
     pub totals: Totals,
-    /// The last ones, the newest first.
+    /// The most recent pushes, newest first.
     pub last: Vec<Record>,
 }
 
 impl Statistics {
-    /// The duration that this share of the last pushes that reached their target did not exceed; 0 to 100.
+    /// Returns a percentile (0 to 100) of the duration of the recent pushes that reached their target.
     #[must_use]
     pub fn percentile(&self, percent: usize) -> Option<Duration> {
         let reached = self.last.iter().filter(|record| !matches!(record.ended, Ended::Unreachable { .. }));

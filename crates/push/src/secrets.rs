@@ -8,12 +8,12 @@ use crate::signature::Secret;
 #[derive(Debug, Default)]
 pub(crate) struct Secrets {
     current: Option<Secret>,
-    /// With the time until which it signs too.
+    /// The previous secret, and the end of its grace period.
     previous: Option<(Secret, Timestamp)>,
 }
 
 impl Secrets {
-    /// What cannot be read signs nothing.
+    /// Parses the stored secrets, skipping any that are invalid.
     pub(crate) fn of(row: &SecretRow) -> Self {
         let read = |text: &str| {
             let secret = Secret::parse(text).ok();
@@ -35,7 +35,7 @@ impl Secrets {
         self.current.as_ref()
     }
 
-    /// All that sign at a time.
+    /// Returns the secrets that are valid at `now`.
     pub(crate) fn in_force(&self, now: Timestamp) -> Vec<Secret> {
         let previous = self.previous.iter().filter(|(_, until)| *until > now).map(|(secret, _)| secret);
         self.current.iter().chain(previous).cloned().collect()

@@ -12,27 +12,27 @@ use millpond_api::Fault;
 use millpond_core::time::Timestamp;
 use sha2::Sha256;
 
-/// The message: the same in every push of it.
+/// The message ID, which is the same in every push of a message.
 pub const WEBHOOK_ID: HeaderName = HeaderName::from_static("webhook-id");
-/// When the push was made, in Unix seconds.
+/// The time of the push, in Unix seconds.
 pub const WEBHOOK_TIMESTAMP: HeaderName = HeaderName::from_static("webhook-timestamp");
-/// `v1,` and the signature in base64, one for each secret, between blanks.
+/// A space-separated list with one entry per secret: `v1,` and the signature in base64.
 pub const WEBHOOK_SIGNATURE: HeaderName = HeaderName::from_static("webhook-signature");
 
-/// Bytes of a secret at least.
+/// The minimum length of a secret, in bytes.
 pub const SECRET_BYTES_MIN: usize = 24;
-/// Bytes of a secret at most.
+/// The maximum length of a secret, in bytes.
 pub const SECRET_BYTES_MAX: usize = 64;
 
-/// What a secret's text begins with.
+/// The prefix of a secret's text form.
 const SECRET_PREFIX: &str = "whsec_";
 
-/// What pushes are signed with. It is shown by [`Secret::reveal`] alone.
+/// A signing secret. Only [`Secret::reveal`] exposes it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Box<[u8]>);
 
 impl Secret {
-    /// Of these bytes, [`SECRET_BYTES_MIN`] to [`SECRET_BYTES_MAX`] of chance.
+    /// Creates a secret from [`SECRET_BYTES_MIN`] to [`SECRET_BYTES_MAX`] random bytes.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Fault> {
         if (SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&bytes.len()) {
             return Ok(Self(bytes.into()));
@@ -42,13 +42,13 @@ impl Secret {
         Err(Fault::beyond(limit, expected))
     }
 
-    /// Reads `whsec_` and base64. The fault says nothing of the text.
+    /// Parses `whsec_` followed by base64. The error does not include the input.
     pub fn parse(text: &str) -> Result<Self, Fault> {
         let bytes = text.strip_prefix(SECRET_PREFIX).and_then(|encoded| STANDARD.decode(encoded).ok());
         Self::from_bytes(&bytes.ok_or_else(|| Fault::new("a secret of whsec_ and base64"))?)
     }
 
-    /// The text that [`Secret::parse`] reads, for those who check signatures.
+    /// Returns the text form that [`Secret::parse`] reads, for receivers that verify signatures.
     #[must_use]
     pub fn reveal(&self) -> String {
         let mut text = SECRET_PREFIX.to_owned();
@@ -56,17 +56,17 @@ impl Secret {
         text
     }
 
-    /// A new one, of 32 random bytes.
+    /// Generates a secret of 32 random bytes.
     ///
     /// # Errors
-    /// The system has no random bytes to give.
+    /// The system's random number generator failed.
     pub fn draw() -> Result<Self, getrandom::Error> {
         let mut bytes = [0; 32];
         getrandom::fill(&mut bytes)?;
         Ok(Self(bytes.into()))
     }
 
-    /// A code over what is put into it.
+    /// Returns an HMAC keyed with this secret.
     pub(crate) fn mac(&self) -> Hmac<Sha256> {
         Hmac::new_from_slice(&self.0).expect("a key may have any length")
     }
@@ -78,10 +78,11 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Adds the headers that vouch for a push of the message `id` with this body. Both secrets sign after a rotation, so that
-/// either vouches; without any, nothing is added.
+/// Adds the signature headers for a push of message `id` with this body. After a rotation both secrets sign,
+/// so that either verifies. Without secrets, nothing is added.
 ///
-/// The id is the server's own and has neither blanks nor a full stop; one that cannot stand in a header is not vouched for.
+/// The server generates the ID, so it has no spaces or periods. An ID that is not a valid header value is not
+/// signed.
 pub fn sign(headers: &mut HeaderMap, secrets: &[Secret], id: &str, now: Timestamp, body: &[u8]) {
     let seconds = now.as_millis().div_euclid(1_000).to_string();
     let signatures: Vec<String> =
@@ -122,7 +123,7 @@ mod tests {
         [WEBHOOK_ID, WEBHOOK_TIMESTAMP, WEBHOOK_SIGNATURE].into_iter().filter_map(text).collect()
     }
 
-    /// The vector that every reference library of Standard Webhooks tests itself with.
+    /// The test vector shared by all Standard Webhooks reference libraries.
     #[test]
     fn the_vector_of_the_reference_libraries_is_signed_alike() {
         let secret = secret("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");

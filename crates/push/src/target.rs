@@ -13,19 +13,19 @@ use hyper::http::uri::Scheme;
 use ipnet::{IpNet, Ipv4Net};
 use millpond_api::Fault;
 
-/// Networks that pushes may go to unless told: the machine itself.
+/// The default allow-list: loopback only.
 pub const ALLOWED_DEFAULT: [&str; 2] = ["127.0.0.0/8", "::1/128"];
-/// Entries of an allow-list.
+/// The maximum entries in an allow-list.
 pub const ALLOWED_MAX: usize = 1_000;
-/// Bytes of a target.
+/// The maximum length of a target URL, in bytes.
 pub const TARGET_BYTES_MAX: usize = 2_048;
 
-/// Bytes of a host name, which DNS sets.
+/// The DNS limit on the length of a host name, in bytes.
 const NAME_BYTES_MAX: usize = 253;
-/// Bits that a mapped IPv6 address begins with before the IPv4 address.
+/// The prefix length of an IPv4-mapped IPv6 address, in bits.
 const MAPPED_BITS: u8 = 96;
 
-/// Networks that pushes may go to. An IPv6 network never stands for IPv4 addresses, not even `::/0`.
+/// The networks that pushes may go to. An IPv6 network never matches IPv4 addresses, not even `::/0`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AllowList {
     networks: Vec<IpNet>,
@@ -39,8 +39,8 @@ impl Default for AllowList {
 }
 
 impl AllowList {
-    /// Reads addresses and networks (`10.0.0.7`, `10.0.0.0/8`, `fd00::/8`). Without any, nothing is allowed. The error is that of
-    /// the first entry that is none, with the entry itself.
+    /// Parses addresses and networks (`10.0.0.7`, `10.0.0.0/8`, `fd00::/8`). An empty list allows nothing.
+    /// The error holds the first invalid entry and its fault.
     pub fn parse<'e>(entries: impl IntoIterator<Item = &'e str>) -> Result<Self, (&'e str, Fault)> {
         let mut networks = Vec::new();
         for entry in entries {
@@ -52,14 +52,14 @@ impl AllowList {
         Ok(Self { networks })
     }
 
-    /// Whether pushes may go to this address.
+    /// Returns whether pushes may go to this address.
     #[must_use]
     pub fn allows(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         self.networks.iter().any(|network| network.contains(&address))
     }
 
-    /// Refuses a target whose host is an address that is not allowed. What a name stands for is judged at each connection.
+    /// Rejects a target whose host is a disallowed IP address. A host name is checked at each connection instead.
     pub fn check_literal(&self, target: &Target) -> Result<(), Fault> {
         match target.host {
             Host::Address(address) if !self.allows(address) => Err(Fault::beyond(
@@ -70,14 +70,14 @@ impl AllowList {
         }
     }
 
-    /// Those of these addresses that are allowed, in their order, and the others.
+    /// Splits addresses into allowed and refused ones, preserving their order.
     #[must_use]
     pub fn divide(&self, addresses: Vec<SocketAddr>) -> Addresses {
         let (allowed, refused) = addresses.into_iter().partition(|address| self.allows(address.ip()));
         Addresses { allowed, refused }
     }
 
-    /// Looks a target's host up, if it is a name, and says which of its addresses are allowed.
+    /// Resolves a target's host, if it is a name, and checks the addresses against the allow-list.
     pub async fn resolve(&self, target: &Target) -> io::Result<Addresses> {
         let addresses = match &target.host {
             Host::Address(address) => vec![SocketAddr::new(*address, target.port())],
@@ -88,7 +88,7 @@ impl AllowList {
 }
 
 impl fmt::Display for AllowList {
-    /// The networks, as many as a message can take.
+    /// Writes the networks, truncated to fit an error message.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN: usize = 8;
         if self.networks.is_empty() {
@@ -104,12 +104,12 @@ impl fmt::Display for AllowList {
     }
 }
 
-/// What a target's host stands for.
+/// The addresses that a target's host resolves to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
-    /// Connections may be made to these.
+    /// The addresses on the allow-list.
     pub allowed: Vec<SocketAddr>,
-    /// And not to these.
+    /// The addresses outside the allow-list.
     pub refused: Vec<SocketAddr>,
 }
 
@@ -142,14 +142,14 @@ pub struct Target {
 /// The host of a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Host {
-    /// An address as such.
+    /// An IP address literal.
     Address(IpAddr),
-    /// A name to look up.
+    /// A DNS name.
     Name(String),
 }
 
 impl Host {
-    /// Reads a host as it stands in a URL, an IPv6 address in brackets.
+    /// Parses the host of a URL, in which an IPv6 address has brackets.
     fn parse(text: &str) -> Result<Self, Fault> {
         if let Some(inner) = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             let address = inner.parse::<Ipv6Addr>();
@@ -175,13 +175,13 @@ impl Host {
 }
 
 impl Target {
-    /// Reads a URL.
+    /// Parses a URL.
     pub fn parse(text: &str) -> Result<Self, Fault> {
         if text.len() > TARGET_BYTES_MAX {
             let expected = format!("a url of at most {TARGET_BYTES_MAX} bytes");
             return Err(Fault::beyond(TARGET_BYTES_MAX, expected));
         }
-        // The parser would take a fragment off without a word, and takes what is not ASCII in paths.
+        // The URI parser would silently drop a fragment, and accepts non-ASCII paths.
         if text.contains('#') {
             return Err(Fault::new("a url without a fragment"));
         }
@@ -192,7 +192,7 @@ impl Target {
         Self::of_uri(uri)
     }
 
-    /// The target that this stands for, which has to be one of [`Target::parse`] or a part of it.
+    /// Converts a URI, which must come from [`Target::parse`], in whole or in part.
     pub(crate) fn of_uri(uri: Uri) -> Result<Self, Fault> {
         if uri.scheme() != Some(&Scheme::HTTP) && uri.scheme() != Some(&Scheme::HTTPS) {
             return Err(Fault::new("a url that begins with http:// or https://"));
@@ -213,26 +213,26 @@ impl Target {
         Ok(Self { uri, host })
     }
 
-    /// The host.
+    /// Returns the host.
     #[must_use]
     pub fn host(&self) -> &Host {
         &self.host
     }
 
-    /// The port, given or the scheme's own.
+    /// Returns the explicit port, or the scheme's default.
     #[must_use]
     pub fn port(&self) -> u16 {
         let by_scheme = if self.is_https() { 443 } else { 80 };
         self.uri.port_u16().unwrap_or(by_scheme)
     }
 
-    /// Whether calls are encrypted.
+    /// Returns whether the target uses TLS.
     #[must_use]
     pub fn is_https(&self) -> bool {
         self.uri.scheme() == Some(&Scheme::HTTPS)
     }
 
-    /// For requests.
+    /// Returns the request URI.
     pub(crate) fn uri(&self) -> &Uri {
         &self.uri
     }

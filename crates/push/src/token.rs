@@ -17,16 +17,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::signature::Secret;
 
-/// How long a token is good beyond what it is made for.
+/// How long a token stays valid after the lease that it was issued for.
 pub const TOKEN_MARGIN: Duration = Duration::from_secs(3_600);
-/// Bytes of a token that is looked at.
+/// The maximum length of a token, in bytes.
 pub const TOKEN_BYTES_MAX: usize = 4_096;
 
 /// `{"alg":"HS256","typ":"JWT"}`.
 const HEADER: &str = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9";
 const ISSUER: &str = "millpond";
 
-/// What a token says.
+/// The claims of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claims {
     /// The environment's name.
@@ -37,13 +37,13 @@ pub struct Claims {
     pub group: String,
     /// The message's id.
     pub message: String,
-    /// When it was made; whole seconds.
+    /// The issue time, with a precision of one second.
     pub issued_at: Timestamp,
-    /// When it ends; whole seconds.
+    /// The expiry time, with a precision of one second.
     pub expires_at: Timestamp,
 }
 
-/// Claims as they are written.
+/// The serialized form of the claims.
 #[derive(Serialize, Deserialize)]
 struct Payload<'a> {
     iss: &'a str,
@@ -55,22 +55,22 @@ struct Payload<'a> {
     message: String,
 }
 
-/// Why a token is not taken.
+/// The reason that a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Its time is over.
+    /// The token has expired.
     #[error("the token has expired")]
     Expired,
-    /// It is none of ours, or damaged.
+    /// The token is malformed or has another issuer.
     #[error("the token is not in this server's format")]
     Foreign,
-    /// No secret in use has signed it.
+    /// The signature matches none of the valid secrets.
     #[error("the token was not signed with a secret of this environment")]
     WrongSignature,
 }
 
-/// A token for a push whose lease lasts until `until`. It is good for [`TOKEN_MARGIN`] after that, and at least for as long
-/// from now on.
+/// Issues a token for a push whose lease lasts until `until`. It expires [`TOKEN_MARGIN`] after `until` or
+/// `now`, whichever is later.
 #[must_use]
 pub fn mint(secret: &Secret, push: &PushNames<'_>, until: Timestamp, now: Timestamp) -> String {
     let seconds = |time: Timestamp| time.as_millis().div_euclid(1_000);
@@ -91,7 +91,7 @@ pub fn mint(secret: &Secret, push: &PushNames<'_>, until: Timestamp, now: Timest
     token
 }
 
-/// What a push is of.
+/// The names that identify a push.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PushNames<'a> {
     /// The environment's name.
@@ -104,8 +104,8 @@ pub struct PushNames<'a> {
     pub message: &'a str,
 }
 
-/// Whether this looks like a token that was made here, so that it is to be verified and is no other kind of credential. Nothing of
-/// it is to be believed.
+/// Returns whether this has the format of a push token, as opposed to another kind of credential. It does not
+/// verify the token.
 #[must_use]
 pub fn is_ours(token: &str) -> bool {
     Parts::of(token).is_some()
@@ -117,7 +117,7 @@ pub fn claimed_environment(token: &str) -> Option<String> {
     Some(Parts::of(token)?.claims.environment)
 }
 
-/// What a token says, if one of these secrets has signed it and its time is not over.
+/// Returns a token's claims, if one of these secrets signed it and it has not expired.
 pub fn verify(token: &str, secrets: &[Secret], now: Timestamp) -> Result<Claims, TokenError> {
     let parts = Parts::of(token).ok_or(TokenError::Foreign)?;
     let signed = |secret: &Secret| secret.mac().chain_update(parts.signed).verify_slice(&parts.code).is_ok();
@@ -130,7 +130,7 @@ pub fn verify(token: &str, secrets: &[Secret], now: Timestamp) -> Result<Claims,
     Ok(parts.claims)
 }
 
-/// A token taken apart.
+/// The parts of a token.
 struct Parts<'t> {
     signed: &'t str,
     code: Vec<u8>,
@@ -251,7 +251,8 @@ mod tests {
         }
     }
 
-    /// What `get_token_payload` and `is_expired` of vercel_oidc 0.10.0 ask of a token before the client uses it.
+    /// The checks that `get_token_payload` and `is_expired` in vercel_oidc 0.10.0 apply before the client
+    /// uses a token.
     #[test]
     fn the_python_client_can_read_a_token_and_finds_it_good_for_more_than_15_minutes() {
         for until in [Timestamp::ZERO, after(300), after(43_200)] {

@@ -1,4 +1,4 @@
-//! Prints the OpenAPI document, as it is served and kept in `docs/openapi.json`.
+//! Prints the OpenAPI document, as it is served and committed in `docs/openapi.json`.
 
 fn main() {
     print!("{}", millpond_server::openapi::text());

@@ -94,8 +94,8 @@ impl AccessControl {
         })
     }
 
-    /// Limits each client address to this many requests per second without a valid credential. By default there is no
-    /// limit.
+    /// Limits the requests per second without a valid credential from each client address. By default there
+    /// is no limit.
     #[must_use]
     pub fn with_unauthenticated_rate_limit(mut self, per_second: Option<usize>) -> Self {
         self.failure_limit =

@@ -16,18 +16,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::delivery::Deliveries;
 use crate::error::ApiError;
 
-/// Bytes of all answers that are being written at once, small ones left out.
+/// The total size of the responses that are being written at once, excluding small ones.
 pub const ANSWERS_BYTES_MAX: usize = 256 << 20;
-/// An answer of at most so many bytes is small.
+/// The largest response that is exempt from the budget.
 const SMALL_BYTES: u64 = 16 << 10;
-/// What shares are counted in.
+/// The number of bytes per semaphore permit.
 const UNIT_BYTES: u64 = 1 << 10;
 
-/// On a response whose body is streamed.
+/// A response extension that marks a streamed body.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Streamed;
 
-/// The bound, and what is left of it.
+/// The response memory budget.
 #[derive(Debug)]
 pub(crate) struct Answers {
     units: Arc<Semaphore>,
@@ -46,8 +46,8 @@ impl Answers {
         Self { units: Arc::new(Semaphore::new(bytes_max / unit)), bytes_max }
     }
 
-    /// The answer with its share, which it holds until `deliveries` has written it; refused if too much is held already.
-    /// What a refused answer granted is taken back, its body being dropped.
+    /// Reserves memory for a response until `deliveries` has written it. Fails if the budget is exhausted,
+    /// which drops the body and so revokes its leases.
     pub(crate) fn hold(
         &self,
         response: Response,
@@ -62,7 +62,8 @@ impl Answers {
         Ok(response.map(|body| Body::new(HeldBody { body, share: Some(share), deliveries })))
     }
 
-    /// A share for what is held beside a stream, to be kept as long as that is; none is needed for little.
+    /// Reserves memory for the buffered part of a streamed response. Returns `None` if it is small enough to
+    /// be exempt.
     pub(crate) fn share(&self, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, ApiError> {
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
         if bytes <= SMALL_BYTES { Ok(None) } else { self.share_of(bytes).map(Some) }
@@ -76,7 +77,7 @@ impl Answers {
     }
 }
 
-/// A body and its share, which goes over to the connection with its bytes.
+/// A body with its memory reservation, which passes to the connection with the bytes.
 #[derive(Debug)]
 struct HeldBody {
     body: Body,

@@ -38,10 +38,10 @@ use crate::vercel::Regions;
 pub struct App {
     pub(crate) access: AccessControl,
     pub(crate) answers: Answers,
-    /// `None`: it makes none.
+    /// `None` if backups are disabled.
     pub(crate) backups: Option<Arc<Backups>>,
     pub(crate) bodies: Bodies,
-    /// The most bytes of data that a message in binary mode has.
+    /// The maximum payload size in binary mode.
     pub(crate) data_bytes_max: usize,
     pub(crate) engine: Engine,
     pub(crate) hosts: AllowedHosts,
@@ -49,10 +49,10 @@ pub struct App {
     pub(crate) listings: Listings,
     pub(crate) metrics: Metrics,
     pub(crate) observer: Arc<Observer>,
-    /// Who pushes; `None`: nobody does.
+    /// `None` if push delivery is disabled.
     pub(crate) pushes: Option<Arc<dyn Pushes>>,
     pub(crate) reads: Reads,
-    /// Of the default environment; none: it is off.
+    /// The default environment's runtime cache, or `None` if it is disabled.
     pub(crate) runtime_cache: Option<Arc<RuntimeCache>>,
     /// Whether alerts can have mail recipients.
     pub(crate) sends_mail: bool,
@@ -61,7 +61,7 @@ pub struct App {
     /// The number of synchronous database standbys that a send needs.
     pub(crate) required_sync: u32,
     pub(crate) shutdown: ShutdownWatch,
-    /// Environments of regions, on Vercel's wire.
+    /// The environment of each Vercel region.
     pub(crate) vercel_regions: Regions,
 }
 
@@ -238,7 +238,7 @@ impl App {
         }
     }
 
-    /// Has the engine do it. A refusal is an error here.
+    /// Applies a command. A rejection is an error here.
     pub(crate) async fn submit(
         &self,
         environment: &Environment,
@@ -247,7 +247,7 @@ impl App {
         self.submit_making(environment, &[], command).await
     }
 
-    /// The same, but a refusal is an answer as well.
+    /// Applies a command, and returns a rejection as an ordinary outcome.
     pub(crate) async fn ask(
         &self,
         environment: &Environment,
@@ -257,7 +257,7 @@ impl App {
         Ok(Phases::engine(self.engine.submit_reporting(&environment.text, command, errors)).await?)
     }
 
-    /// Has the engine do it, at most once where there is a key. Tells with the outcome whether it was given before.
+    /// Applies a command, at most once per idempotency key. Returns its outcome and whether that was replayed.
     pub(crate) async fn submit_once(
         &self,
         environment: &Environment,

@@ -16,24 +16,24 @@ use millpond_store::{BackedUp, RowKind};
 
 pub use retention::BackupRetention;
 
-/// Backups whose end is remembered.
+/// The number of backups whose status is kept in memory.
 const KEPT_MAX: usize = 100;
 
-/// What a backup that is not whole ends with.
+/// The name suffix of an incomplete backup.
 const UNFINISHED: &str = ".part";
 
-/// Makes backups in a directory.
+/// The service that writes backups to a directory.
 #[derive(Debug)]
 pub(crate) struct Backups {
     directory: PathBuf,
     retention: Option<BackupRetention>,
-    /// The newest behind.
+    /// Oldest first.
     known: Mutex<VecDeque<Backup>>,
 }
 
-/// Why none is begun.
+/// The reason why a backup could not start.
 pub(crate) enum NotBegun {
-    /// Another one runs.
+    /// The backup with this name is still running.
     Running(String),
     /// The directory cannot be used.
     Directory(std::io::Error),
@@ -41,12 +41,12 @@ pub(crate) enum NotBegun {
 
 impl Backups {
     pub(crate) fn new(directory: PathBuf, retention: Option<BackupRetention>) -> Self {
-        // Whoever is told of it may stand elsewhere.
+        // The path is reported to clients, which may have another working directory.
         let directory = std::path::absolute(&directory).unwrap_or(directory);
         Self { directory, retention, known: Mutex::default() }
     }
 
-    /// Begins a backup of these environments, or of all.
+    /// Starts a backup of these environments, or of all if the list is empty.
     pub(crate) fn begin(
         self: &Arc<Self>,
         engine: &Engine,
@@ -58,7 +58,7 @@ impl Backups {
             if let Some(running) = known.iter().find(|known| known.state == BackupState::Running) {
                 return Err(NotBegun::Running(running.name.clone()));
             }
-            // Under the lock: what is found unfinished is of a server that was killed.
+            // No backup is running while the lock is held, so any incomplete one was left by a killed server.
             remove_unfinished(&self.directory).map_err(NotBegun::Directory)?;
             let id = id_of(create_time, &self.directory);
             let begun = Backup {
@@ -95,7 +95,7 @@ impl Backups {
         Ok(begun)
     }
 
-    /// One that was begun since the server was started.
+    /// Returns a backup that this process started.
     pub(crate) fn get(&self, id: &str) -> Option<Backup> {
         self.lock().iter().find(|known| known.name.strip_prefix("backups/") == Some(id)).cloned()
     }
@@ -145,7 +145,7 @@ fn shown(progress: millpond_engine::BackupProgress) -> BackupProgress {
     }
 }
 
-/// Removes backups that are not whole. Where there is no directory none is made: the store may be one that makes no backups.
+/// Removes incomplete backups. It does not create a missing directory, because the store may not support backups.
 fn remove_unfinished(directory: &Path) -> std::io::Result<()> {
     if !directory.try_exists()? {
         return Ok(());
@@ -165,7 +165,7 @@ fn is_id(name: &str) -> bool {
     name.replace(|digit: char| digit.is_ascii_digit(), "0") == "00000000t000000000z"
 }
 
-/// The time as an id that no backup in the directory has.
+/// Formats the time as an ID that is unique in the directory.
 fn id_of(millis: i64, directory: &Path) -> String {
     let ids = (millis..).map(|millis| {
         let text = time::render_millis(millis);
@@ -186,7 +186,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let engine = Engine::start(EngineSettings::default(), Arc::new(MemoryDisk::new()));
         let backups = Arc::new(Backups::new(directory.path().to_owned(), None));
-        // On this one thread the first is not worked on before something is awaited.
+        // The runtime has one thread, so the first backup makes no progress until the test awaits.
         let first = backups.begin(&engine, Vec::new()).unwrap_or_else(|_| panic!("none is being made"));
         let second = backups.begin(&engine, Vec::new());
         assert!(matches!(second, Err(NotBegun::Running(name)) if name == first.name));

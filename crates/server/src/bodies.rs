@@ -20,7 +20,7 @@ use crate::{extract, text};
 
 /// The total size of the bodies that are being read at once.
 pub const BODIES_BYTES_MAX: usize = 64 << 20;
-/// How long a body may take, from the end of the request's head to its own.
+/// The timeout for reading a body, counted from the end of the request headers.
 pub const BODY_READ_MAX: Duration = Duration::from_secs(30);
 /// The number of credentials that it takes to use up the budget.
 const CALLERS_TO_FILL: usize = 4;

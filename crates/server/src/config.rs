@@ -23,15 +23,15 @@ pub(crate) use access::read_text;
 pub use access::{Access, RawAccess, RawOidc, Secret};
 pub use sharing::Sharing;
 
-/// Schema of a database that holds the data, unless told.
+/// The default PostgreSQL schema.
 pub const DEFAULT_SCHEMA: &str = "millpond";
-/// The environment that `/v1/queues` stands for, unless told.
+/// The default for the environment that short paths such as `/v1/queues` address.
 pub const DEFAULT_ENVIRONMENT: &str = "orgs/default/projects/default/envs/default";
-/// Where the server listens unless told.
+/// The default listen address.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:8400";
-/// Where the data is unless told.
+/// The default data directory.
 pub const DEFAULT_DATA_DIR: &str = "./data";
-/// Where backups are in the directory of the data, unless told.
+/// The default backup directory, relative to the data directory.
 const BACKUPS: &str = "backups";
 /// The file in the data directory that lists the backups which the server may prune.
 const BACKUP_LEDGER: &str = "backups.json";
@@ -39,55 +39,55 @@ const BACKUP_LEDGER: &str = "backups.json";
 const BACKUP_KEEP_MAX: usize = 10_000;
 /// The maximum rate limit for requests without a valid credential, per second.
 const UNAUTHENTICATED_RATE_MAX: usize = 1_000_000;
-/// Bytes of data that a message in binary mode can have unless told, and at most.
+/// The default and maximum payload limit in binary mode, in bytes.
 pub const DATA_BYTES: usize = BINARY_BODY_BYTES_MAX;
-/// Queues that an environment can hold unless told.
+/// The default quota of queues per environment.
 pub const QUEUES: usize = 20_000;
-/// Pushes under way at once unless told.
+/// The default limit on pushes in flight.
 pub const PUSHES: usize = millpond_push::CALLS;
-/// The most pushes that can be told to be under way at once.
+/// The highest configurable limit on pushes in flight.
 pub const PUSHES_MAX: usize = 100_000;
-/// The most queues that an environment can be told to hold.
+/// The highest configurable quota of queues per environment.
 pub const QUEUES_MAX: usize = 100_000;
 
-/// Settings as they were given, from flags or the environment.
+/// Unvalidated settings, from flags or environment variables.
 #[derive(Clone, Debug)]
 pub struct RawSettings {
     /// `IP:PORT` or `localhost:PORT`.
     pub listen: String,
-    /// Directory of the data.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// Directory of backups that are made on demand; none: `backups` in that of the data.
+    /// The directory for on-demand backups. `None` uses `backups` in the data directory.
     pub backup_dir: Option<PathBuf>,
     /// The number of backups to keep. `None` keeps all.
     pub backup_keep: Option<usize>,
-    /// The database that holds the data; none: the directory does.
+    /// The PostgreSQL database. `None` uses SQLite in the data directory.
     pub database: Option<Database>,
     /// How the database is shared with other servers.
     pub sharing: Sharing,
-    /// Further names under which the server may be asked.
+    /// Additional names to accept in the `Host` header.
     pub allow_hosts: Vec<String>,
-    /// The environment that `/v1/queues` stands for.
+    /// The environment that short paths such as `/v1/queues` address.
     pub default_environment: String,
-    /// Take a store that looks like a restored copy for the original.
+    /// Whether to treat this start as a restart even if the store looks like a restored copy.
     pub assume_restart: bool,
-    /// Connections served at once.
+    /// The maximum number of open connections.
     pub max_connections: usize,
     /// Limits per client address.
     pub clients: ClientLimits,
-    /// Queues shown singly in metrics.
+    /// The maximum number of queues with their own metric series.
     pub metrics_queues: usize,
-    /// Bytes of data of a message in binary mode.
+    /// The maximum payload size in binary mode.
     pub max_data_bytes: usize,
-    /// What an environment can hold.
+    /// The quotas of each environment.
     pub quotas: Quotas,
-    /// Bytes of the runtime cache; none: it is off.
+    /// The capacity of the runtime cache, in bytes. `None` disables it.
     pub runtime_cache: Option<usize>,
-    /// Environments of regions, each as `REGION=ENVIRONMENT`.
+    /// The environments of Vercel regions, each as `REGION=ENVIRONMENT`.
     pub vercel_regions: Vec<String>,
-    /// Networks that pushes may go to.
+    /// The networks allowed as push targets.
     pub push_allow: Vec<String>,
-    /// Pushes under way at once.
+    /// The maximum number of pushes in flight.
     pub push_concurrency: usize,
     /// The URL of the SMTP server for alerts, and the sender's address.
     pub mail: Option<(Secret, String)>,
@@ -112,15 +112,15 @@ impl ClientLimits {
     }
 }
 
-/// What an environment can hold. Beyond it calls that would add to it are refused: `queue_limit`, `message_limit`,
-/// `byte_limit`, `dedup_limit`.
+/// The quotas of an environment. A request that would exceed one fails with `queue_limit`, `message_limit`,
+/// `byte_limit` or `dedup_limit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Quotas {
     /// Queues: 1 to [`QUEUES_MAX`].
     pub queues: usize,
-    /// Messages in any state: 1 or more; none is as many as there is room for.
+    /// Messages in any state: 1 or more. `None` leaves storage as the only limit.
     pub messages: Option<u64>,
-    /// Bytes of attributes and data of all messages: 1 or more; none is as many as there is room for.
+    /// Total bytes of message attributes and payloads: 1 or more. `None` leaves storage as the only limit.
     pub bytes: Option<u64>,
     /// Stored idempotency keys: 1 or more. `None` leaves storage as the only limit.
     pub idempotency_keys: Option<u64>,
@@ -147,7 +147,7 @@ impl Quotas {
         Ok(self)
     }
 
-    /// The engine's settings with these.
+    /// Applies these quotas to the engine's settings.
     #[must_use]
     pub fn lay_over(self, mut settings: EngineSettings) -> EngineSettings {
         let core = &mut settings.environment.core;
@@ -189,9 +189,9 @@ impl Default for RawSettings {
 /// A PostgreSQL database that holds the data.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Database {
-    /// How to connect to it, the password perhaps included.
+    /// The connection URL, which may include a password.
     pub url: String,
-    /// The schema in it.
+    /// The schema name.
     pub schema: String,
 }
 
@@ -201,51 +201,52 @@ impl std::fmt::Debug for Database {
     }
 }
 
-/// For messages: without the address, which may hold a password.
+/// Omits the URL, which may include a password.
 impl std::fmt::Display for Database {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "schema {} of the database", self.schema)
     }
 }
 
-/// Settings that hold.
+/// Validated settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where to listen; port 0 takes any.
+    /// The listen address. Port 0 picks a free port.
     pub listen: SocketAddr,
-    /// Directory of the data.
+    /// The data directory.
     pub data_dir: PathBuf,
-    /// Directory of backups that are made on demand.
+    /// The directory for on-demand backups.
     pub backup_dir: PathBuf,
     /// Which backups to keep. `None` keeps all.
     pub backup_retention: Option<BackupRetention>,
-    /// The database that holds the data; none: the directory does.
+    /// The PostgreSQL database. `None` uses SQLite in the data directory.
     pub database: Option<Database>,
     /// How the database is shared with other servers.
     pub sharing: Sharing,
-    /// Further names under which the server may be asked, in lower case.
+    /// Additional names to accept in the `Host` header, in lower case.
     pub allow_hosts: Vec<String>,
-    /// The environment that `/v1/queues` stands for.
+    /// The environment that short paths such as `/v1/queues` address.
     pub default_environment: EnvironmentName,
-    /// Take a store that looks like a restored copy for the original.
+    /// Whether to treat this start as a restart even if the store looks like a restored copy.
     pub assume_restart: bool,
-    /// Connections served at once: 1 to [`CONNECTIONS_MAX`].
+    /// The maximum number of open connections: 1 to [`CONNECTIONS_MAX`].
     pub max_connections: usize,
     /// Limits per client address.
     pub clients: ClientLimits,
-    /// Queues shown singly in metrics: up to [`METRICS_QUEUES_MAX`].
+    /// The maximum number of queues with their own metric series: up to [`METRICS_QUEUES_MAX`].
     pub metrics_queues: usize,
-    /// Bytes of data of a message in binary mode: 256 KiB to [`DATA_BYTES`].
+    /// The maximum payload size in binary mode: 256 KiB to [`DATA_BYTES`].
     pub max_data_bytes: usize,
-    /// What an environment can hold.
+    /// The quotas of each environment.
     pub quotas: Quotas,
-    /// Bytes of the runtime cache: [`RUNTIME_CACHE_BYTES_MIN`] to [`RUNTIME_CACHE_BYTES_MAX`]; none: it is off.
+    /// The capacity of the runtime cache: [`RUNTIME_CACHE_BYTES_MIN`] to [`RUNTIME_CACHE_BYTES_MAX`] bytes.
+    /// `None` disables it.
     pub runtime_cache: Option<usize>,
-    /// Environments of regions that paths of Vercel's wire may name.
+    /// The environment of each region that a Vercel API path may name.
     pub vercel_regions: Vec<(String, EnvironmentName)>,
-    /// Networks that pushes may go to.
+    /// The networks allowed as push targets.
     pub push_allow: AllowList,
-    /// Pushes under way at once: 1 to [`PUSHES_MAX`].
+    /// The maximum number of pushes in flight: 1 to [`PUSHES_MAX`].
     pub push_concurrency: usize,
     /// The SMTP server for alerts.
     pub mailer: Option<Mailer>,
@@ -253,7 +254,7 @@ pub struct Settings {
     pub access: Access,
 }
 
-/// Settings that do not hold.
+/// An invalid setting.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
     /// A setting for authentication or TLS, with a complete message.
@@ -267,19 +268,19 @@ pub enum SettingsError {
     /// A setting that has no effect on SQLite.
     #[error("{0} needs PostgreSQL: pass --database-url")]
     NeedsDatabase(&'static str),
-    /// A host that could not stand in a `Host` header.
+    /// A host name that is not valid in a `Host` header.
     #[error("allow-host is {0:?}, expected a host name or address, with or without a port")]
     AllowHost(String),
-    /// Not an environment's name.
+    /// An invalid name for the default environment.
     #[error("default-environment: {0}")]
     DefaultEnvironment(InputError),
-    /// Not an address.
+    /// An invalid listen address.
     #[error("listen is {0:?}, expected an address and a port like {DEFAULT_LISTEN}")]
     Listen(String),
-    /// A setting for mail.
+    /// An invalid mail setting.
     #[error(transparent)]
     Mail(#[from] MailSettingsError),
-    /// An address that others can reach.
+    /// A non-loopback listen address on a server without credentials.
     #[error(
         "listen is {0}, which is not a loopback address; without an access key the server only \
          listens on 127.0.0.1 or [::1] (to listen on a network, set MILLPOND_ADMIN_KEY to a secret such as the \
@@ -291,33 +292,33 @@ pub enum SettingsError {
     OutOfRange {
         /// The setting.
         name: &'static str,
-        /// What was given.
+        /// The configured value.
         value: usize,
-        /// The least that it can be.
+        /// The minimum.
         least: usize,
-        /// The most that it can be.
+        /// The maximum.
         most: usize,
     },
-    /// Not a network.
+    /// An invalid network in the push allow list.
     #[error("push-allow is {given:?}, expected {expected}, like 10.0.0.0/8 or ::1")]
     PushAllow {
-        /// What was given.
+        /// The configured value.
         given: String,
-        /// What is taken.
+        /// A description of the valid values.
         expected: String,
     },
-    /// Not a region and its environment, or a region that has one already.
+    /// A malformed or duplicate region mapping.
     #[error(
         "vercel-region is {0:?}, expected REGION=ENVIRONMENT, each region once, like iad1={DEFAULT_ENVIRONMENT}"
     )]
     VercelRegion(String),
-    /// Not an environment's name.
+    /// An invalid environment name in a region mapping.
     #[error("vercel-region: {0}")]
     VercelRegionEnvironment(InputError),
 }
 
 impl RawSettings {
-    /// Checks everything.
+    /// Validates the settings.
     pub fn resolve(self) -> Result<Settings, SettingsError> {
         let listen = parse_listen(&self.listen)?;
         let access = self.access.resolve()?;
@@ -358,7 +359,7 @@ impl RawSettings {
     }
 }
 
-/// The name of an environment, checked.
+/// Validates an environment name.
 pub fn environment_name(text: &str) -> Result<String, InputError> {
     Ok(EnvironmentName::parse("environment", text)?.to_string())
 }
@@ -387,7 +388,7 @@ fn check_count(
     value.map(|value| check_range(name, value, 1, most)).transpose()
 }
 
-/// Each region has one environment; several may share one.
+/// Parses the region mappings. Each region has one environment; several regions may share it.
 fn check_regions(given: Vec<String>) -> Result<Vec<(String, EnvironmentName)>, SettingsError> {
     let mut regions: Vec<(String, EnvironmentName)> = Vec::new();
     for text in given {
@@ -404,7 +405,7 @@ fn check_regions(given: Vec<String>) -> Result<Vec<(String, EnvironmentName)>, S
     Ok(regions)
 }
 
-/// Two to five letters and one or two digits, which is what Vercel's clients take for a region.
+/// Returns whether `text` is two to five letters and one or two digits, which Vercel's clients accept as a region.
 fn is_region(text: &str) -> bool {
     let letters = text.bytes().take_while(u8::is_ascii_lowercase).count();
     let digits = &text[letters..];

@@ -24,31 +24,31 @@ use crate::delivery::Deliveries;
 use crate::linger::Lingering;
 use crate::shutdown::ShutdownWatch;
 
-/// A client that takes less than [`WRITE_LEAST`] of an answer in so long is given up: it may hold leases, memory, or chunks
-/// that could be removed.
+/// The write timeout. A client that reads less than [`WRITE_LEAST`] in this time is disconnected, because it
+/// may be holding leases, memory or pinned chunks.
 const WRITE_STALL_MAX: Duration = Duration::from_secs(60);
-/// The least that counts as taking an answer, in bytes: 273 a second.
+/// The minimum number of bytes that counts as progress: 273 per second.
 const WRITE_LEAST: usize = 16 << 10;
-/// Bytes of the buffers that a connection reads and writes by. A request's head fits into one, or is refused with 431.
+/// The size of a connection's read and write buffers. Request headers that exceed it get a 431.
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// How long a connection may be without a whole head of a request: from its beginning or from the end of the answer
-/// before. That is how long a client can keep an idle connection too; two minutes are longer than proxies and clients keep
-/// theirs, so that it is they who close it and never send a request to a connection that is just going.
+/// The timeout for a request's headers, counted from the start of the connection or the end of the previous
+/// response. It is therefore also the idle timeout. Two minutes exceeds the idle timeouts of proxies and
+/// clients, so they close first and never send a request on a connection that the server is closing.
 pub const HEAD_READ_MAX: Duration = Duration::from_secs(120);
 
 /// A stream that counts what it writes.
 struct Tracked<S> {
     stream: S,
     deliveries: Deliveries,
-    /// Runs while the other side takes too little.
+    /// The write timeout, which runs while the client reads too slowly.
     stalled: Option<Pin<Box<Sleep>>>,
-    /// Bytes taken while that ran.
+    /// The bytes written since `stalled` started.
     taken: usize,
 }
 
 impl<S> Tracked<S> {
-    /// The result of a write, unless it has been pending for too long.
+    /// Returns the result of a write, or an error if the write timeout has expired.
     fn watch(
         &mut self,
         context: &mut Context<'_>,
@@ -127,7 +127,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Tracked<S> {
     }
 }
 
-/// Serves one connection to its end, or until it is drained or cut.
+/// Serves one connection until it closes or the server shuts it down.
 pub async fn serve_connection<S>(stream: S, app: Router, mut shutdown: ShutdownWatch)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -139,11 +139,11 @@ where
         request.extensions_mut().insert(deliveries.clone());
         app.clone().call(request)
     });
-    // No `pipeline_flush`: it would let an answer wait in the buffer.
+    // No `pipeline_flush`: it would delay a response in the write buffer.
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_READ_MAX).max_buf_size(BUFFER_BYTES);
     let mut connection = pin!(builder.serve_connection(io, service));
-    // The drain is looked at first, so that an answer which it sets free says that it is the last one.
+    // Poll the drain first, so that the response to a long poll that it ends has `Connection: close`.
     let finished = tokio::select! {
         biased;
         () = shutdown.draining() => {
@@ -195,7 +195,7 @@ mod tests {
         };
         let error = written.expect_err("nobody reads to speak of");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
-        // The clock moves by whole seconds, perhaps before the write looks.
+        // The clock advances in whole seconds, possibly before the write is polled.
         let late = begun.elapsed() - WRITE_STALL_MAX;
         assert!(late < Duration::from_secs(5), "{late:?}");
     }

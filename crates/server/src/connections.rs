@@ -1,5 +1,5 @@
-//! The connection limits, in total and per client. An excess connection gets an error response if it sends a request promptly. When
-//! many are already being refused, further ones are closed immediately.
+//! The connection limits, in total and per client. An excess connection gets an error response if it sends a
+//! request promptly. When many are already being refused, further ones are closed immediately.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -23,16 +23,16 @@ use crate::error::ApiError;
 use crate::request::{Observer, REQUEST_ID};
 use crate::router::Protocol;
 
-/// Connections served at once unless told otherwise: as many as lease calls may wait in an environment.
+/// The default connection limit, which equals the limit on long polls in an environment.
 pub const CONNECTIONS: usize = 20_000;
-/// The most that may be.
+/// The highest configurable connection limit.
 pub const CONNECTIONS_MAX: usize = 1_000_000;
-/// Connections that are being told at once that they are too many.
+/// The maximum number of excess connections that are kept open to receive an error response.
 const REFUSALS_MAX: usize = 64;
-/// How long one of them has for its request.
+/// How long an excess connection has to send its request.
 const REFUSAL_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The bound on connections, and how many there are.
+/// The connection limiter.
 #[derive(Debug)]
 pub struct Connections {
     most: usize,
@@ -46,7 +46,7 @@ pub struct Connections {
 /// The number of open connections of each client that has any.
 type OpenByClient = Arc<Mutex<HashMap<Client, usize>>>;
 
-/// A connection that is served.
+/// A connection slot, which is released on drop.
 #[derive(Debug)]
 pub(crate) struct Admitted {
     observer: Arc<Observer>,
@@ -54,7 +54,7 @@ pub(crate) struct Admitted {
     _place: OwnedSemaphorePermit,
 }
 
-/// A connection that is one too many.
+/// An excess connection that will get an error response.
 #[derive(Debug)]
 pub(crate) struct Refusal {
     error: ApiError,
@@ -76,7 +76,7 @@ impl Connections {
         Self { per_client: most, ..self }
     }
 
-    /// A place for one more; it is given back when this is dropped.
+    /// Acquires a connection slot.
     pub(crate) fn admit(&self, client: Option<Client>) -> Result<Admitted, ApiError> {
         let full = |_| ApiError::overloaded("too many connections are open".to_owned(), self.most);
         let place = Arc::clone(&self.free).try_acquire_owned().map_err(full)?;
@@ -97,7 +97,7 @@ impl Connections {
         Ok(Admitted { observer: Arc::clone(&self.observer), counted, _place: place })
     }
 
-    /// One that has no place. `None`: it cannot even be told.
+    /// Prepares the error response for an excess connection. Returns `None` if too many are being refused already.
     pub(crate) fn refuse(&self, error: ApiError) -> Option<Refusal> {
         self.observer.http.connection_refused();
         tracing::debug!(?error, "connection refused: limit reached");
@@ -121,7 +121,7 @@ impl Drop for Admitted {
 }
 
 impl Refusal {
-    /// Answers the first request with why there is no other answer, and closes.
+    /// Responds to the first request with the error, and closes the connection.
     pub(crate) async fn answer<S>(self, stream: S)
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -133,7 +133,7 @@ impl Refusal {
             .timer(TokioTimer::new())
             .keep_alive(false)
             .serve_connection(TokioIo::new(stream), service);
-        // Whether it heard us or not, it is gone.
+        // The connection closes whether or not the client got the response.
         let _ = tokio::time::timeout(REFUSAL_WAIT_MAX, connection).await;
     }
 

@@ -20,7 +20,7 @@ use http_body::{Body, Frame, SizeHint};
 use millpond_engine::Receipt;
 use tokio::sync::OwnedSemaphorePermit;
 
-/// What one connection owes: receipts and shares of memory whose answers are being written. A clone is another handle.
+/// The receipts and memory reservations of the responses that one connection is writing. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deliveries {
     shared: Arc<Shared>,
@@ -29,7 +29,7 @@ pub(crate) struct Deliveries {
 #[derive(Debug, Default)]
 struct Shared {
     written: AtomicU64,
-    /// Spares the lock where nothing is open, which is nearly always.
+    /// Avoids taking the lock when nothing is pending, which is the common case.
     any_open: AtomicBool,
     open: Mutex<Open>,
 }
@@ -42,7 +42,7 @@ struct Open {
 }
 
 impl Deliveries {
-    /// Takes charge of a receipt whose answer's last `bytes` bytes go into the write buffer now.
+    /// Holds a receipt until its response is written. The response's last `bytes` bytes are about to be buffered.
     pub(crate) fn begin(&self, bytes: usize, receipt: Receipt) {
         let due = self.due(bytes);
         let mut open = self.open();
@@ -52,8 +52,8 @@ impl Deliveries {
         }
     }
 
-    /// Keeps a share of memory for as long as the answer that it is for, whose last `bytes` bytes go into the write buffer
-    /// now.
+    /// Holds a memory reservation until its response is written. The response's last `bytes` bytes are about
+    /// to be buffered.
     pub(crate) fn hold(&self, bytes: usize, share: OwnedSemaphorePermit) {
         let due = self.due(bytes);
         let mut open = self.open();
@@ -63,18 +63,18 @@ impl Deliveries {
         }
     }
 
-    /// How much will have been written once `bytes` more are.
+    /// Returns the total written once `bytes` more have been written.
     fn due(&self, bytes: usize) -> u64 {
         let written = self.shared.written.load(Ordering::Relaxed);
         written.saturating_add(u64::try_from(bytes).unwrap_or(u64::MAX))
     }
 
-    /// The kernel took so many bytes.
+    /// Records that the kernel accepted `bytes` bytes.
     pub(crate) fn wrote(&self, bytes: usize) {
         self.shared.written.fetch_add(u64::try_from(bytes).unwrap_or(0), Ordering::Relaxed);
     }
 
-    /// All that was in the write buffer was written.
+    /// Records that the write buffer was flushed.
     pub(crate) fn flushed(&self) {
         if !self.shared.any_open.load(Ordering::Acquire) {
             return;
@@ -89,7 +89,7 @@ impl Deliveries {
         self.shared.any_open.store(any_open, Ordering::Release);
     }
 
-    /// Nothing will be written any more: what is not confirmed is taken back.
+    /// Revokes the unconfirmed leases, because the connection has ended.
     pub(crate) fn end(&self) {
         let mut open = self.open();
         open.ended = true;
@@ -104,12 +104,12 @@ impl Deliveries {
     }
 }
 
-/// The body of an answer with grants: bytes and the receipt that goes with them.
+/// The body of a lease response, with its receipt.
 #[derive(Debug)]
 pub(crate) struct ReceiptBody {
     bytes: Bytes,
     receipt: Option<Receipt>,
-    /// Without a connection (a router called directly) whoever takes the bytes is the consumer.
+    /// `None` if the router is called without a connection. Reading the body then confirms the receipt.
     deliveries: Option<Deliveries>,
 }
 

@@ -197,7 +197,7 @@ pub(crate) fn write_error(response: &mut Response, protocol: Protocol, error: Ap
     });
 }
 
-/// What went on inside goes to the log alone.
+/// Logs a refused request with its internal cause, which the client never sees.
 fn log_refusal(id: &str, code: ErrorCode, cause: Option<&str>) {
     match cause {
         Some(cause) => tracing::error!(request_id = id, %code, cause, "request failed"),

@@ -12,12 +12,12 @@ use millpond_api::{ErrorCode, InputError, Problem};
 use millpond_core::time::Timestamp;
 use millpond_engine::EngineError;
 
-/// How long a client should wait before it tries an overloaded server again.
+/// The retry delay suggested to clients when the server is overloaded.
 const RETRY_OVERLOADED_MS: u64 = 250;
-/// The same for a store that is away or full, and for a server that is being replaced.
+/// The retry delay when the store is unavailable or full, or the server is being replaced.
 const RETRY_UNAVAILABLE_MS: u64 = 1_000;
 
-/// Stale leases that an error names.
+/// The maximum number of stale leases listed in an error.
 const STALE_NAMED_MAX: usize = 10;
 
 /// A refused or failed request.
@@ -26,19 +26,19 @@ pub struct ApiError {
     problem: Box<Problem>,
     cause: Option<String>,
     allow: Option<&'static str>,
-    /// Of a range that cannot be had: bytes that there are.
+    /// The payload size, for an unsatisfiable range.
     total: Option<u64>,
     /// The resource's etag, after a mismatch.
     current_etag: Option<Box<str>>,
 }
 
 impl ApiError {
-    /// An error that says nothing about a field.
+    /// Creates an error that concerns no particular field.
     pub fn new(code: ErrorCode, detail: impl Into<String>) -> Self {
         Problem::new(code, detail, "").into()
     }
 
-    /// A field with a value that it cannot have.
+    /// Reports an invalid field value.
     pub(crate) fn field(
         field: impl Into<String>,
         value: impl Into<String>,
@@ -50,14 +50,14 @@ impl ApiError {
         error
     }
 
-    /// A route that exists for another method.
+    /// Reports that the path exists, but not for this method.
     pub(crate) fn method_not_allowed(allow: &'static str) -> Self {
         let mut error = Self::new(ErrorCode::MethodNotAllowed, format!("allowed methods: {allow}"));
         error.allow = Some(allow);
         error
     }
 
-    /// Bytes were asked for that lie behind the end.
+    /// Reports a range that lies beyond the end of the payload.
     pub(crate) fn range_not_satisfiable(range: &str, total: u64) -> Self {
         let detail = format!("range is {range}, the data has {total} bytes");
         let mut error = Self::new(ErrorCode::RangeNotSatisfiable, detail).about("range");
@@ -67,7 +67,7 @@ impl ApiError {
         error
     }
 
-    /// Something that cannot be: a bug, or damaged data. The client learns no more than that.
+    /// Reports a bug or corrupt data. The client gets no details.
     pub(crate) fn internal(cause: impl Into<String>) -> Self {
         Self::new(ErrorCode::Internal, "internal error; see the server log").with_cause(cause.into())
     }
@@ -78,7 +78,7 @@ impl ApiError {
         self
     }
 
-    /// Leases of a call that applies as a whole; the first few of their messages are named.
+    /// Reports the stale leases of an all-or-nothing request, listing the first few message IDs.
     pub(crate) fn lease_stale<S: AsRef<str>>(message_ids: &[S]) -> Self {
         let named: Vec<_> = message_ids.iter().take(STALE_NAMED_MAX).map(AsRef::as_ref).collect();
         let others = message_ids.len() - named.len();
@@ -86,7 +86,7 @@ impl ApiError {
         Self::new(ErrorCode::LeaseStale, format!("no longer held: {}{more}", named.join(", ")))
     }
 
-    /// A body or part of it that is too large. `bytes` says how large, as far as that is known.
+    /// Reports that a body or a part of it is too large. `bytes` is its size, as far as that is known.
     pub(crate) fn too_large(subject: &str, bytes: impl std::fmt::Display, limit: usize) -> Self {
         let mut error =
             Self::new(ErrorCode::PayloadTooLarge, format!("{subject} is {bytes}, limit {limit} bytes"));
@@ -94,25 +94,25 @@ impl ApiError {
         error
     }
 
-    /// More work than a bound allows.
+    /// Reports that a load limit was reached.
     pub(crate) fn overloaded(what: String, limit: usize) -> Self {
         let mut error = Self::retryable(ErrorCode::ServerOverloaded, format!("{what}, limit {limit}"));
         error.problem.limit = Some(limit.to_string());
         error
     }
 
-    /// An environment has as much as it may.
+    /// Reports that an environment has reached a quota.
     fn quota(code: ErrorCode, detail: String, limit: u64) -> Self {
         Self::limited(code, detail, limit).retry_after_ms(RETRY_UNAVAILABLE_MS)
     }
 
-    /// A client has exceeded a rate limit, and can make its next request after `wait`.
+    /// Reports that a client has exceeded a rate limit, and can retry after `wait`.
     pub(crate) fn rate_limited(detail: String, per_second: u32, wait: std::time::Duration) -> Self {
         let milliseconds = u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
         Self::limited(ErrorCode::RateLimited, detail, per_second).retry_after_ms(milliseconds)
     }
 
-    /// A required field or parameter is missing.
+    /// Reports a missing field or parameter.
     pub(crate) fn missing(field: &str) -> Self {
         Self::new(ErrorCode::MissingField, format!("{field} is missing")).about(field)
     }
@@ -123,12 +123,12 @@ impl ApiError {
         error
     }
 
-    /// Something that may go well when it is tried again soon.
+    /// Creates a transient error that the client can retry soon.
     pub(crate) fn retryable(code: ErrorCode, detail: String) -> Self {
         Self::new(code, detail).retry_after_ms(RETRY_OVERLOADED_MS)
     }
 
-    /// The same error with the path under which a client knows the field.
+    /// Replaces the field's name with its path in the request.
     pub(crate) fn under(mut self, path_of: impl Fn(&str) -> String) -> Self {
         if let Some(field) = &self.problem.field {
             let path = path_of(field);
@@ -140,7 +140,7 @@ impl ApiError {
         self
     }
 
-    /// The code.
+    /// Returns the error code.
     pub fn code(&self) -> ErrorCode {
         self.problem.code
     }
@@ -149,23 +149,23 @@ impl ApiError {
         StatusCode::from_u16(self.code().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR)
     }
 
-    /// Whether what was asked about is not there.
+    /// Returns whether this is a not-found error.
     pub(crate) fn is_missing(&self) -> bool {
         use ErrorCode::{GroupNotFound, PartitionNotFound, QueueNotFound, TopicNotFound};
         matches!(self.code(), GroupNotFound | PartitionNotFound | QueueNotFound | TopicNotFound)
     }
 
-    /// What went wrong inside, for the log alone.
+    /// Returns the internal cause, which goes only to the log.
     pub fn cause(&self) -> Option<&str> {
         self.cause.as_deref()
     }
 
-    /// Methods that the route takes, where that was the matter.
+    /// Returns the `Allow` header of a 405.
     pub(crate) fn allow(&self) -> Option<&'static str> {
         self.allow
     }
 
-    /// Bytes that there are, where more were asked for.
+    /// Returns the payload size for a 416.
     pub(crate) fn total(&self) -> Option<u64> {
         self.total
     }
@@ -174,7 +174,7 @@ impl ApiError {
         self.current_etag.as_deref()
     }
 
-    /// The body for the request with this id.
+    /// Builds the response body.
     pub(crate) fn problem(self, request_id: &str) -> Problem {
         let mut problem = *self.problem;
         problem.instance = request_id.to_owned();
@@ -199,7 +199,7 @@ impl ApiError {
         self
     }
 
-    /// The same error under another code.
+    /// Replaces the error code.
     pub(crate) fn with_code(mut self, code: ErrorCode) -> Self {
         self.problem.code = code;
         self

@@ -25,7 +25,7 @@ use crate::convert::name;
 use crate::error::ApiError;
 use crate::router::Parameters;
 
-/// An environment, and its name as text, which is how the engine knows it.
+/// An environment's name, parsed and as the string that the engine uses.
 pub(crate) struct Environment {
     pub(crate) name: EnvironmentName,
     pub(crate) text: String,
@@ -82,7 +82,7 @@ pub(crate) struct ResourcePath<'a> {
     pub(crate) kind: Kind,
     /// The topic that a group or a partition belongs to.
     topic: &'a str,
-    /// Its own id.
+    /// The resource's own id.
     id: &'a str,
     /// The id of a message, where the path has one.
     pub(crate) message: &'a str,
@@ -143,7 +143,7 @@ pub(crate) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Reads the parameters, of which only `known` ones exist.
+    /// Parses the query string, refusing parameters that are not in `known`.
     pub(crate) fn of(uri: &'a Uri, known: &[&str]) -> Result<Self, ApiError> {
         let mut pairs: Vec<(Cow<'a, str>, Cow<'a, str>)> = Vec::new();
         for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
@@ -165,7 +165,7 @@ impl<'a> Query<'a> {
         Ok(Self { pairs })
     }
 
-    /// The value of a parameter. An empty one counts as not given.
+    /// Returns a parameter's value. An empty value counts as omitted.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
         let mut pairs = self.pairs.iter();
         pairs.find(|(own, value)| own == name && !value.is_empty()).map(|(_, value)| value.as_ref())
@@ -178,7 +178,7 @@ impl<'a> Query<'a> {
         self.text("update_mask").map(translate)
     }
 
-    /// A parameter that is `true` or `false`, the latter if it is not given.
+    /// Returns a boolean parameter, which defaults to `false`.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, ApiError> {
         match self.text(name) {
             None | Some("false") => Ok(false),
@@ -217,12 +217,12 @@ fn unknown_parameter(name: &str, known: &[&str]) -> ApiError {
     .into()
 }
 
-/// The content type, if it is text.
+/// Returns the `Content-Type` header, if it is valid text.
 pub(crate) fn content_type(headers: &HeaderMap) -> Option<&str> {
     headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok())
 }
 
-/// The body of a verb other than `send`: JSON, or none at all.
+/// Reads the body of a verb other than `send`, which must be JSON or empty.
 pub(crate) async fn json_body(
     app: &App,
     headers: &HeaderMap,
@@ -259,8 +259,8 @@ pub(crate) fn check_told_length(body: &Body, limit: usize) -> Result<(), ApiErro
     Ok(())
 }
 
-/// Reads a body, at most `limit` bytes of it; `grow` is told how many are buffered before each wait for more. Handlers
-/// do it by way of `bodies`.
+/// Reads a body of at most `limit` bytes, calling `grow` with the buffered size before each wait for more.
+/// Handlers call this through `bodies`.
 pub(crate) async fn read_body(
     mut body: Body,
     limit: usize,
@@ -293,7 +293,7 @@ pub(crate) async fn read_body(
     Ok(if joined.is_empty() { whole } else { joined.freeze() })
 }
 
-/// Refuses a body with anything in it but `{}`.
+/// Refuses a body that is neither empty nor `{}`.
 pub(crate) fn check_no_fields(body: &[u8]) -> Result<(), ApiError> {
     if body.trim_ascii().is_empty() {
         return Ok(());

@@ -19,7 +19,7 @@ use millpond_api::ErrorCode;
 
 use crate::error::ApiError;
 
-/// The names under which the server may be asked.
+/// The host names that the server accepts.
 #[derive(Clone, Debug)]
 pub struct AllowedHosts {
     listen: IpAddr,
@@ -27,8 +27,8 @@ pub struct AllowedHosts {
 }
 
 impl AllowedHosts {
-    /// The address listened on, loopback names, and `further` ones in lower case: with a port they have to be named
-    /// with it, without one any port will do.
+    /// Allows the listen address, loopback names and the lower-case names in `further`. A name with a port
+    /// matches only that port; one without matches any.
     pub fn new(listen: SocketAddr, further: Vec<String>) -> Self {
         Self { listen: listen.ip(), further }
     }
@@ -38,7 +38,7 @@ impl AllowedHosts {
         !self.further.is_empty()
     }
 
-    /// Whether a request may name this host, given as `host` or `host:port`.
+    /// Returns whether `host` or `host:port` is allowed.
     fn allows(&self, host: &str) -> bool {
         let Some((name, port)) = split_port(host) else { return false };
         if port.is_some_and(|port| port.parse::<u16>().is_err()) {
@@ -54,7 +54,7 @@ impl AllowedHosts {
     }
 }
 
-/// `host:port` or `[v6]:port`; none if brackets do not match.
+/// Splits `host:port` or `[v6]:port`. Returns `None` if the brackets do not match.
 fn split_port(host: &str) -> Option<(&str, Option<&str>)> {
     if let Some(rest) = host.strip_prefix('[') {
         let end = rest.find(']')? + 2;
@@ -73,7 +73,7 @@ fn split_port(host: &str) -> Option<(&str, Option<&str>)> {
 /// Checks the host and origin. With `hosts` as `None`, any host is allowed.
 pub(crate) fn check(hosts: Option<&AllowedHosts>, parts: &Parts) -> Result<(), ApiError> {
     let Parts { uri, headers, version, .. } = parts;
-    // A request line with a whole URI names the host there, and that one counts.
+    // The host in an absolute request URI takes precedence over the header.
     let authority = uri.authority().map(|authority| authority.as_str());
     let mut named = headers.get_all(HOST).iter();
     let header = named.next().and_then(|value| value.to_str().ok());

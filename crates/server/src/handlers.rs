@@ -45,10 +45,10 @@ use crate::error::ApiError;
 use crate::extract::{self, Query};
 use crate::idempotency::Key;
 
-/// The content type of answers.
+/// The content type of responses.
 const JSON: &str = "application/json";
 
-/// An answer of 200.
+/// Builds a 200 response with a JSON body.
 fn json(body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
@@ -71,7 +71,7 @@ async fn read_unkeyed(app: &App, parts: &Parts, body: Body) -> Result<Bytes, Api
     extract::json_body(app, &parts.headers, body, BODY_BYTES_MAX).await
 }
 
-/// The core answered something that this command never gets.
+/// Returns the internal error for an outcome that the command should never produce.
 pub(crate) fn unexpected(outcome: &impl std::fmt::Debug) -> ApiError {
     ApiError::internal(format!("unexpected outcome {outcome:?}"))
 }

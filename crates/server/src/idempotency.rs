@@ -19,12 +19,12 @@ use crate::app::App;
 use crate::error::ApiError;
 use crate::extract;
 
-/// The header that makes a call repeatable.
+/// The header that makes a request safe to retry.
 pub(crate) const KEY: &str = "idempotency-key";
-/// Set on an answer that was given before: nothing was done now.
+/// The header that marks a replayed response, whose request had no new effect.
 const REPLAY: HeaderName = HeaderName::from_static("millpond-idempotent-replay");
 
-/// A key as it was given, checked before anything of the body is read.
+/// A request's optional idempotency key, which is validated before the body is read.
 #[derive(Default)]
 pub(crate) struct Key(Option<Box<str>>);
 
@@ -47,8 +47,8 @@ impl Key {
         }
     }
 
-    /// A key of Vercel's wire, which may be longer than ours: its digest stands for it, under a name that keeps it apart from
-    /// keys of this API.
+    /// Converts a Vercel key, which may exceed the native length limit. It is hashed, and prefixed so that it
+    /// cannot collide with native keys.
     pub(crate) fn of_vercel(given: Option<&[u8]>) -> Self {
         let digest = |key: &[u8]| {
             let hex: String = Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect();
@@ -57,12 +57,12 @@ impl Key {
         Self(given.map(digest))
     }
 
-    /// The key alone.
+    /// Returns the key's text.
     pub(crate) fn text(&self) -> Option<&str> {
         self.0.as_deref()
     }
 
-    /// The key with what it stands for.
+    /// Pairs the key with the digest of the request.
     pub(crate) fn with(self, parts: &Parts, body: &[u8]) -> Option<Idempotency> {
         self.0.as_ref()?;
         let mut digest = CallDigest::of(parts);
@@ -70,13 +70,13 @@ impl Key {
         self.with_digest(Some(digest))
     }
 
-    /// The same, of a body that was read in parts. Without a digest the key alone counts, whatever the call.
+    /// Pairs the key with an incrementally computed digest. Without a digest, the key matches any request.
     pub(crate) fn with_digest(self, digest: Option<CallDigest>) -> Option<Idempotency> {
         self.0.map(|key| Idempotency { key, digest: digest.map_or(0, CallDigest::finish) })
     }
 }
 
-/// The body of a call, and its key with what that stands for. The key is checked before the body is read.
+/// Returns a request's body, and its key with the digest. The key is validated before the body is read.
 pub(crate) async fn keyed_body(
     app: &App,
     parts: &Parts,
@@ -88,7 +88,7 @@ pub(crate) async fn keyed_body(
     Ok((body, key))
 }
 
-/// The key of a call that has no fields, whose body is looked at all the same.
+/// Returns the key of a request that takes no fields, and checks that its body has none.
 pub(crate) async fn no_arguments(
     app: &App,
     parts: &Parts,
@@ -99,12 +99,13 @@ pub(crate) async fn no_arguments(
     Ok(key)
 }
 
-/// What tells a call from another: method, path, query, content type and `ce-` headers in the order of their names, each
-/// with its length before it, and the body, whose length nobody may know before its end.
+/// A hash that identifies a request. It covers the method, path, query, content type and `ce-` headers
+/// (sorted by name), each prefixed with its length. The body comes last without a prefix, because its length
+/// may not be known in advance.
 pub(crate) struct CallDigest(Sha256);
 
 impl CallDigest {
-    /// Of all but the body.
+    /// Hashes everything except the body.
     pub(crate) fn of(parts: &Parts) -> Self {
         let mut digest = Self(Sha256::new());
         digest.add(parts.method.as_str().as_bytes());
@@ -126,7 +127,7 @@ impl CallDigest {
         self.0.update(bytes);
     }
 
-    /// The next bytes of the body, which comes last.
+    /// Hashes the next bytes of the body.
     pub(crate) fn add_body(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
@@ -138,13 +139,13 @@ impl CallDigest {
     }
 }
 
-/// The headers that hold attributes of an event.
+/// Returns the headers that hold event attributes.
 pub(crate) fn event_headers(headers: &HeaderMap) -> impl Iterator<Item = (&str, &[u8])> {
     let all = headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
     all.filter(|(name, _)| name.starts_with(binary::HEADER_PREFIX))
 }
 
-/// Says on an answer that it was given before, if it was.
+/// Adds the replay header to a response if it is `repeated`.
 pub(crate) fn mark(mut response: Response, repeated: bool) -> Response {
     if repeated {
         response.headers_mut().insert(REPLAY, HeaderValue::from_static("true"));

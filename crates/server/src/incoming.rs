@@ -27,18 +27,18 @@ use crate::idempotency::{CallDigest, Key};
 use crate::pieces::Pieces;
 use crate::request::Phases;
 
-/// All of a message but its data.
+/// A message without its payload.
 pub(crate) struct Draft<'a> {
     pub(crate) environment: &'a Environment,
-    /// Where it goes.
+    /// The destination.
     pub(crate) queue: Box<str>,
-    /// What is made if it is not there.
+    /// The resources to create if they are missing.
     pub(crate) makes: Vec<CreateQueue>,
-    /// Without data.
+    /// The event, without data.
     pub(crate) event: Event,
     pub(crate) options: SendOptions,
     pub(crate) key: Key,
-    /// What the key stands for, but for the body; `None`: for any call.
+    /// The request's digest, before the body is added. `None` makes the key match any request.
     pub(crate) digest: Option<CallDigest>,
 }
 
@@ -67,7 +67,7 @@ impl Draft<'_> {
     }
 }
 
-/// Sends a message with this body as its data.
+/// Sends a message with this body as its payload.
 pub(crate) async fn send(app: &App, mut draft: Draft<'_>, body: Body) -> Result<Sent, ApiError> {
     extract::check_told_length(&body, app.data_bytes_max)?;
     let told = body.size_hint().exact();
@@ -88,8 +88,8 @@ pub(crate) async fn send(app: &App, mut draft: Draft<'_>, body: Body) -> Result<
     }
 }
 
-/// What is stored of an event whose data is in chunks. Nothing shows such data but the bytes themselves, so they are of no
-/// other kind.
+/// Builds the stored content of an event with a chunked payload. Such a payload is only ever returned as raw
+/// bytes, so its kind is always binary.
 fn large_content(event: &Event, bytes: u64) -> MessageContent {
     MessageContent {
         attributes: event.attributes_json().into_boxed_str(),
@@ -98,7 +98,7 @@ fn large_content(event: &Event, bytes: u64) -> MessageContent {
     }
 }
 
-/// A large body on its way into the store.
+/// A large body that is being stored.
 struct Upload<'a> {
     app: &'a App,
     draft: Draft<'a>,
@@ -107,7 +107,7 @@ struct Upload<'a> {
 }
 
 impl Upload<'_> {
-    /// Nobody said how long it is: it may still fit into one chunk.
+    /// Stores a body of unknown length, which may still fit into one chunk.
     async fn run_untold(mut self) -> Result<Sent, ApiError> {
         let app = self.app;
         let mut share = app.bodies.share(0)?;
@@ -130,18 +130,18 @@ impl Upload<'_> {
         sent
     }
 
-    /// Stores these pieces and all that follow, and makes the message.
+    /// Stores the chunks in `read` and the rest of the body, then creates the message.
     async fn run(mut self, read: Vec<Arc<[u8]>>) -> Result<Sent, ApiError> {
         let begin = Command::BeginUpload(BeginUpload {
             queue: self.draft.queue.clone(),
             message: self.message.clone(),
             key: self.draft.key.text().map(Into::into),
             wait: WAIT_MAX,
-            // The engine names the call.
+            // The engine assigns the ID.
             waiter: millpond_core::command::WaiterId(0),
         });
         Phases::may_wait(WAIT_MAX);
-        // Dropped on the way, the receipt has the engine remove what was stored.
+        // If the upload is abandoned, dropping the receipt makes the engine remove its chunks.
         let Answer { outcome, receipt, .. } = self.draft.submit(self.app, begin).await?;
         let Outcome::UploadBegun(upload) = outcome else { return Err(unexpected(&outcome)) };
         match upload {
@@ -163,7 +163,7 @@ impl Upload<'_> {
         Ok(sent)
     }
 
-    /// While one chunk is made durable the next one is read.
+    /// Stores the chunks, reading the next one while the previous one commits.
     async fn store(&mut self, upload: UploadId, read: Vec<Arc<[u8]>>) -> Result<(), ApiError> {
         let (app, environment) = (self.app, self.draft.environment);
         let mut number = 0;

@@ -12,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
-/// How long the rest of a body is read.
+/// The timeout for draining a body.
 const LINGER_MAX: Duration = Duration::from_secs(10);
 
-/// A body whose rest is read when it is dropped.
+/// A body that drains its unread bytes when it is dropped.
 pub(crate) struct Lingering<B: Body<Data = Bytes> + Unpin + Send + 'static> {
-    /// `None`: there is no rest.
+    /// `None` if nothing is left to read.
     body: Option<B>,
 }
 
@@ -56,7 +56,7 @@ impl<B: Body<Data = Bytes> + Unpin + Send + 'static> Drop for Lingering<B> {
     fn drop(&mut self) {
         // Without a runtime the connection is being dropped, too.
         if let (Some(body), Ok(runtime)) = (self.body.take(), tokio::runtime::Handle::try_current()) {
-            // Whether the rest came does not matter: nobody wants it.
+            // The bytes are discarded, so a timeout is not an error.
             drop(runtime.spawn(tokio::time::timeout(LINGER_MAX, read_to_end(body))));
         }
     }

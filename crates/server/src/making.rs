@@ -16,10 +16,10 @@ use crate::convert::queue::{NO_ANNOTATIONS, default_of};
 use crate::error::ApiError;
 use crate::extract::Environment;
 
-/// How often a command is given: somebody may delete what was just made.
+/// The maximum number of attempts, since another client may delete a resource just after its creation.
 const TRIES: usize = 10;
 
-/// A topic, group or partition of this name, with the policies that such a thing has unless told.
+/// Returns the command that creates a topic, group or partition with default settings.
 pub(crate) fn make(name: Box<str>, start: Start) -> CreateQueue {
     CreateQueue {
         spec: default_of(name::called(&name).0),
@@ -68,8 +68,8 @@ impl App {
         self.submit_event(environment, command).await
     }
 
-    /// As [`App::ask`]; if what the core misses is among `makes`, all of these are made, in their order, and the command is given
-    /// again.
+    /// As [`App::ask`]. If the command needs a missing resource that is in `makes`, creates all of those in
+    /// order and retries.
     pub(crate) async fn ask_making(
         &self,
         environment: &Environment,
@@ -91,7 +91,7 @@ impl App {
             for make in makes {
                 let made = self.ask(environment, Command::CreateQueue(make.clone())).await?.outcome;
                 match made {
-                    // Somebody else was quicker, or it was there all the time.
+                    // It existed already, or a concurrent request created it.
                     Outcome::Rejected(Rejection::QueueAlreadyExists { .. }) => {}
                     Outcome::Rejected(_) => {
                         answer.outcome = made;
@@ -104,7 +104,7 @@ impl App {
         self.ask(environment, command).await
     }
 
-    /// The same, but a refusal is an error.
+    /// As [`App::ask_making`], but a rejection is an error.
     pub(crate) async fn submit_making(
         &self,
         environment: &Environment,
@@ -118,7 +118,7 @@ impl App {
         }
     }
 
-    /// As [`App::submit_once`], likewise.
+    /// As [`App::submit_once`], creating missing resources like [`App::ask_making`].
     pub(crate) async fn submit_once_making(
         &self,
         environment: &Environment,

@@ -37,20 +37,20 @@ use queues::{Queues, Risen};
 pub(crate) use text::MEDIA_TYPE;
 use text::{Family, Text};
 
-/// Queues that are shown singly unless told otherwise.
+/// The default number of queues with their own metric series.
 pub const METRICS_QUEUES: usize = 1_000;
-/// The most that may be.
+/// The highest configurable number of queues with their own metric series.
 pub const METRICS_QUEUES_MAX: usize = 20_000;
 
 /// Nanoseconds in a second.
 const NANOSECONDS: f64 = 1e9;
 
-/// What pages are made of.
+/// The state from which scrapes are served.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     pub(crate) http: Arc<HttpMetrics>,
     pub(crate) queues_max: usize,
-    /// Held while a page is made: one at a time is enough.
+    /// Locked during a scrape, so that only one runs at a time.
     risen: Mutex<Risen>,
 }
 
@@ -63,7 +63,7 @@ impl Metrics {
         let (engine, http, pushes) = (app.engine.clone(), Arc::clone(&self.http), app.pushes.clone());
         let cache = app.runtime_cache.as_ref().map(|cache| cache.read()).unwrap_or_default();
         let parent = parent.clone();
-        // Thousands of lines take milliseconds to write, which the threads that serve have better use for.
+        // Formatting thousands of lines takes milliseconds, which would block an async worker.
         let written = tokio::task::spawn_blocking(move || {
             let mut text = Text::default();
             queues.write(&mut text);

@@ -19,13 +19,13 @@ pub(crate) use entry::{Entry, JSON};
 
 use crate::operations::OPERATIONS;
 
-/// The document as it is served and kept: JSON with a line feed at its end.
+/// Returns the document as it is served and committed: JSON with a trailing newline.
 pub fn text() -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| format!("{:#}\n", document()));
     &TEXT
 }
 
-/// The document.
+/// Builds the document.
 pub fn document() -> Value {
     let mut paths = Map::new();
     let mut responses = Map::new();
@@ -121,7 +121,7 @@ mod tests {
         }
     }
 
-    /// Codes of calls that this document does not describe.
+    /// Error codes of operations that are not in the document.
     const OF_OTHERS: [ErrorCode; 3] =
         [ErrorCode::MessageDelayed, ErrorCode::MessageSettled, ErrorCode::RunLimit];
 

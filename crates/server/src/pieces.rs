@@ -19,30 +19,30 @@ use crate::error::ApiError;
 use crate::idempotency::CallDigest;
 use crate::request::Phases;
 
-/// How long a piece may take.
+/// The timeout for reading one chunk.
 pub(crate) const PIECE_READ_MAX: Duration = UPLOAD_STALL_MAX;
 
-/// What is left of a body.
+/// The unread part of a body.
 pub(crate) struct Pieces {
     body: Body,
-    /// What the last frame brought beyond the last piece.
+    /// The bytes of the last frame that did not fit into the last chunk.
     rest: Bytes,
     piece: BytesMut,
-    /// Of all that was read, if that is wanted.
+    /// The digest of the request so far, if one is needed.
     pub(crate) digest: Option<CallDigest>,
-    /// The same, counted.
+    /// The number of bytes read so far.
     pub(crate) bytes: u64,
     limit: usize,
 }
 
 impl Pieces {
-    /// Of a body that may have so many bytes; the digest goes on from here.
+    /// Wraps a body of at most `limit` bytes. Its bytes are added to `digest` as they are read.
     pub(crate) fn new(body: Body, limit: usize, digest: Option<CallDigest>) -> Self {
         Self { body, rest: Bytes::new(), piece: BytesMut::new(), digest, bytes: 0, limit }
     }
 
-    /// The next piece: a whole chunk, or what is left; `None` at the end.
-    /// `share` is charged for all the bytes that have arrived whenever more are awaited.
+    /// Returns the next chunk, of which only the last can be short, or `None` at the end. Before each wait
+    /// for more bytes, `share` is charged for those that have arrived.
     pub(crate) async fn next(
         &mut self,
         share: Option<&mut Share<'_>>,
@@ -77,7 +77,7 @@ impl Pieces {
         Ok(())
     }
 
-    /// The next bytes of the body, as they come; `None` at its end.
+    /// Returns the body's next frame, or `None` at its end.
     async fn read_frame(&mut self) -> Result<Option<Bytes>, ApiError> {
         while let Some(frame) = poll_fn(|context| Pin::new(&mut self.body).poll_frame(context)).await {
             let frame = frame.map_err(|error| {

@@ -16,17 +16,18 @@ use millpond_push::{Pusher, Target};
 
 pub use millpond_api::push::PushOutcome;
 
-/// Pushes messages by triggers.
+/// The component that pushes messages to the targets of triggers.
 pub trait Pushes: Send + Sync {
-    /// What became of the pushes of a trigger since the server was started. `None`: there is none of this identity in this
-    /// environment, as far as is known here.
+    /// Returns a trigger's push statistics since the server started, or `None` if this server does not know
+    /// the trigger.
     fn statistics(&self, environment: &str, trigger: Uid) -> Option<PushStatistics>;
 
-    /// Whether a target may be pushed to. It is an `http` or `https` URL with a host, without user name and fragment.
+    /// Checks that a target is allowed. It must be an `http` or `https` URL with a host, and no user name or
+    /// fragment.
     fn check_target(&self, target: &str) -> Result<(), TargetRefusal>;
 
-    /// Triggers of an environment were made or removed, or the secret replaced. Ends when what was removed is pushed no
-    /// more, and what is new is known.
+    /// Reports that an environment's triggers or signing secret changed. Completes once removed triggers have
+    /// stopped pushing and new ones are loaded.
     fn changed<'a>(&'a self, environment: &'a str) -> Changed<'a>;
 
     /// Returns whether the environment has had triggers since the server started.
@@ -52,7 +53,7 @@ pub trait Pushes: Send + Sync {
     /// Notes that a handler's ack is stored.
     fn acked(&self, _environment: &str, _lease: LeaseRef) {}
 
-    /// What a token says that came with a push.
+    /// Verifies a push token and returns its claims.
     fn verify<'a>(&'a self, environment: &'a str, token: &'a str) -> Verified<'a>;
 }
 
@@ -158,41 +159,41 @@ pub(crate) fn millis(duration: Duration) -> u64 {
 /// See [`Pushes::changed`].
 pub type Changed<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 
-/// Why a target may not be pushed to. Each completes a sentence that begins with the target.
+/// The reason why a target is refused. Each text completes a sentence that begins with the target.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum TargetRefusal {
-    /// It cannot be one: `expected …`.
+    /// It is not a valid target URL: `expected …`.
     Malformed(String),
     /// The operator does not allow it.
     NotAllowed(String),
 }
 
-/// Pushes of a trigger since the server was started.
+/// A trigger's push statistics since the server started.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PushStatistics {
-    /// Pushes that ended: the sum of the next six.
+    /// Completed pushes: the sum of the next six fields.
     pub total: u64,
-    /// The answer was 2xx.
+    /// Pushes with a 2xx response.
     pub succeeded: u64,
-    /// The answer was another one.
+    /// Pushes with any other response.
     pub failed: u64,
-    /// The connection broke before an answer.
+    /// Pushes whose connection broke before a response.
     pub broken: u64,
-    /// There was no answer while the lease lasted.
+    /// Pushes whose lease expired before a response.
     pub gave_up: u64,
-    /// There was no connection.
+    /// Pushes that could not connect.
     pub unreachable: u64,
-    /// The message cannot be written as a push.
+    /// Pushes whose message could not be encoded as a request.
     pub unwritable: u64,
-    /// Pushes that have no answer yet.
+    /// Pushes that are waiting for a response.
     pub in_flight: u64,
-    /// Half of the last pushes that reached their target took at most so many milliseconds. `None`: none did.
+    /// The median duration of the recent pushes that reached their target, or `None` if none did.
     pub duration_p50_ms: Option<u64>,
-    /// Of a hundred of them 99 did.
+    /// The 99th percentile of the same durations.
     pub duration_p99_ms: Option<u64>,
     /// The total duration of all pushes.
     pub duration_total: Duration,
-    /// The last ones, newest first: at most [`PUSHES_KEPT_MAX`](millpond_api::limits::PUSHES_KEPT_MAX).
+    /// The most recent pushes, newest first: at most [`PUSHES_KEPT_MAX`](millpond_api::limits::PUSHES_KEPT_MAX).
     pub last: Vec<PushRecord>,
 }
 
@@ -205,19 +206,19 @@ pub struct PushRecord {
     pub message: MessageId,
     /// Deliveries of the message to the group, this one included.
     pub delivery_count: u32,
-    /// The data went with it.
+    /// Whether the request included the payload.
     pub inline: bool,
     /// How long it took, in milliseconds.
     pub duration_ms: u64,
-    /// What became of it.
+    /// The outcome.
     pub outcome: PushOutcome,
-    /// The status of the answer, if there was one.
+    /// The response status, if there was a response.
     pub status: Option<u16>,
-    /// What went wrong: how an answer that is not 2xx begins, or why there was none.
+    /// The start of a non-2xx response's body, or the reason why there was no response.
     pub error: Option<String>,
 }
 
-/// What every target is, allowed or not.
+/// Checks a target's syntax, regardless of the allow list.
 pub(crate) fn check_form(target: &str) -> Result<(), TargetRefusal> {
     Target::parse(target).map(drop).map_err(|fault| TargetRefusal::Malformed(expected(&fault)))
 }

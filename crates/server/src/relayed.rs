@@ -32,7 +32,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 /// How long a draining connection without requests waits for the other server, which may be frozen or gone.
 const GOODBYE_MAX: Duration = Duration::from_millis(500);
 
-/// Serves one connection to its end, or until it is drained or cut.
+/// Serves one connection until it closes or the server shuts it down.
 pub async fn serve_relayed(stream: impl ByteStream + 'static, app: Router, mut shutdown: ShutdownWatch) {
     let in_flight = Arc::new(());
     let service = service_fn(|request: hyper::Request<hyper::body::Incoming>| {

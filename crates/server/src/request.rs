@@ -20,15 +20,15 @@ use crate::router::Label;
 
 /// The header that carries the request id.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("millpond-request-id");
-/// Lengths of an id that a client may choose.
+/// The minimum and maximum length of a client-supplied id.
 const ID_LENGTH_MIN: usize = 8;
 const ID_LENGTH_MAX: usize = 64;
-/// A request that takes longer is slow, not counting its body's way here and the wait that it asked for.
+/// The threshold for a slow request, excluding the time to read its body and its requested long poll.
 const SLOW: Duration = Duration::from_secs(1);
-/// Slow requests that are warned of within a second; the others are only counted.
+/// The rate limit on slow-request warnings. Further slow requests are only counted.
 const WARNINGS_PER_SECOND: u64 = 10;
 
-/// Makes ids: unique in this process, and most likely among the server's processes.
+/// A generator of request ids, which are unique in this process and very likely across processes.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestIds {
     prefix: u32,
@@ -43,15 +43,15 @@ impl Default for RequestIds {
 }
 
 impl RequestIds {
-    /// A new one.
+    /// Generates an id.
     pub(crate) fn next(&self) -> HeaderValue {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         let id = format!("req_{:08x}{number:08x}", self.prefix);
         HeaderValue::try_from(id).unwrap_or(HeaderValue::from_static("req"))
     }
 
-    /// What the client chose if it is well-formed, so that it finds its request in our log; else a new one. It says
-    /// nothing about who asks, and nobody looks anything up by it.
+    /// Returns the client's id if it is well-formed, so that the client can find its request in the log, or
+    /// else a new one. The id is safe to accept because it is never used for authentication or lookups.
     fn for_request(&self, headers: &HeaderMap) -> HeaderValue {
         let mut given = headers.get_all(REQUEST_ID).iter();
         match (given.next(), given.next()) {
@@ -66,7 +66,7 @@ fn is_well_formed(id: &[u8]) -> bool {
     (ID_LENGTH_MIN..=ID_LENGTH_MAX).contains(&id.len()) && id.iter().all(legal)
 }
 
-/// Where a request's time went, as far as its handler can tell.
+/// The time that a request's handler spent in each phase.
 #[derive(Debug, Default)]
 pub(crate) struct Phases {
     body: Cell<Duration>,
@@ -75,24 +75,24 @@ pub(crate) struct Phases {
 }
 
 tokio::task_local! {
-    /// Of the request whose handler runs.
+    /// The timings of the current request.
     pub(crate) static PHASES: Phases;
 }
 
 impl Phases {
-    /// Runs the reading of a body.
+    /// Times the reading of a body.
     pub(crate) async fn body<F: Future>(reading: F) -> F::Output {
         Self::timed(|phases| &phases.body, reading).await
     }
 
-    /// Runs a call of the engine.
+    /// Times a call to the engine.
     pub(crate) async fn engine<F: Future>(call: F) -> F::Output {
         Self::timed(|phases| &phases.engine, call).await
     }
 
-    /// The request may wait for so long, and wants to.
+    /// Records the long-poll duration that the client requested.
     pub(crate) fn may_wait(wait: Duration) {
-        // Outside of a request nobody asks.
+        // Outside a request there is nothing to record.
         let _ = PHASES.try_with(|phases| phases.waited.set(wait));
     }
 
@@ -112,15 +112,15 @@ impl Phases {
     }
 }
 
-/// How many warnings were given in which second.
+/// The rate limiter for slow-request warnings.
 #[derive(Debug, Default)]
 pub(crate) struct Warnings {
-    /// The second, and how many: in the upper and the lower half.
+    /// The current second in the upper half, and its number of warnings in the lower half.
     given: AtomicU64,
 }
 
 impl Warnings {
-    /// Whether one more may be given in this second.
+    /// Returns whether another warning may be logged in this second.
     fn may_warn(&self, second: u64) -> bool {
         let count = |given: u64| {
             let (of, count) = (given >> 32, given & u64::from(u32::MAX));
@@ -134,7 +134,7 @@ impl Warnings {
     }
 }
 
-/// What all requests are told of by.
+/// The shared state for request metrics and logs.
 #[derive(Debug)]
 pub(crate) struct Observer {
     pub(crate) ids: RequestIds,
@@ -149,7 +149,7 @@ impl Observer {
     }
 }
 
-/// A request that is being answered. Dropped before it ended, its client is gone.
+/// A request in flight. Dropping it before it has ended records a client disconnect.
 #[derive(Debug)]
 pub(crate) struct Observed {
     observer: Arc<Observer>,
@@ -170,17 +170,17 @@ impl Observed {
         Self { observer: Arc::clone(observer), id, span, method, label, begun: Instant::now(), ended: false }
     }
 
-    /// The id as text.
+    /// Returns the request id.
     pub(crate) fn id(&self) -> &str {
         text(&self.id)
     }
 
-    /// The answer will be an error.
+    /// Counts an error response.
     pub(crate) fn refused(&self, code: ErrorCode) {
         self.observer.http.refused(code);
     }
 
-    /// There is an answer with this status and, if that is known, so many bytes of body.
+    /// Records the response's status and, if known, its body size.
     pub(crate) fn end(&mut self, status: u16, body_bytes: Option<u64>, phases: Option<&Phases>) {
         let took = self.count(Ending::Status(status));
         if let Some(bytes) = body_bytes {
@@ -227,12 +227,12 @@ impl Drop for Observed {
     }
 }
 
-/// Ids are ASCII by the way they are made or checked.
+/// Returns an id as text. Both generated and validated ids are ASCII.
 fn text(id: &HeaderValue) -> &str {
     id.to_str().unwrap_or_default()
 }
 
-/// A method that requests of ours have; others may hold anything.
+/// Returns a method name that is safe to log. An unknown method is arbitrary client input.
 fn known_method(method: &Method) -> &'static str {
     match *method {
         Method::DELETE => "DELETE",
@@ -247,7 +247,7 @@ fn known_method(method: &Method) -> &'static str {
 }
 
 fn milliseconds(duration: Duration) -> f64 {
-    // Rounded to microseconds: what is beyond says nothing.
+    // Precision below a microsecond is noise.
     duration.as_micros() as f64 / 1_000.0
 }
 

@@ -19,27 +19,29 @@ use millpond_core::time::Timestamp;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
-/// The least that a runtime cache can be told to hold, in bytes.
+/// The minimum capacity of the runtime cache, in bytes.
 pub const RUNTIME_CACHE_BYTES_MIN: usize = 8 << 20;
-/// The most that it can be told to hold.
+/// The maximum capacity of the runtime cache, in bytes.
 pub const RUNTIME_CACHE_BYTES_MAX: usize = 1 << 30;
 
-/// What a value counts besides its bytes: its place in the map, allocations, and what the map remembers of others that went.
+/// The overhead charged per entry: its map slot, its allocations and the map's records of evicted keys.
 const VALUE_COST_BYTES: usize = 256;
-/// The same of a tag.
+/// The overhead charged per tag.
 const TAG_COST_BYTES: usize = 32;
-/// Each part of the cache has a lock and an equal share of the bytes; a smaller share would hold too few large values.
+/// The target shard size. Each shard has a lock and an equal part of the capacity; smaller shards would hold
+/// too few large values.
 const SHARE_BYTES: usize = 16 << 20;
-/// The part of a share for what was there first or was asked for; the rest is a queue of new values. Results of tasks are
-/// asked for once if at all, so that new ones need more room than the map gives them unless told, 3 of 100.
+/// The fraction of a shard for hot entries (inserted first, or read since); the rest is a queue of new
+/// entries. Task results are read at most once, so new entries need more room than `quick_cache`'s default of
+/// 3%.
 const KEPT_PART: f64 = 0.5;
-/// What a value is taken for in the estimate of how many there are, by which the map knows how many to remember that went.
+/// The assumed value size, used to estimate the number of entries and so how many evicted keys the map tracks.
 const VALUE_BYTES_GUESS: usize = 4 << 10;
 
 const _: () = {
     let tags = VERCEL_CACHE_TAGS_MAX * (VERCEL_CACHE_TAG_BYTES_MAX + TAG_COST_BYTES);
     let largest = VALUE_COST_BYTES + VERCEL_CACHE_KEY_BYTES_MAX + VERCEL_CACHE_VALUE_BYTES_MAX + tags;
-    // The map refuses what is larger than that part.
+    // The map refuses entries that are larger than a shard's hot fraction.
     assert!((largest as f64) < RUNTIME_CACHE_BYTES_MIN as f64 * KEPT_PART);
     assert!(RUNTIME_CACHE_BYTES_MIN <= SHARE_BYTES && SHARE_BYTES <= RUNTIME_CACHE_BYTES_MAX);
 };
@@ -50,11 +52,11 @@ pub(crate) struct RuntimeCache {
     bytes_max: u64,
     hits: AtomicU64,
     misses: AtomicU64,
-    /// The generation of the ownership in which the values were stored.
+    /// The ownership generation in which the values were stored.
     generation: Mutex<u64>,
 }
 
-/// A value, and when it goes.
+/// A value with its tags and expiry time.
 struct Kept {
     value: Bytes,
     tags: Box<[Box<str>]>,
@@ -77,7 +79,7 @@ impl Weighter<Box<str>, Arc<Kept>> for Weights {
     }
 }
 
-/// What an operator watches.
+/// The cache's statistics, for metrics.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct CacheReading {
     pub(crate) bytes: u64,
@@ -88,7 +90,8 @@ pub(crate) struct CacheReading {
 }
 
 impl RuntimeCache {
-    /// An empty one for so many bytes, within [`RUNTIME_CACHE_BYTES_MIN`] and [`RUNTIME_CACHE_BYTES_MAX`].
+    /// Creates an empty cache, clamping its capacity to between [`RUNTIME_CACHE_BYTES_MIN`] and
+    /// [`RUNTIME_CACHE_BYTES_MAX`].
     pub(crate) fn new(bytes: usize) -> Self {
         let bytes = bytes.clamp(RUNTIME_CACHE_BYTES_MIN, RUNTIME_CACHE_BYTES_MAX);
         let shares = 1 << (bytes / SHARE_BYTES).max(1).ilog2();
@@ -113,12 +116,12 @@ impl RuntimeCache {
         }
     }
 
-    /// The value under a key, unless its time is over.
+    /// Returns a key's value, unless it has expired.
     pub(crate) fn get(&self, key: &str, now: Timestamp) -> Option<Bytes> {
         let found = self.values.get(key);
         let fresh = found.as_ref().filter(|kept| !kept.is_over(now)).map(|kept| kept.value.clone());
         if found.is_some() && fresh.is_none() {
-            // Another call may have put a new one there meanwhile.
+            // A concurrent request may have replaced the value.
             self.values.remove_if(key, |kept| kept.is_over(now));
         }
         let counter = if fresh.is_some() { &self.hits } else { &self.misses };
@@ -126,9 +129,9 @@ impl RuntimeCache {
         fresh
     }
 
-    /// Keeps a value in the place of what was under its key.
+    /// Inserts or replaces a value.
     pub(crate) fn set(&self, key: String, value: &[u8], options: CacheOptions, now: Timestamp) {
-        // A copy: a body may be a small part of what a connection read at once, all of which it would hold.
+        // Copy, because the body may be a small slice that would keep the connection's whole read buffer alive.
         let value = Bytes::copy_from_slice(value);
         let tags = options.tags.into_iter().map(String::into_boxed_str).collect();
         let ends_at = options.time_to_live.map_or(Timestamp::NEVER, |time| now.plus(time));
@@ -139,7 +142,7 @@ impl RuntimeCache {
         self.values.remove(key);
     }
 
-    /// Removes every value with any of these tags. Looks at all of them, share by share.
+    /// Removes every value with any of these tags. It scans all entries, one shard at a time.
     pub(crate) fn revalidate(&self, tags: &[String]) {
         let is_named = |tag: &str| tags.iter().any(|named| named == tag);
         self.values.retain(|_, kept| !kept.tags.iter().any(|tag| is_named(tag)));
@@ -191,7 +194,7 @@ mod tests {
             assert_eq!(cache.read().bytes_max, count(bytes));
             let value = vec![b'v'; VERCEL_CACHE_VALUE_BYTES_MAX];
             for number in 0..200usize {
-                // Of all sizes, the largest and the smallest among them.
+                // Varied sizes, including the largest and the smallest.
                 let size = if number % 3 == 0 { value.len() } else { number * number * 37 % value.len() };
                 let key = format!("{number:0>width$}", width = 1 + number % VERCEL_CACHE_KEY_BYTES_MAX);
                 cache.set(key.clone(), &value[..size], tagged(&["t"]), NOW);

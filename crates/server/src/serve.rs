@@ -16,15 +16,15 @@ use crate::connections::Connections;
 use crate::shutdown::Shutdown;
 use crate::tls::Tls;
 
-/// How long running requests get once the server drains.
+/// How long requests in flight get to finish during shutdown.
 pub const DRAIN_MAX: Duration = Duration::from_secs(10);
-/// Pause after an accept that failed for want of descriptors or memory, so that what runs can give some back.
+/// The pause after `accept` fails for lack of file descriptors or memory, so that running requests can free some.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Listens. Port 0 takes any; the listener knows which.
+/// Binds a TCP listener. Port 0 picks a free port, which the listener reports.
 ///
 /// # Errors
-/// The address cannot be had.
+/// The address cannot be bound.
 pub async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     TcpListener::bind(address).await
 }
@@ -77,8 +77,8 @@ impl From<UnixListener> for Listener {
     }
 }
 
-/// Serves until `stop` ends. Then connections are drained, for at most [`DRAIN_MAX`], and cut. On return no connection
-/// is left; the engine can be shut down.
+/// Serves until `stop` completes, then drains connections for at most [`DRAIN_MAX`] and closes the rest. On
+/// return no connection is left, so the engine can be shut down.
 pub async fn serve(
     listener: impl Into<Listener>,
     app: Router,
@@ -107,7 +107,7 @@ pub async fn serve(
                     Stream::Unix(stream) => take_unix(stream, &app, connections, shutdown, alive),
                 }
             }
-            // What a single connection did wrong is passed over; where the process lacks something, waiting helps.
+            // Ignore an error of a single connection. If the process is out of resources, back off.
             Err(error) if is_of_one_connection(&error) => (),
             Err(error) => {
                 if let Some(lasted) = outage.failed(begun.elapsed()) {
@@ -129,7 +129,7 @@ pub async fn serve(
     }
 }
 
-/// Serves a connection in a task of its own, or tells it that it is one too many. `alive` is held as long as it lasts.
+/// Serves a connection in its own task, or refuses it if it exceeds a limit. `alive` is held until it closes.
 fn take(
     (stream, client): (TcpStream, Client),
     tls: Option<Arc<Tls>>,

@@ -11,13 +11,13 @@ enum Phase {
     Cutting,
 }
 
-/// Stops the server that watches it.
+/// The handle that shuts a server down.
 #[derive(Debug)]
 pub struct Shutdown {
     phase: watch::Sender<Phase>,
 }
 
-/// Tells when the server stops; clones are cheap.
+/// A receiver of shutdown signals. It is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ShutdownWatch {
     phase: watch::Receiver<Phase>,
@@ -30,17 +30,17 @@ impl Default for Shutdown {
 }
 
 impl Shutdown {
-    /// A watch on this.
+    /// Returns a receiver for this handle's signals.
     pub fn watch(&self) -> ShutdownWatch {
         ShutdownWatch { phase: self.phase.subscribe() }
     }
 
-    /// Takes no more work and lets what runs come to its end.
+    /// Stops accepting work and lets requests in flight finish.
     pub fn drain(&self) {
         self.advance(Phase::Draining);
     }
 
-    /// Ends what is left.
+    /// Closes the remaining connections.
     pub fn cut(&self) {
         self.advance(Phase::Cutting);
     }
@@ -55,17 +55,17 @@ impl Shutdown {
 }
 
 impl ShutdownWatch {
-    /// Whether the server takes no more work.
+    /// Returns whether the server has stopped accepting work.
     pub fn is_draining(&self) -> bool {
         *self.phase.borrow() >= Phase::Draining
     }
 
-    /// Waits until it takes no more work. For ever, if whoever could say so is gone.
+    /// Waits until draining starts. Never completes if the [`Shutdown`] is dropped first.
     pub async fn draining(&mut self) {
         self.reached(Phase::Draining).await;
     }
 
-    /// Waits until what is left is to end.
+    /// Waits until the remaining connections must close.
     pub async fn cutting(&mut self) {
         self.reached(Phase::Cutting).await;
     }
@@ -77,7 +77,7 @@ impl ShutdownWatch {
     }
 }
 
-/// SIGTERM and SIGINT, caught from the moment that this is made.
+/// Handlers for SIGTERM and SIGINT, active from their installation.
 #[derive(Debug)]
 pub struct StopSignals {
     terminate: Signal,
@@ -85,7 +85,7 @@ pub struct StopSignals {
 }
 
 impl StopSignals {
-    /// Catches them.
+    /// Installs the signal handlers.
     ///
     /// # Errors
     /// The handlers cannot be installed.
@@ -93,7 +93,7 @@ impl StopSignals {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
-    /// Waits for the next one.
+    /// Waits for the next signal.
     pub async fn received(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}

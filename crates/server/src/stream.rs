@@ -14,7 +14,7 @@ use millpond_engine::EngineError;
 
 type Reading = Pin<Box<dyn Future<Output = Result<Vec<u8>, EngineError>> + Send>>;
 
-/// Bytes `at` to `until` of data in chunks. The chunks stay until this is dropped.
+/// The bytes `at..until` of a chunked payload. The chunks stay pinned until this is dropped.
 pub(crate) struct DataStream {
     pin: Arc<millpond_engine::Pin>,
     chunk_bytes: u64,
@@ -34,7 +34,7 @@ impl DataStream {
         Box::pin(async move { pin.chunk(number).await })
     }
 
-    /// What of a chunk is wanted.
+    /// Trims a chunk to the requested range.
     fn cut(&self, chunk: Vec<u8>) -> Result<Bytes, EngineError> {
         let offset = usize::try_from(self.at % self.chunk_bytes).unwrap_or(usize::MAX);
         let chunk = Bytes::from(chunk);

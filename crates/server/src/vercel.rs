@@ -37,7 +37,7 @@ use crate::router::Parameters;
 pub(crate) use credential::PushToken;
 pub(crate) use refusal::{Refusal, Refused};
 
-/// Which environment a region's name in a path stands for.
+/// The environment of each region that a path may name.
 pub(crate) type Regions = BTreeMap<String, Arc<Environment>>;
 
 /// A validated request, without its body.
@@ -68,7 +68,7 @@ impl<'a> Call<'a> {
         Ok(call)
     }
 
-    /// The first header of this name.
+    /// Returns the first header with this name.
     fn header(&self, name: &str) -> Option<&'a [u8]> {
         self.headers.get(name).map(|value| value.as_bytes())
     }
@@ -81,19 +81,19 @@ impl<'a> Call<'a> {
         format!("topics/{}/groups/{}", self.names.topic, self.names.group).into()
     }
 
-    /// What a send makes if it is not there.
+    /// Returns the resources that a send creates if they are missing.
     fn makes_log(&self) -> Vec<CreateQueue> {
         let topic = make(self.topic(), Start::default());
         let partition = self.deployment.map(|_| make(self.log(), Start::default()));
         std::iter::once(topic).chain(partition).collect()
     }
 
-    /// What a receive makes if it is not there.
+    /// Returns the resources that a receive creates if they are missing.
     fn makes_group(&self, start: Start) -> Vec<CreateQueue> {
         vec![make(self.topic(), Start::default()), make(self.group(), start)]
     }
 
-    /// What of the topic the call is about: what its deployment sent, or all of it.
+    /// Returns the core's name for the deployment's partition, or for the topic if the request has no deployment.
     fn log(&self) -> Box<str> {
         match self.deployment {
             Some(deployment) => format!("topics/{}/partitions/{deployment}", self.names.topic).into(),
@@ -108,7 +108,7 @@ pub(crate) fn names(parameters: &Parameters<'_>) -> Result<Names, InputError> {
     Names::decode(parameters.get("topic").unwrap_or_default(), parameters.get("group"), id)
 }
 
-/// Bits that nobody can foresee, and that are hardly ever the same twice.
+/// Returns 64 unpredictable bits.
 fn random() -> u64 {
     RandomState::new().hash_one(0)
 }

@@ -1,10 +1,16 @@
-//! What clients may see: a naive model that is fed with commands and answers only, and says which answer broke a promise.
+//! A naive model of the client-visible state. It sees only commands and responses, and reports the response
+//! that violates a guarantee.
 //!
-//! It knows nothing of windows, commits or counters. All answers but those with contents leave in the order in which
-//! their commands were applied, so what they change is changed here in that order too; a lease call was applied at some
-//! time between its submission and its answer, and so was a look at messages, whose contents may take a while. The time of an application is known as a range: the last stamp before
-//! the submission, and the last one before the answer. After a failure the model is settled by what is stored
-//! (`auditor/stored.rs`), within the limits of what the lost commands could have done.
+//! It knows nothing of windows, commits or counters. Responses without contents arrive in the order in which
+//! their commands were applied, so the model applies them in that order. Leases and browses may wait for
+//! contents, and took effect at some point between submission and response.
+//!
+//! A command's time is known only as a range, from the last stamp before its submission to the last stamp
+//! before its response. Submissions and responses are numbered in one sequence; this *index* is the model's
+//! logical clock.
+//!
+//! After a failure, the model is reconciled with the store (`auditor/stored.rs`), within the limits of what
+//! the lost commands could have done. A *lost* command is one that got no response and may have been applied.
 
 mod afresh;
 mod by_id;
@@ -57,7 +63,7 @@ pub use reader::Reader;
 pub use triggers::{TriggersModel, is_for};
 pub use uploads::UploadModel;
 
-/// A promise that was broken.
+/// A violated guarantee.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Breach(pub String);
 
@@ -67,7 +73,7 @@ impl fmt::Display for Breach {
     }
 }
 
-/// What a check says.
+/// The result of a check.
 pub type Verdict = Result<(), Breach>;
 
 macro_rules! demand {
@@ -79,36 +85,36 @@ macro_rules! demand {
 }
 pub(crate) use demand;
 
-/// A command on its way.
+/// A command in flight.
 #[derive(Clone, Debug)]
 pub struct Submitted {
     /// Its ticket.
     pub ticket: Ticket,
     /// The command.
     pub command: Command,
-    /// Its place in the order of submissions and answers.
+    /// Its index in the sequence of submissions and responses.
     pub index: u64,
     /// The last stamp before it.
     pub stamp: Timestamp,
 }
 
-/// A command and its answer.
+/// A command and its response.
 #[derive(Debug)]
 pub struct Answered<'a> {
     /// The command.
     pub submitted: &'a Submitted,
-    /// What came.
+    /// Its outcome.
     pub outcome: &'a Outcome,
-    /// The contents of what was granted.
+    /// The contents of the returned messages.
     pub contents: &'a [Arc<MessageContent>],
-    /// Its place in the order of submissions and answers.
+    /// The response's index in the sequence of submissions and responses.
     pub index: u64,
     /// The last stamp before it.
     pub stamp: Timestamp,
 }
 
 impl Answered<'_> {
-    /// An answer of a kind that the command cannot have.
+    /// Reports an outcome that the command cannot have.
     pub fn out_of_place(&self) -> Verdict {
         Err(Breach(format!("{:?} was answered {:?}", self.submitted.command, self.outcome)))
     }
@@ -117,56 +123,57 @@ impl Answered<'_> {
 /// The model.
 #[derive(Clone, Debug)]
 pub struct Auditor {
-    /// Bounds of the core.
+    /// The core's limits.
     pub settings: CoreSettings,
     /// Queues by name.
     pub names: BTreeMap<Box<str>, QueueNumber>,
-    /// When a name last got or lost its queue.
+    /// The index at which each name's queue was last created or deleted.
     pub name_changes: BTreeMap<Box<str>, u64>,
-    /// All queues that ever were.
+    /// All queues, including deleted ones.
     pub queues: BTreeMap<QueueNumber, QueueModel>,
-    /// All messages that ever were.
+    /// All messages, including deleted ones.
     pub messages: BTreeMap<Token, Message>,
-    /// What groups had of messages of topics, by group and message: each as if the group had a message of its own.
+    /// Groups' deliveries, by group and message. Each is modelled as a message of its own.
     pub progress: BTreeMap<(QueueNumber, Token), Message>,
-    /// Copies of messages that groups gave up, by sequence.
+    /// The copies that groups have dead-lettered, by sequence.
     pub copies: BTreeMap<Sequence, CopyModel>,
-    /// Copies of messages that nobody was told yet to have been sent, with what they are copies of.
+    /// Copies whose source's send has not been acknowledged yet, with that source.
     copies_told: Vec<(Sequence, DeliveryRow, CommitSequence)>,
-    /// Triggers, and what pushes are signed with.
+    /// The triggers and the signing secret.
     pub triggers: TriggersModel,
-    /// Groups and messages that somebody asks for by their ids, and was not answered yet, and since when. Told by the harness.
+    /// Pending leases by ID: the group, the message and the submission index. Supplied by the harness.
     taking: BTreeMap<(Box<str>, MessageId), u64>,
     /// Messages by id.
     pub by_id: BTreeMap<MessageId, Token>,
-    /// Sends with a key.
+    /// Sends with an idempotency key.
     pub dedup: BTreeMap<(QueueNumber, Box<str>), Remembered>,
-    /// Other calls with a key.
+    /// Other requests with an idempotency key.
     pub calls: BTreeMap<Box<str>, RememberedCall>,
-    /// Uploads that ever began.
+    /// All uploads, including finished ones.
     pub uploads: BTreeMap<UploadId, UploadModel>,
-    /// Sends are refused for lack of room.
+    /// Whether sends are rejected for lack of space.
     pub space_low: bool,
-    /// Groups that nobody reads, and partitions that are empty, may go by themselves.
+    /// Whether unused groups and empty partitions may be deleted automatically.
     pub unused_go: bool,
-    /// Counts failures; what has to be seen in one piece is only compared within one.
+    /// The number of failures so far. Checks that need an unbroken history apply only within one era.
     pub era: u64,
-    /// Grants that were made and whose answer did not come yet. Told by the harness; it only ever excuses.
+    /// Leases whose response has not arrived yet. Supplied by the harness, and used only to relax checks.
     pub unseen: BTreeSet<(Reader, MessageId, LeaseGeneration)>,
-    /// The groups of deliveries that are no queue's. Told by the harness, as is what follows.
+    /// The group of each group delivery. Supplied by the harness.
     owners: BTreeMap<Sequence, QueueNumber>,
-    /// The groups of cursors.
+    /// The group of each cursor. Supplied by the harness.
     cursors: BTreeMap<QueueNumber, QueueNumber>,
-    /// When messages were last removed by a commit, durable or not. Told by the harness; it only ever excuses.
+    /// When a commit, durable or not, last deleted each message. Supplied by the harness, and used only to
+    /// relax checks.
     pub removals: BTreeMap<Sequence, u64>,
-    /// Acks of leases of groups since memory was lost, in order.
+    /// Groups' acks since the last restart, in order.
     acks: Vec<Acked>,
-    /// Every grant ever seen, restores included: generation and time by reader and message.
+    /// The generation and time of every lease ever seen, even across restores, by reader and message.
     pub history: BTreeMap<(Reader, MessageId), BTreeMap<LeaseGeneration, Timestamp>>,
 }
 
 impl Auditor {
-    /// Nothing happened yet.
+    /// Creates an empty model.
     #[must_use]
     pub fn new(settings: CoreSettings) -> Self {
         Self {
@@ -196,25 +203,25 @@ impl Auditor {
         }
     }
 
-    /// The queue that a name means now.
+    /// Returns the queue that currently has a name.
     #[must_use]
     pub fn queue(&self, name: &str) -> Option<&QueueModel> {
         self.queues.get(self.names.get(name)?)
     }
 
-    /// Whether a name has meant the same since a submission.
+    /// Returns whether a name has referred to the same queue since an index.
     #[must_use]
     pub fn name_is_stable(&self, name: &str, since: u64) -> bool {
         self.name_changes.get(name).is_none_or(|&changed| changed < since)
     }
 
-    /// A message by its id.
+    /// Returns a message by ID.
     #[must_use]
     pub fn message(&self, id: &MessageId) -> Option<&Message> {
         self.messages.get(self.by_id.get(id)?)
     }
 
-    /// Messages were sent and got these ids.
+    /// Records a send and the IDs that it returned.
     pub fn sent(&mut self, send: &Send, ids: &[MessageId], answered: &Answered<'_>) -> Verdict {
         demand!(
             ids.len() == send.messages.len(),
@@ -238,7 +245,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A message exists.
+    /// Adds a message to the model.
     fn admit(
         &mut self,
         message: &millpond_core::command::NewMessage,

@@ -1,8 +1,9 @@
-//! A world of transactions beside the owner: they send, and they settle leases along with what their handlers write, stay open over
-//! the ends of these leases, commit late or roll back, while the owner fails, dies and is deposed.
+//! A simulation of application transactions that send messages and settle leases together with their
+//! handlers' writes. They stay open past lease expiry, commit late or roll back, while the owner fails,
+//! crashes or is replaced.
 //!
-//! Its model (`beside/ledger.rs`) is small and strict: what was committed is delivered once and never again after its handler's writes
-//! were committed. It stands beside the large one (`auditor.rs`), which knows nothing of such transactions.
+//! Its model (`beside/ledger.rs`) is small and strict: a committed message is delivered, and never again once
+//! its handler's writes have committed. The main model (`auditor.rs`) does not cover such transactions.
 //!
 //! This is a separate simulation with one queue. It does not cover restores, topics, uploads or dead letters.
 
@@ -36,37 +37,37 @@ use crate::workload::Theme;
 use ledger::{Hand, Ledger, Written};
 
 pub(crate) const QUEUE: &str = "jobs";
-/// Steps of the chaos phase.
+/// The number of steps with faults.
 const STEPS: u64 = 1_500;
-/// Steps after which everything must have drained.
+/// The number of steps within which everything must drain.
 const DRAIN_STEPS: u64 = 60_000;
-/// Invariants are checked after so many steps.
+/// The number of steps between invariant checks.
 const CHECK_EVERY: u64 = 24;
 
-/// What a run met, so that nobody takes a world in which nothing happens for one in which all is well.
+/// The coverage of a run, so that a run in which nothing happens cannot pass.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Met {
     /// Messages that were sent by committed transactions.
     pub sent: u64,
     /// Leases that were settled by committed transactions.
     pub settled: u64,
-    /// Transactions that ended after the lease that they settle had run out.
+    /// Transactions that ended after the lease that they settle had expired.
     pub late: u64,
     /// Transactions that were rolled back.
     pub rolled_back: u64,
-    /// Messages that were refused when they were taken in.
+    /// Messages rejected at intake.
     pub refused: u64,
     /// Failures of the owner.
     pub failures: u64,
 }
 
-/// A transaction that is open.
+/// An open transaction.
 pub(crate) struct Open {
     beside: MemoryBeside,
     written: Written,
 }
 
-/// The world.
+/// The state of one run.
 pub(crate) struct World {
     streams: Streams,
     clock: SimClock,
@@ -78,7 +79,7 @@ pub(crate) struct World {
     environment: Environment,
     tickets: BTreeMap<Ticket, Command>,
     next_ticket: Ticket,
-    /// Wake-ups that the store gave, and those of them that have arrived.
+    /// The wake-ups that the store has issued, and those that have been delivered.
     wakes: Arc<AtomicU64>,
     woken: u64,
     open: Vec<Open>,
@@ -94,7 +95,7 @@ impl World {
         let mut streams = Streams::new(seed);
         let settings = draw_settings(&mut streams.settings, Theme::Queues);
         let mut settings = settings;
-        // What is committed beside is never refused for lack of room; what is sent by calls is not of interest here.
+        // Quotas never reject SQL sends, and other sends are not under test here.
         settings.core.messages = u64::MAX;
         settings.core.bytes = u64::MAX;
         settings.core.chunk_bytes = settings.core.chunk_bytes.max(60);
@@ -129,7 +130,7 @@ impl World {
         })
     }
 
-    /// Lives through chaos, and then until everything is done.
+    /// Runs with faults, then drains.
     pub(crate) fn live(&mut self) -> Verdict {
         let create = CreateQueue {
             name: QUEUE.into(),
@@ -158,7 +159,7 @@ impl World {
         self.tickets.insert(ticket, command);
     }
 
-    /// Time passes, something arrives, the owner goes on.
+    /// Advances the clock, delivers I/O results and runs the owner.
     pub(crate) fn step(&mut self) -> Verdict {
         self.steps += 1;
         self.clock.tick(&mut self.streams.latency);
@@ -235,7 +236,7 @@ impl World {
         Ok(())
     }
 
-    /// Until nothing is under way.
+    /// Runs until nothing is in flight.
     fn come_to_rest(&mut self) -> Verdict {
         for _ in 0..DRAIN_STEPS {
             self.step()?;
@@ -249,7 +250,7 @@ impl World {
         Err(Breach(format!("it never comes to rest: {:?}", self.tickets)))
     }
 
-    /// Nothing breaks any more: transactions end, and everything must get done.
+    /// Stops the faults, ends the transactions, and checks that all work finishes.
     fn drain(&mut self) -> Verdict {
         self.heal()?;
         while let Some(open) = self.open.pop() {

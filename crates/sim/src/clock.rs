@@ -12,18 +12,18 @@ use crate::random::Random;
 const START_MILLIS: i64 = 1_767_225_600_000;
 const HOUR_MILLIS: i64 = 3_600_000;
 
-/// What happened to the clocks.
+/// A clock fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClockFault {
     /// The wall clock jumped an hour back.
     Back,
     /// The wall clock jumped an hour ahead.
     Forward,
-    /// Nothing ran for a while.
+    /// The process froze for a while.
     Frozen,
 }
 
-/// Both clocks.
+/// The monotonic and wall clocks.
 #[derive(Clone, Debug)]
 pub struct SimClock {
     monotonic: Duration,
@@ -39,20 +39,20 @@ impl Default for SimClock {
 }
 
 impl SimClock {
-    /// What the clocks show.
+    /// Reads both clocks.
     #[must_use]
     pub fn read(&self) -> Reading {
         let passed = i64::try_from(self.monotonic.as_millis()).unwrap_or(i64::MAX);
         Reading { monotonic: self.monotonic, wall_millis: START_MILLIS + passed + self.offset_millis }
     }
 
-    /// Lets time pass.
+    /// Advances both clocks.
     pub fn pass(&mut self, time: Duration) {
         self.monotonic += time;
         self.highest_wall = self.highest_wall.max(self.read().wall_millis);
     }
 
-    /// Lets an ordinary step pass: mostly milliseconds, now and then seconds.
+    /// Advances by one step: usually milliseconds, sometimes seconds.
     pub fn tick(&mut self, random: &mut Random) {
         let time = match random.below(100) {
             0..70 => random.between(0, 20_000),
@@ -63,7 +63,7 @@ impl SimClock {
         self.pass(Duration::from_micros(time));
     }
 
-    /// Breaks something about the clocks.
+    /// Injects a random clock fault.
     pub fn disturb(&mut self, random: &mut Random) -> ClockFault {
         match random.below(3) {
             0 => {
@@ -82,7 +82,7 @@ impl SimClock {
         }
     }
 
-    /// Somebody sets the wall clock right.
+    /// Corrects the wall clock.
     pub fn set_right(&mut self) {
         self.offset_millis = 0;
     }

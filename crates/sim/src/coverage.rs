@@ -1,4 +1,4 @@
-//! What a run has met, and how often: a simulation that never reaches a rule proves nothing about it.
+//! Counts the events of a run. A simulation that never reaches a rule proves nothing about it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,14 +19,14 @@ pub struct Coverage {
     counts: BTreeMap<String, u64>,
 }
 
-/// What is counted of readers.
+/// The coverage event for downloads.
 const CHUNK_READ: &str = "chunk read";
 
-/// Calls of groups that waited, and what came back to them.
+/// The coverage events for groups' long polls and redeliveries.
 const GROUP_WAITED: &str = "group waited";
 const GROUP_AGAIN: &str = "group again";
 
-/// What has to occur of groups.
+/// The required events of groups.
 const OF_GROUPS: [&str; 12] = [
     "group looked at",
     "group pinned",
@@ -42,7 +42,7 @@ const OF_GROUPS: [&str; 12] = [
     "stale Unknown",
 ];
 
-/// What has to occur of pushes.
+/// The required events of push delivery.
 const OF_PUSHES: [&str; 12] = [
     "call ended",
     "copy made",
@@ -58,7 +58,7 @@ const OF_PUSHES: [&str; 12] = [
     "triggers of a deployment put",
 ];
 
-/// Outcomes that have to occur.
+/// The required outcomes.
 const OUTCOMES: [&str; 36] = [
     "Browsed empty",
     "Browsed some",
@@ -98,7 +98,7 @@ const OUTCOMES: [&str; 36] = [
     "UploadBegun remembered",
 ];
 
-/// Rejections that have to occur.
+/// The required rejections.
 const REJECTIONS: [&str; 30] = [
     "AlreadySettled",
     "BeyondExpiry",
@@ -168,11 +168,11 @@ fn name_of(outcome: &Outcome) -> &'static str {
         Outcome::Waiting => "Waiting",
     }
 }
-/// A look at queues of which something had to be read.
+/// A survey that needed a read.
 const LOOK_THAT_READS: &str = "look that reads";
 
 impl Coverage {
-    /// Everything that has to occur, at zero.
+    /// Returns the required events, each with a count of zero.
     #[must_use]
     pub fn expected() -> Self {
         let mut coverage = Self::default();
@@ -196,7 +196,7 @@ impl Coverage {
         coverage
     }
 
-    /// Everything that has to occur where the disk loses power.
+    /// Returns the required events of a run with power cuts.
     #[must_use]
     pub fn expected_with_power_cuts() -> Self {
         let mut coverage = Self::expected();
@@ -210,38 +210,38 @@ impl Coverage {
         *self.counts.entry(name).or_default() += times;
     }
 
-    /// A command was submitted.
+    /// Counts a submitted command.
     pub fn command(&mut self, kind: Kind) {
         self.add(format!("command {kind:?}"), 1);
     }
 
-    /// Somebody looked, and this was asked for.
+    /// Counts a survey if it started a read.
     pub fn look(&mut self, actions: &[Action]) {
         self.add(LOOK_THAT_READS.to_owned(), u64::from(!actions.is_empty()));
     }
 
-    /// A fault happened.
+    /// Counts a fault.
     pub fn fault(&mut self, fault: Fault) {
         self.add(format!("fault {fault:?}"), 1);
     }
 
-    /// Groups gave up so many messages, which went to queues.
+    /// Counts the messages that groups dead-lettered to queues.
     pub fn copies(&mut self, made: usize) {
         self.add("copy made".to_owned(), u64::try_from(made).unwrap_or(0));
     }
 
-    /// Those who push were told something.
+    /// Counts a push notice.
     pub fn notice(&mut self, notice: &PushNotice) {
         let of = if *notice == PushNotice::Triggers { "triggers" } else { "a topic" };
         self.add(format!("notice of {of}"), 1);
     }
 
-    /// A reader got a chunk.
+    /// Counts a downloaded chunk.
     pub fn chunk_read(&mut self) {
         self.add(CHUNK_READ.to_owned(), 1);
     }
 
-    /// An answer came.
+    /// Counts a response.
     pub fn outcome(&mut self, command: &Command, outcome: &Outcome) {
         if let Outcome::Rejected(rejection) = outcome {
             return self.rejection(rejection);
@@ -255,7 +255,7 @@ impl Coverage {
         self.add(name, 1);
     }
 
-    /// How groups are read, and why their leases are not held.
+    /// Counts the ways in which groups are read, and the reasons why their leases are stale.
     fn of_groups(&mut self, command: &Command, outcome: &Outcome) {
         match (command, outcome) {
             (Command::Lease(lease), Outcome::Leased(grants))
@@ -309,7 +309,7 @@ impl Coverage {
         }
     }
 
-    /// A reservation was taken by who asked for its message.
+    /// Counts the takeover of a reservation.
     pub fn reservation(&mut self) {
         self.add("reservation taken".to_owned(), 1);
     }
@@ -319,7 +319,7 @@ impl Coverage {
         self.add("rescheduled delivery settled".to_owned(), count as u64);
     }
 
-    /// A bulk verb came to its end.
+    /// Counts a finished replay or redrive.
     pub fn bulk(&mut self, done: &Result<BulkDone, Rejection>) {
         match done {
             Ok(totals) if totals.repeated => self.add("outcome Bulk repeated".to_owned(), 1),
@@ -335,20 +335,20 @@ impl Coverage {
         self.add(format!("rejection {name}"), 1);
     }
 
-    /// Adds what another run met.
+    /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Self) {
         for (name, times) in &other.counts {
             self.add(name.clone(), *times);
         }
     }
 
-    /// How often something occurred.
+    /// Returns an event's count.
     #[must_use]
     pub fn times(&self, name: &str) -> u64 {
         self.counts.get(name).copied().unwrap_or(0)
     }
 
-    /// What occurred less often than `least`.
+    /// Returns the events that occurred fewer than `least` times.
     #[must_use]
     pub fn below(&self, least: u64) -> Vec<String> {
         let few = self.counts.iter().filter(|(_, times)| **times < least);

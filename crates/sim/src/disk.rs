@@ -1,4 +1,4 @@
-//! What survives the process of a world: the memory disk, or one under SQLite that loses what was not flushed.
+//! The storage that survives a simulated crash: the memory disk, or SQLite on a disk that loses unflushed writes.
 
 #[cfg(feature = "power-cut")]
 mod power_cut;
@@ -17,18 +17,18 @@ pub(crate) use power_cut::PowerCutDisk;
 /// The maximum number of attempts to open an environment while flushes fail.
 const OPEN_ATTEMPTS_MAX: usize = 5;
 
-/// A disk with the data of one world. Chance of its own is drawn from a stream of its own.
+/// The disk of one run. It has its own random stream.
 pub(crate) trait Disk {
     /// Opens the environment, as its new owner.
     fn open(&self) -> Result<(Box<dyn Store>, Opened), StoreError>;
 
-    /// Everything that is stored, read past the store's own reads.
+    /// Returns all stored data, bypassing the store's read path.
     fn dump(&self) -> Result<MemoryDump, Breach>;
 
-    /// Copies all data.
+    /// Takes a backup.
     fn back_up(&mut self);
 
-    /// Puts the copy of this number in place and forgets those that were made after it.
+    /// Restores the backup with this index, and discards later ones.
     fn restore(&mut self, copy: usize) -> Verdict;
 
     /// Begins an application transaction. Returns `None` if the store does not accept commands from SQL.
@@ -44,38 +44,38 @@ pub(crate) trait Disk {
         false
     }
 
-    /// The process dies. What was not flushed is kept, lost or torn.
+    /// Simulates a crash. Unflushed writes are kept, lost or torn.
     fn crash(&mut self) -> Verdict {
         Ok(())
     }
 
-    /// Lets the power go in the middle of some write or flush that is still to come; `false`: it cannot, or it would
-    /// rather have it go at once.
+    /// Schedules a power cut during a later write or flush. Returns `false` if the disk cannot, or chooses an
+    /// immediate cut.
     fn arm(&mut self) -> bool {
         false
     }
 
-    /// The power is about to go, or gone.
+    /// Returns whether a power cut is scheduled or has happened.
     fn is_armed(&self) -> bool {
         false
     }
 
-    /// The power is gone: the process is dead.
+    /// Returns whether the power has been cut.
     fn has_failed(&self) -> bool {
         false
     }
 
-    /// Now and then lets the next flushes fail; `true`: it does.
+    /// Sometimes makes the next flushes fail, and returns whether it did.
     fn fail_flushes(&mut self) -> bool {
         false
     }
 
-    /// Flushes are still to fail.
+    /// Returns whether flush failures are pending.
     fn flushes_fail(&self) -> bool {
         false
     }
 
-    /// Flushes work again.
+    /// Cancels pending flush failures.
     fn heal_flushes(&mut self) {}
 }
 
@@ -92,10 +92,10 @@ pub(crate) fn retry_open<T>(disk: &dyn Disk, open: impl Fn() -> Result<T, Breach
     }
 }
 
-/// Marks all as deleted that belongs to something deleted, or gone by now: its own row does not say so.
+/// Marks rows whose parent is deleted or missing as deleted. The store does not flag them itself.
 pub(crate) fn mark_orphans(dump: &mut MemoryDump) {
     let mut alive = BTreeSet::new();
-    // In the order of their numbers: what belongs to another was made after it.
+    // Rows are ordered by number, so a parent precedes its children.
     for row in &mut dump.queues {
         row.deleted |= match row.role {
             Role::Queue | Role::Topic => false,
@@ -108,7 +108,7 @@ pub(crate) fn mark_orphans(dump: &mut MemoryDump) {
     }
 }
 
-/// The disk of the memory store: all that was committed is there, and copies cost little.
+/// The memory store's disk. It loses no commit, and backups are cheap.
 #[derive(Default)]
 pub(crate) struct PlainDisk {
     disk: MemoryDisk,

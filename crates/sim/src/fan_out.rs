@@ -1,8 +1,8 @@
 //! A simulation of publishing and subscriptions, with failing commits and crashes.
 //!
-//! Clients repeat each request until it is answered. Subscriptions change between bursts of publishes, usually while
-//! earlier fan-outs are unfinished. In the end every queue must hold each event exactly once per subscription that
-//! matched it, with the bursts in order.
+//! Clients retry each request until it gets a response. Subscriptions change between bursts of publishes,
+//! usually while earlier fan-outs are unfinished. In the end every queue must hold each event exactly once
+//! per subscription that matched it, with the bursts in order.
 
 mod model;
 
@@ -29,7 +29,7 @@ const ROUNDS: u64 = 25;
 /// The number of steps within which any request or fan-out must finish.
 const STEPS_MAX: u64 = 50_000;
 
-/// What a run covered.
+/// The coverage of a run.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct FanOutCoverage {
     /// Messages copied into queues.
@@ -99,7 +99,7 @@ impl World {
             .any(|record| matches!(record, millpond_core::record::Record::FanOut(_)))
     }
 
-    /// Submits requests and waits for all their answers.
+    /// Submits requests and waits for all their responses.
     fn call(&mut self, requests: Vec<Request>) -> Verdict {
         requests.into_iter().for_each(|request| self.submit(request));
         self.run_until(|world| world.unanswered.is_empty())?;

@@ -1,4 +1,4 @@
-//! What can break, and the store that breaks it.
+//! The kinds of fault, and a store that injects them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,45 +8,45 @@ use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader,
 
 use crate::random::Random;
 
-/// Everything that is made to break. `ALL` is what a run has to have seen, `OF_DISK` along with it one with power cuts.
+/// An injected fault. A run must cover `ALL`, and with power cuts also `OF_DISK`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
-    /// A caller stopped waiting for its answer.
+    /// A client disconnected before its response.
     Abandoned,
     /// The wall clock jumped an hour back.
     ClockBack,
     /// The wall clock jumped an hour ahead.
     ClockForward,
-    /// Nothing ran for ten seconds or more.
+    /// The process froze for ten seconds or more.
     ClockFrozen,
-    /// A commit failed and nothing happened.
+    /// A commit failed without effect.
     CommitFailed,
-    /// A commit found no room.
+    /// A commit failed for lack of space.
     CommitFull,
-    /// A commit's outcome was unknown, and it turned out that it had happened.
+    /// A commit's outcome was unknown, and was resolved as committed.
     CommitUnknownHappened,
-    /// A commit's outcome was unknown, and it turned out that it had not happened.
+    /// A commit's outcome was unknown, and was resolved as lost.
     CommitUnknownLost,
-    /// A commit happened, and nobody could say so.
+    /// A commit succeeded, but its outcome could not be resolved.
     CommitUnresolvedHappened,
-    /// A commit did not happen, and nobody could say so.
+    /// A commit was lost, and its outcome could not be resolved.
     CommitUnresolvedLost,
-    /// The process died with whatever was not written yet.
+    /// The process crashed and lost its unwritten commits.
     Crash,
-    /// A flush failed: what it should have flushed is durable or not.
+    /// A flush failed. Its writes may or may not be durable.
     FlushFailed,
-    /// The power went in the middle of a write or a flush.
+    /// The power was cut during a write or flush.
     PowerLost,
-    /// An older copy of the data was put back.
+    /// A backup was restored.
     Restore,
     /// Another owner opened the environment.
     Takeover,
-    /// An answer with grants never reached its caller.
+    /// A response with leases never reached its client.
     Undelivered,
 }
 
 impl Fault {
-    /// All kinds.
+    /// The kinds that every disk supports.
     pub const ALL: [Self; 14] = [
         Self::Abandoned,
         Self::ClockBack,
@@ -64,11 +64,11 @@ impl Fault {
         Self::Undelivered,
     ];
 
-    /// Kinds that only a disk under SQLite has.
+    /// The kinds that only occur on SQLite.
     pub const OF_DISK: [Self; 2] = [Self::FlushFailed, Self::PowerLost];
 }
 
-/// Faults that a commit can meet.
+/// The faults of a commit.
 const COMMIT_FAULTS: [Fault; 6] = [
     Fault::CommitFailed,
     Fault::CommitFull,
@@ -78,12 +78,12 @@ const COMMIT_FAULTS: [Fault; 6] = [
     Fault::CommitUnresolvedLost,
 ];
 
-/// One of the faults of commits.
+/// Draws a commit fault.
 pub fn draw_commit_fault(random: &mut Random) -> Option<Fault> {
     random.pick(&COMMIT_FAULTS).copied()
 }
 
-/// What the next commit will meet; shared with the store that meets it.
+/// The fault planned for the next commit, shared with the store that injects it.
 #[derive(Clone, Debug, Default)]
 pub struct NextFault(Arc<Mutex<Option<Fault>>>);
 
@@ -109,7 +109,7 @@ pub struct FaultyStore {
 }
 
 impl FaultyStore {
-    /// Puts faults in front of a store.
+    /// Wraps a store.
     #[must_use]
     pub fn new(inner: Box<dyn Store>, next: NextFault) -> Self {
         Self { inner, next }

@@ -1,7 +1,8 @@
-//! One seed, one world: clients, the engine of one environment, its store, and everything that goes wrong between them,
-//! on a single thread.
+//! The main simulation. Each seed determines one *world*: clients, one environment, its store and their
+//! faults, all on a single thread.
 //!
-//! Phases: chaos, then everything heals and must drain: every lease resolves, every count ends at zero.
+//! A phase with faults is followed by a drain without them, in which every lease must end and every count
+//! must reach zero.
 
 mod answers;
 mod drain;
@@ -33,23 +34,23 @@ use crate::workload::{Kind, Scene, Theme, Workload};
 
 use failure::StoredTriggers;
 
-/// Invariants are checked after so many steps.
+/// The number of steps between invariant checks.
 const CHECK_EVERY: u64 = 24;
-/// Somebody who watches looks after so many steps.
+/// The number of steps between surveys.
 const LOOK_EVERY: u64 = 16;
-/// A bulk verb is begun in so many of a thousand steps.
+/// The probability per step of starting a replay or redrive, in permille.
 const WALK_CHANCE: u64 = 60;
-/// Commands between two moments of rest.
+/// The number of commands between full comparisons on an idle server.
 const REST_EVERY: u64 = 150;
 
-/// What was known when the data was copied.
+/// The model's state at the time of a backup.
 struct Backup {
     auditor: Auditor,
     unanswered: Vec<Submitted>,
     stamp: Timestamp,
 }
 
-/// What is planned to happen once a number of commands was submitted.
+/// An event scheduled for after a given number of commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Planned {
     Backup,
@@ -58,7 +59,7 @@ enum Planned {
     Takeover,
 }
 
-/// One world.
+/// The state of one run.
 pub(crate) struct World {
     streams: Streams,
     clock: SimClock,
@@ -66,24 +67,24 @@ pub(crate) struct World {
     highest_stamp: Timestamp,
     settings: EnvironmentSettings,
     disk: Box<dyn Disk>,
-    /// Commands of the chaos phase.
+    /// The number of commands in the phase with faults.
     commands: u64,
     next_fault: NextFault,
     pending_fault: Option<Fault>,
-    /// Another owner came, which the next commit will find out.
+    /// Whether another owner has taken over, which the next commit will detect.
     is_fenced: bool,
     io: Io,
     environment: Environment,
-    /// Triggers, as they were found at the last opening.
+    /// The triggers loaded at the last open.
     opened_triggers: StoredTriggers,
     auditor: Auditor,
     workload: Workload,
     tickets: BTreeMap<Ticket, Submitted>,
-    /// Tickets whose callers left.
+    /// The tickets whose clients have disconnected.
     abandoned: BTreeSet<Ticket>,
-    /// Bulk verbs under way, by the ticket of their present step.
+    /// The replays and redrives in progress, by the ticket of their current step.
     walks: BTreeMap<Ticket, BulkWalk>,
-    /// What the last of them did.
+    /// The result of the last one that finished.
     walked: Option<BulkDone>,
     next_ticket: Ticket,
     index: u64,
@@ -116,7 +117,7 @@ fn make_plan(streams: &mut Streams, commands: u64) -> Vec<(u64, Planned)> {
 }
 
 impl World {
-    /// The world of a seed: so many commands over this disk.
+    /// Creates a seed's world, which runs `commands` commands on `disk`.
     pub(crate) fn new(seed: u64, trace: Trace, disk: Box<dyn Disk>, commands: u64) -> Result<Self, Breach> {
         let mut streams = Streams::new(seed);
         let theme = Theme::draw(&mut streams.settings);
@@ -160,7 +161,7 @@ impl World {
         })
     }
 
-    /// Lives through all phases.
+    /// Runs all phases.
     pub(crate) fn live(&mut self) -> Verdict {
         self.trace.note(|| format!("{:?}, settings {:?}", self.workload.theme, self.settings));
         while self.auditor.names.len() < self.workload.theme.names_to_begin_with() {
@@ -180,7 +181,7 @@ impl World {
         self.drain()
     }
 
-    /// One step: time passes, clients act, something arrives, something may break.
+    /// Runs one step: advances the clock, submits commands, delivers I/O results and may inject a fault.
     fn step(&mut self, busy: bool) -> Verdict {
         self.steps += 1;
         self.clock.tick(&mut self.streams.latency);
@@ -223,7 +224,7 @@ impl World {
         Ok(())
     }
 
-    /// Looks at all queues, as who asks for metrics does. What it has read changes memory, and nothing else.
+    /// Surveys all queues, as a metrics scrape does. Its reads may change only the cache.
     fn look(&mut self) -> Verdict {
         let mut actions = Vec::new();
         let (_, queues) = self.environment.survey(None, usize::MAX, true, &mut actions);
@@ -249,14 +250,14 @@ impl World {
         self.carry_out(actions)
     }
 
-    /// All that is stored.
+    /// Returns all stored data.
     fn dump(&self) -> Result<MemoryDump, Breach> {
         let mut dump = self.disk.dump()?;
         mark_orphans(&mut dump);
         Ok(dump)
     }
 
-    /// The invariants of memory, against all that is stored.
+    /// Checks the invariants of the in-memory state against the store.
     fn check(&mut self) -> Verdict {
         invariants::check(&self.environment, &self.dump()?, &self.settings)
     }
@@ -294,7 +295,7 @@ impl World {
         ticket
     }
 
-    /// Waits until nothing is under way and compares everything.
+    /// Runs until nothing is in flight, then compares the whole model with the store.
     fn rest(&mut self) -> Verdict {
         self.close_readings();
         for round in 0.. {
@@ -308,7 +309,7 @@ impl World {
             let quiet = self.environment.is_quiet() && self.io.is_idle();
             let still = quiet && !reads && !self.environment.has_work(now);
             if reads {
-                // Asked for before, answered since.
+                // These downloads were requested earlier and have only just opened.
                 self.close_readings();
             }
             if !owed && still {
@@ -318,7 +319,7 @@ impl World {
                 return Err(Breach(format!("never answered: {:?}", self.tickets.values().next())));
             }
         }
-        // Of those who left, a call may have been granted something on its way out.
+        // An abandoned request may have been granted a lease before it was cancelled.
         let left: Vec<Submitted> = std::mem::take(&mut self.tickets).into_values().collect();
         self.abandoned.clear();
         self.walks.clear();

@@ -1,4 +1,4 @@
-//! What must hold of memory and disk at any moment, whatever clients see.
+//! Internal invariants of the in-memory and stored state, which hold at all times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Verdict, demand};
 
-/// Checks memory against disk, and both against themselves.
+/// Checks that the in-memory and stored states are each consistent, and agree with each other.
 pub(crate) fn check(environment: &Environment, dump: &MemoryDump, settings: &EnvironmentSettings) -> Verdict {
     let rows: BTreeMap<Sequence, DeliveryRow> =
         dump.deliveries.iter().map(|row| (row.sequence, row.clone())).collect();
@@ -41,9 +41,9 @@ pub(crate) fn check_histories(dump: &MemoryDump) -> Verdict {
     Ok(())
 }
 
-/// Messages and deliveries go in pairs; keys are counted.
+/// Checks that messages and deliveries are paired, and that keys are counted correctly.
 fn check_disk(dump: &MemoryDump, settings: &CoreSettings) -> Verdict {
-    // What a group has of a message goes without one.
+    // A group's delivery has no message row of its own.
     let own = || dump.deliveries.iter().filter(|row| !row.is_progress());
     let deliveries: BTreeSet<Sequence> = own().map(|row| row.sequence).collect();
     let messages: BTreeSet<Sequence> = dump.messages.iter().map(|row| row.sequence).collect();
@@ -69,7 +69,8 @@ fn check_disk(dump: &MemoryDump, settings: &CoreSettings) -> Verdict {
     Ok(())
 }
 
-/// Every chunk is a message's or an upload's, none of theirs is missing, and a message's are as long as it says.
+/// Checks that every chunk belongs to a message or upload, that none is missing, and that a message's chunks
+/// add up to its size.
 fn check_chunks(dump: &MemoryDump, settings: &CoreSettings) -> Verdict {
     let chunks: BTreeMap<(Sequence, u32), usize> =
         dump.chunks.iter().map(|chunk| ((chunk.sequence, chunk.number), chunk.data.len())).collect();
@@ -101,7 +102,7 @@ fn check_chunks(dump: &MemoryDump, settings: &CoreSettings) -> Verdict {
     Ok(())
 }
 
-/// Memory grows with its bounds, not with what is stored.
+/// Checks that memory use is bounded by the settings, not by the amount stored.
 fn check_memory(environment: &Environment, dump: &MemoryDump, settings: &CoreSettings) -> Verdict {
     if !environment.is_quiet() {
         return Ok(());

@@ -1,5 +1,5 @@
-//! Commits and reads under way. Commits are written in order, one after the other; reads are served and delivered at any
-//! time between, in any order. What was written and what the engine was told are two different moments.
+//! Commits and reads in flight. Commits are written one at a time, in order. Reads are served and delivered
+//! at any point, in any order. Writing a commit and reporting it to the engine are separate events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use millpond_store::{ExternalPage, Store, StoreError, StoreReader};
 use crate::auditor::Breach;
 use crate::random::Random;
 
-/// A read that was asked for.
+/// A requested read.
 #[derive(Debug)]
 pub enum Question {
     /// Rows by key.
@@ -23,16 +23,16 @@ pub enum Question {
     Contents(Vec<Sequence>),
     /// A page.
     Scan(Scan),
-    /// So many external commands.
+    /// Up to this many external commands.
     External(usize),
 }
 
-/// What became of what the engine asked for.
+/// The result of a commit or read.
 #[derive(Debug)]
 pub enum Event {
     /// A commit is durable.
     Committed(CommitSequence),
-    /// A commit went wrong.
+    /// A commit failed.
     Failed(CommitFailure),
     /// Rows were read.
     Rows(ReadId, Rows),
@@ -44,9 +44,9 @@ pub enum Event {
     External(ReadId, ExternalPage),
 }
 
-/// The threads of a driver, as queues.
+/// The engine's I/O threads, simulated as queues.
 pub struct Io {
-    /// `None`: left to its successor.
+    /// `None` once it has been released.
     store: Option<Box<dyn Store>>,
     reader: Option<Box<dyn StoreReader>>,
     commits: VecDeque<ChangeSet>,
@@ -62,10 +62,10 @@ fn now<T>(read: Option<Result<T, StoreError>>) -> Result<T, Breach> {
 }
 
 impl Io {
-    /// Over an open store.
+    /// Creates the queues for an open store.
     ///
     /// # Errors
-    /// Those of opening a reader.
+    /// Fails if a reader cannot be opened.
     pub fn new(mut store: Box<dyn Store>) -> Result<Self, StoreError> {
         let reader = store.reader()?;
         Ok(Self {
@@ -79,17 +79,17 @@ impl Io {
         })
     }
 
-    /// A commit to write.
+    /// Queues a commit.
     pub fn commit(&mut self, changes: ChangeSet) {
         self.commits.push_back(changes);
     }
 
-    /// A read to serve.
+    /// Queues a read.
     pub fn ask(&mut self, id: ReadId, question: Question) {
         self.questions.push((id, question));
     }
 
-    /// Nothing is under way.
+    /// Returns whether nothing is in flight.
     pub fn is_idle(&self) -> bool {
         self.commits.is_empty()
             && self.results.is_empty()
@@ -102,7 +102,7 @@ impl Io {
         self.failed
     }
 
-    /// Reads at once, past what is under way.
+    /// Reads rows immediately, bypassing the queues.
     ///
     /// # Errors
     /// The store cannot be read.
@@ -137,7 +137,7 @@ impl Io {
         now(self.reader.as_mut().map(|reader| reader.external(limit)))
     }
 
-    /// Does one thing: writes a commit, serves a read, or delivers a result.
+    /// Performs one operation: writes a commit, serves a read or delivers a result.
     pub fn advance(&mut self, random: &mut Random) -> Option<Event> {
         match random.below(5) {
             0 | 1 => self.write(),
@@ -168,12 +168,13 @@ impl Io {
         });
     }
 
-    /// Reads a chunk past the engine, as a driver does for a stream; `None`: nothing can be read.
+    /// Reads a chunk directly, as the engine's driver does for a download. Returns `None` if the store cannot
+    /// be read.
     pub fn chunk(&mut self, message: Sequence, number: u32) -> Option<Option<Vec<u8>>> {
         self.reader.as_mut()?.chunk(message, number).ok()
     }
 
-    /// Lets go of the store and its reader, as a driver does before it opens again. Nothing is written or read after.
+    /// Drops the store and its reader, as the engine's driver does before reopening. No I/O happens afterwards.
     pub fn release(&mut self) {
         self.reader = None;
         self.store = None;

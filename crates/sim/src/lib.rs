@@ -1,8 +1,8 @@
-//! Deterministic simulation: core, engine and a faulty store on one thread, with clocks, chance and failures that come
-//! from a seed. One seed is one world (`harness.rs`); the same seed is the same world for ever. Its store is the memory
-//! store, or (feature `power-cut`) the real SQLite on a disk that loses power (`disk.rs`).
+//! Deterministic simulation of the core, the engine and a faulty store on one thread. Clocks, randomness and
+//! faults derive from a seed, so a seed always replays the same run (`harness.rs`). The store is the memory
+//! store or, with the `power-cut` feature, real SQLite on a disk that loses power (`disk.rs`).
 //!
-//! Two judges watch: `auditor.rs` knows only what clients see, `invariants.rs` looks inside.
+//! `auditor.rs` checks what clients see, and `invariants.rs` checks the internal state.
 
 mod apps;
 pub mod auditor;
@@ -40,22 +40,22 @@ use disk::Disk;
 use driver::{Driver, Simulation};
 use harness::World;
 
-/// Commands of a world in memory.
+/// The number of commands per run on the memory store.
 const COMMANDS: u64 = 1_200;
-/// Commands of a world over SQLite.
+/// The number of commands per run on SQLite.
 #[cfg(feature = "power-cut")]
 const COMMANDS_OVER_SQLITE: u64 = 1_000;
 
-/// A world that went wrong.
+/// A failed run.
 #[derive(Clone, Debug)]
 pub struct Failure {
     /// Its seed.
     pub seed: u64,
-    /// What to type to see it again.
+    /// The shell command that reproduces it.
     pub replay: String,
-    /// What was broken.
+    /// The broken guarantee.
     pub what: String,
-    /// What had happened until then.
+    /// The events up to the failure.
     pub trace: Trace,
 }
 
@@ -71,19 +71,19 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
 }
 
-/// Lives through the world of a seed.
+/// Runs the main simulation for a seed.
 ///
 /// # Errors
-/// What went wrong in it.
+/// The broken guarantee.
 pub fn run(seed: u64, trace: Trace) -> Result<(Coverage, Trace), Box<Failure>> {
     let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim seeds");
     live(seed, trace, Ok(Box::new(disk::PlainDisk::default())), COMMANDS, replay)
 }
 
-/// Lives through the world of a seed in which transactions beside the owner send and settle.
+/// Runs the simulation of application transactions for a seed.
 ///
 /// # Errors
-/// What went wrong in it.
+/// The broken guarantee.
 pub fn run_beside(seed: u64, trace: Trace) -> Result<(Met, Trace), Box<Failure>> {
     let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim beside");
     let fail = |what: String, trace: Trace| Err(Box::new(Failure { seed, replay, what, trace }));
@@ -194,11 +194,11 @@ fn simulate_on<S: Simulation>(
     }
 }
 
-/// Lives through the world of a seed over the real SQLite store, whose disk loses power and keeps what was flushed.
-/// With `Synchronous::Off` nothing is flushed, and it has to go wrong.
+/// Runs the main simulation for a seed on SQLite with power cuts. With `Synchronous::Off` nothing is flushed,
+/// and the run must fail.
 ///
 /// # Errors
-/// What went wrong in it.
+/// The broken guarantee.
 #[cfg(feature = "power-cut")]
 pub fn run_with_power_cuts(
     seed: u64,

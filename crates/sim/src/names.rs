@@ -1,6 +1,6 @@
-//! Names: of queues, of topics, and of what belongs to topics.
+//! Parses and builds the names of queues, topics, partitions and groups.
 
-/// What a name can stand for.
+/// The kind of resource that a name refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
     Queue,
@@ -9,7 +9,7 @@ pub(crate) enum Kind {
     Partition,
 }
 
-/// What a name stands for, if it stands for something.
+/// Returns the kind of a name. The resource need not exist.
 pub(crate) fn kind_of(name: &str) -> Kind {
     match name.split('/').nth(2) {
         Some("groups") => Kind::Group,
@@ -19,18 +19,18 @@ pub(crate) fn kind_of(name: &str) -> Kind {
     }
 }
 
-/// The name of the topic to which a group or a partition belongs.
+/// Returns the name of a group's or partition's topic.
 pub(crate) fn topic_of(name: &str) -> Option<&str> {
     let end = name.match_indices('/').nth(1)?.0;
     name.get(..end)
 }
 
-/// The last part of a name.
+/// Returns the last segment of a name.
 pub(crate) fn id_of(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or(name)
 }
 
-/// The name of a partition.
+/// Returns the name of a partition.
 pub(crate) fn partition(topic: &str, id: &str) -> Box<str> {
     format!("{topic}/partitions/{id}").into()
 }

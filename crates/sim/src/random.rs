@@ -1,5 +1,5 @@
-//! Chance, from the seed alone. Each concern draws from a stream of its own, so that one draw more in the workload does
-//! not move every fault.
+//! Seeded randomness. Each concern has its own stream, so that an extra draw in the workload does not shift
+//! every fault.
 
 use std::time::Duration;
 
@@ -10,24 +10,24 @@ use millpond_core::mix;
 pub struct Random(u64);
 
 impl Random {
-    /// The stream of a name under a seed.
+    /// Creates a seed's named stream.
     #[must_use]
     pub fn new(seed: u64, stream: &str) -> Self {
         Self(stream.bytes().fold(mix(seed), |state, byte| mix(state ^ u64::from(byte))))
     }
 
-    /// 64 random bits.
+    /// Returns 64 random bits.
     pub fn bits(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
     }
 
-    /// A number from 0 to `end − 1`; 0 if `end` is 0.
+    /// Returns a number in `0..end`, or 0 if `end` is 0.
     pub fn below(&mut self, end: u64) -> u64 {
         if end == 0 { 0 } else { self.bits() % end }
     }
 
-    /// A number from `low` to `high`, both included.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
@@ -43,12 +43,12 @@ impl Random {
         usize::try_from(drawn).unwrap_or(high)
     }
 
-    /// True so often in a thousand.
+    /// Returns `true` with a probability in permille.
     pub fn chance(&mut self, permille: u64) -> bool {
         self.below(1_000) < permille
     }
 
-    /// A duration between two numbers of milliseconds.
+    /// Returns a duration between `low` and `high` milliseconds.
     pub fn millis(&mut self, low: u64, high: u64) -> Duration {
         Duration::from_millis(self.between(low, high))
     }
@@ -58,29 +58,29 @@ impl Random {
         choices[self.size(0, choices.len() - 1)]
     }
 
-    /// One of several.
+    /// Picks an element, or returns `None` if there is none.
     pub fn pick<'a, T>(&mut self, choices: &'a [T]) -> Option<&'a T> {
         choices.get(self.size(0, choices.len().saturating_sub(1)))
     }
 }
 
-/// The streams of one world.
+/// The random streams of one run.
 #[derive(Clone, Debug)]
 pub struct Streams {
-    /// What clients do.
+    /// Client requests.
     pub workload: Random,
-    /// What breaks, and when.
+    /// Faults and their timing.
     pub faults: Random,
-    /// How long things take, and how the clocks run.
+    /// Latencies and clock ticks.
     pub latency: Random,
     /// Entropy of stamps.
     pub ids: Random,
-    /// Bounds of the engine.
+    /// The engine's limits.
     pub settings: Random,
 }
 
 impl Streams {
-    /// All streams of a seed.
+    /// Creates a seed's streams.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let stream = |name| Random::new(seed, name);

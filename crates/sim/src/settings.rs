@@ -1,4 +1,4 @@
-//! Bounds of the engine and policies of queues, drawn so small that every edge is met often.
+//! Draws engine limits and queue policies that are small enough to hit every boundary often.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use millpond_engine::environment::EnvironmentSettings;
 use crate::random::Random;
 use crate::workload::Theme;
 
-/// Bounds of the engine for one world.
+/// Draws the engine's limits for one run.
 pub fn draw_settings(random: &mut Random, theme: Theme) -> EnvironmentSettings {
     // Messages of topics stay until they expire.
     let (full, room) = if theme == Theme::Queues { (400, 1) } else { (200, 2) };
@@ -74,7 +74,7 @@ fn draw_backoff(random: &mut Random) -> Option<Backoff> {
     })
 }
 
-/// Policies of a topic or a group.
+/// Draws the policies of a topic or group.
 pub fn draw_topic_spec(random: &mut Random) -> QueueSpec {
     let long = random.chance(400);
     let spec = QueueSpec {
@@ -88,7 +88,7 @@ pub fn draw_topic_spec(random: &mut Random) -> QueueSpec {
         }),
         ..draw_spec(random, &[])
     };
-    // Vercel's: messages are tried until they expire.
+    // As in Vercel Queues, messages are retried until they expire.
     if random.chance(500) {
         QueueSpec { attempt_limit: None, lost_lease: QueueSpec::topic().lost_lease, ..spec }
     } else {
@@ -96,7 +96,7 @@ pub fn draw_topic_spec(random: &mut Random) -> QueueSpec {
     }
 }
 
-/// Policies of one queue; `names` may serve as dead-letter queues.
+/// Draws a queue's policies. `names` are the candidates for its dead-letter queue.
 pub fn draw_spec(random: &mut Random, names: &[Box<str>]) -> QueueSpec {
     let retention = match random.below(3) {
         0 => None,

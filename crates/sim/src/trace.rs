@@ -1,29 +1,29 @@
-//! The history of a world, line by line, kept only when somebody will read it.
+//! The event log of a run, recorded only on request.
 
 use millpond_core::row::DeliveryRow;
 use millpond_core::{ChangeSet, DeliveryChange};
 
-/// Lines of what happened.
+/// An event log, one line per event.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Trace {
     lines: Option<Vec<String>>,
 }
 
 impl Trace {
-    /// A trace that keeps its lines.
+    /// Creates a trace that records its lines.
     #[must_use]
     pub fn recording() -> Self {
         Self { lines: Some(Vec::new()) }
     }
 
-    /// Notes a line; it is only made if it is kept.
+    /// Adds a line. `line` is called only if the trace is recording.
     pub fn note(&mut self, line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
             lines.push(line());
         }
     }
 
-    /// Notes a commit with the deliveries that it changes.
+    /// Adds a commit and the deliveries that it changes.
     pub fn note_commit(&mut self, changes: &ChangeSet) {
         self.note(|| format!("commit {} of {} rows", changes.commit, changes.row_count()));
         for change in &changes.deliveries {
@@ -35,14 +35,14 @@ impl Trace {
         }
     }
 
-    /// All lines.
+    /// Returns all lines.
     #[must_use]
     pub fn lines(&self) -> &[String] {
         self.lines.as_deref().unwrap_or_default()
     }
 }
 
-/// A delivery in one line.
+/// Formats a delivery as one line.
 #[must_use]
 pub fn show(row: &DeliveryRow) -> String {
     format!(

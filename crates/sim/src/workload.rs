@@ -1,6 +1,6 @@
-//! What clients do: one file a command, with what it looks like (`generate`) and what may be answered (`predict`).
+//! The clients' workload. Each command has a file that draws it (`generate`) and checks its response (`predict`).
 //!
-//! Both directions are matches without a default, so a command without a workload does not compile.
+//! Both are dispatched by exhaustive matches, so a command without a workload does not compile.
 
 mod append_upload;
 mod background;
@@ -59,91 +59,91 @@ pub use large::{bytes_of, data_of};
 pub use named::Theme;
 pub use settle::is_poisoned;
 
-/// Pages that clients remember to have begun.
+/// The maximum number of unfinished browses that clients keep.
 const PAGES_KEPT: usize = 6;
 
-/// A lease that a consumer got.
+/// A lease that a consumer received.
 #[derive(Clone, Debug)]
 pub struct Hand {
-    /// The queue it asked.
+    /// The queue that it was requested from.
     pub queue: Box<str>,
     /// The lease.
     pub lease: LeaseRef,
 }
 
-/// An upload that a client has under way.
+/// A client's upload in progress.
 #[derive(Clone, Debug)]
 pub struct Sending {
-    /// Its name.
+    /// Its ID.
     pub upload: UploadId,
-    /// How it began.
+    /// The request that started it.
     pub begin: BeginUpload,
-    /// Chunks that were answered.
+    /// The number of acknowledged chunks.
     pub appended: u32,
-    /// Something was asked about it that has no answer yet.
+    /// Whether a request for it is in flight.
     pub busy: bool,
 }
 
-/// Data in chunks that a client is reading.
+/// A client's chunked download in progress.
 #[derive(Clone, Debug)]
 pub struct Reading {
-    /// Keeps the chunks.
+    /// The pin that keeps the chunks.
     pub pin: PinId,
-    /// Names the message.
+    /// The message's token.
     pub token: Token,
-    /// Chunks that were read.
+    /// The number of chunks read.
     pub next: u32,
 }
 
-/// A message that never was.
+/// The ID of a message that does not exist.
 const NOBODY: MessageId = MessageId { sent_at: Timestamp::ZERO, sequence: Sequence(1 << 40), nonce: 1 };
 
-/// What clients remember.
+/// The clients' state.
 #[derive(Clone, Debug)]
 pub struct Workload {
-    /// What its world is about.
+    /// The theme of the run.
     pub theme: Theme,
     /// Names that queues may have.
     pub names: Vec<Box<str>>,
-    /// How often an application was deployed: its messages are in partitions of their own.
+    /// The number of deployments so far. Each has its own partition.
     pub deployment: usize,
-    /// Leases that were answered and not ended.
+    /// Leases that were received and have not ended.
     pub hands: Vec<Hand>,
-    /// Leases that were ended, or taken to be.
+    /// Leases that have ended, or are assumed to have.
     pub retired: Vec<Hand>,
     /// A push handler that works in the background.
     pub background: Background,
-    /// Uploads under way.
+    /// Uploads in progress.
     pub sendings: Vec<Sending>,
-    /// Uploads that store nothing, because their key is remembered.
+    /// Uploads that store nothing because their idempotency key is a repeat.
     pub repeats: Vec<BeginUpload>,
-    /// Uploads that ended, or are taken to have.
+    /// Uploads that have ended, or are assumed to have.
     pub ended: Vec<UploadId>,
-    /// Data that is being read.
+    /// Downloads in progress.
     pub readings: Vec<Reading>,
-    /// Pages that follow on one that was shown.
+    /// Requests for the next pages of unfinished browses.
     pub pages: Vec<Browse>,
-    /// Calls with a key.
+    /// Requests with an idempotency key.
     pub calls: Vec<Once>,
-    /// Bulk verbs that were begun.
+    /// Replays and redrives that were started.
     pub walks: Vec<BulkWalk>,
     next_token: Token,
 }
 
-/// What a client sees when it decides what to do.
+/// The context in which a client draws a command.
 pub struct Scene<'a> {
-    /// Chance.
+    /// The random stream.
     pub random: &'a mut Random,
     /// The model.
     pub auditor: &'a Auditor,
-    /// What clients remember.
+    /// The clients' state.
     pub workload: &'a mut Workload,
-    /// Tickets of lease calls without an answer.
+    /// The tickets of pending lease requests.
     pub waiting: &'a [Ticket],
 }
 
 impl Workload {
-    /// Nothing was done yet.
+    /// Creates the initial state.
     #[must_use]
     pub fn new(theme: Theme) -> Self {
         let names = ["alpha", "beta", "gamma", "delta", "epsilon", "zeta", "eta", "theta", "iota", "kappa"];
@@ -165,30 +165,30 @@ impl Workload {
         }
     }
 
-    /// A token that no message had.
+    /// Returns an unused token.
     pub fn token(&mut self) -> Token {
         self.next_token += 1;
         self.next_token
     }
 
-    /// A consumer got a lease.
+    /// Records a lease that a consumer received.
     pub fn take(&mut self, queue: &str, lease: LeaseRef) {
         self.hands.push(Hand { queue: queue.into(), lease });
     }
 
-    /// The engine has lost its memory: uploads are gone with it, and nobody's chunks are kept.
+    /// Ends all uploads and downloads after a restart.
     pub fn lose_uploads(&mut self) {
         self.ended.extend(self.sendings.drain(..).map(|sending| sending.upload));
         self.readings.clear();
     }
 
-    /// Takes an upload that waits for its client, if there is one.
+    /// Picks an upload without a request in flight, if there is one.
     fn draw_sending(&mut self, random: &mut Random) -> Option<usize> {
         let free: Vec<usize> = (0..self.sendings.len()).filter(|&at| !self.sendings[at].busy).collect();
         random.pick(&free).copied()
     }
 
-    /// Somebody may want to see what comes behind a page.
+    /// Keeps the request for a browse's next page.
     pub fn look_on(&mut self, command: &Command, outcome: &Outcome) {
         if let Command::Browse(look) = command {
             self.pages.extend(browse::next(look, outcome));
@@ -197,13 +197,13 @@ impl Workload {
         }
     }
 
-    /// A lease to do something with: mostly one that is held, now and then one that is not.
+    /// Picks a lease: usually one that is held, sometimes a stale one.
     fn draw_hand(&mut self, random: &mut Random, keep: bool) -> Option<Hand> {
         if self.hands.is_empty() || random.chance(60) {
             return random.pick(&self.retired).cloned();
         }
         let mut index = random.size(0, self.hands.len() - 1);
-        // Who reads in a group is quick, most of the time: what it asks for late only ever tells that it is late.
+        // Prefer groups' recent leases. Requests on their older ones would only ever be stale.
         let of_group = |at: &usize| kind_of(&self.hands[*at].queue) == names::Kind::Group;
         let late: Vec<usize> = (0..self.hands.len()).rev().filter(of_group).take(5).collect();
         if random.chance(500) {
@@ -219,7 +219,7 @@ impl Workload {
 }
 
 impl Scene<'_> {
-    /// Some messages of a queue, for the most part such as are known to be dead letters.
+    /// Picks some messages of a queue, mostly known dead letters.
     fn dead_letters(&mut self, wanted: impl Fn(&Message) -> bool) -> (Box<str>, Vec<MessageId>) {
         let known = self.auditor.messages.values().filter(|message| message.life == Life::Alive);
         let dead: Vec<_> =
@@ -248,7 +248,7 @@ impl Scene<'_> {
         (queue, messages)
     }
 
-    /// A command of a kind.
+    /// Draws a command of the given kind.
     pub fn generate(&mut self, kind: Kind) -> Command {
         match kind {
             Kind::AppendUpload => append_upload::generate(self),
@@ -289,10 +289,10 @@ impl Scene<'_> {
     }
 }
 
-/// Checks an answer against the model, and lets the model learn from it.
+/// Checks a response against the model, and updates the model.
 ///
 /// # Errors
-/// A breach of what was promised.
+/// The broken guarantee.
 pub fn predict(auditor: &mut Auditor, answered: &Answered<'_>) -> Verdict {
     match &answered.submitted.command {
         Command::AppendUpload(append) => append_upload::predict(auditor, append, answered),

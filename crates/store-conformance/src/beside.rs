@@ -1,4 +1,4 @@
-//! Transactions beside the owner, as a backend has them: what the rules about external commands are carried out with.
+//! A backend's application transactions, which the rules about external commands use.
 
 use std::time::Duration;
 
@@ -7,51 +7,52 @@ use millpond_core::external::ExternalSend;
 use millpond_core::id::MessageId;
 use millpond_store::{BesideError, MemoryBeside};
 
-/// A transaction. Dropped, it is rolled back. Nothing here waits for the owner, nor the owner for it.
+/// An application transaction, rolled back when dropped. It never blocks on the owner, nor the owner on it.
 pub trait Beside {
-    /// Sends a message; answers the id that it got, that in `send` is passed over.
+    /// Sends a message and returns its new ID. The ID in `send` is ignored.
     ///
     /// # Errors
-    /// [`BesideError::NoQueue`], as far as committed rows can tell.
+    /// [`BesideError::NoQueue`], based on committed rows.
     fn send(&mut self, send: ExternalSend) -> Result<MessageId, BesideError>;
 
-    /// Ends a lease whose work is done.
+    /// Acks a lease.
     ///
     /// # Errors
-    /// [`BesideError::NotAllowed`], [`BesideError::Stale`]; [`BesideError::Waits`] where it would wait for another transaction.
+    /// [`BesideError::NotAllowed`], [`BesideError::Stale`]; [`BesideError::Waits`] if it would block on
+    /// another transaction.
     fn complete(&mut self, lease: LeaseRef) -> Result<(), BesideError>;
 
-    /// Ends a lease whose work failed.
+    /// Nacks a lease.
     ///
     /// # Errors
     /// As [`Beside::complete`].
     fn fail(&mut self, lease: LeaseRef, delay: Option<Duration>) -> Result<(), BesideError>;
 
-    /// Makes a lease last longer.
+    /// Extends a lease.
     ///
     /// # Errors
-    /// What committed rows can tell.
+    /// Only those that can be detected from committed rows.
     fn extend(&mut self, queue: &str, lease: LeaseRef, by: Duration) -> Result<(), BesideError>;
 
-    /// Ends a message before it is done.
+    /// Cancels a message.
     ///
     /// # Errors
-    /// What committed rows can tell.
+    /// Only those that can be detected from committed rows.
     fn cancel(&mut self, queue: &str, message: MessageId) -> Result<(), BesideError>;
 
-    /// Lets leases of a queue or group be settled from beside.
+    /// Allows application transactions to settle the leases of a queue or group.
     ///
     /// # Errors
-    /// What committed rows can tell.
+    /// Only those that can be detected from committed rows.
     fn allow_settle(&mut self, queue: &str) -> Result<(), BesideError>;
 
-    /// Makes all of it durable.
+    /// Commits the transaction durably.
     ///
     /// # Errors
     /// [`BesideError::Over`].
     fn commit(self: Box<Self>) -> Result<(), BesideError>;
 
-    /// Undoes all of it.
+    /// Rolls the transaction back.
     fn roll_back(self: Box<Self>);
 }
 

@@ -44,8 +44,8 @@ pub trait Place {
         None
     }
 
-    /// Begins a transaction beside the owner of an environment that is known; `None`: nobody writes here beside the owner. Several may
-    /// be open at once.
+    /// Begins an application transaction in an existing environment. Several can be open at once. Returns
+    /// `None` if the backend does not support external commands.
     fn beside(&mut self, environment: &str) -> Option<Box<dyn Beside>> {
         let _ = environment;
         None

@@ -14,39 +14,39 @@ use millpond_store::{Store, StoreError};
 
 use crate::rows::{counters, delivery, environment, queue};
 
-/// How hard to drive a store.
+/// The parameters of the workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Lifecycle {
-    /// Operations a commit: a third each of sends, claims and removals.
+    /// Operations per commit: a third each of sends, leases and deletions.
     pub operations_per_commit: usize,
-    /// Messages that lie between a send and its claim, and between a claim and its removal.
+    /// The number of messages between a message's send and its lease, and between its lease and its deletion.
     pub distance: u64,
-    /// Bytes of data of each message.
+    /// The payload size of each message.
     pub data_bytes: usize,
 }
 
-/// What it took.
+/// The results of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Measured {
-    /// Messages that went through all three.
+    /// The number of messages that were sent, leased and deleted.
     pub messages: u64,
-    /// Commits made.
+    /// The number of commits.
     pub commits: u64,
-    /// Wall clock.
+    /// The wall-clock time.
     pub elapsed: Duration,
-    /// The slowest commit.
+    /// The duration of the slowest commit.
     pub slowest: Duration,
 }
 
 impl Measured {
-    /// Whole lifecycles a second.
+    /// Returns the number of complete lifecycles per second.
     #[must_use]
     pub fn messages_per_second(&self) -> f64 {
         self.messages as f64 / self.elapsed.as_secs_f64()
     }
 }
 
-/// Lifecycles under way in one environment.
+/// A running workload in one environment.
 #[derive(Clone, Debug)]
 pub struct Run {
     load: Lifecycle,
@@ -58,17 +58,17 @@ pub struct Run {
 }
 
 impl Run {
-    /// Begins after commit `last`, the last one of the store.
+    /// Creates a run that starts after `last`, the store's last commit.
     #[must_use]
     pub fn new(load: Lifecycle, last: CommitSequence) -> Self {
         let first = last.0 * 10_000 + 1;
         Self { load, first, sent: first, claimed: first, removed: first, commit: last }
     }
 
-    /// Goes on for at least `duration`.
+    /// Continues the workload for at least `duration`.
     ///
     /// # Errors
-    /// The store's.
+    /// Any error from the store.
     pub fn go_on(&mut self, store: &mut dyn Store, duration: Duration) -> Result<Measured, StoreError> {
         let (start, mut slowest, mut commits) = (Instant::now(), Duration::ZERO, 0);
         let removed = self.removed;
@@ -82,7 +82,7 @@ impl Run {
         Ok(Measured { messages: self.removed - removed, commits, elapsed: start.elapsed(), slowest })
     }
 
-    /// The changes of the next commit.
+    /// Returns the changes of the next commit.
     pub fn changes(&mut self) -> ChangeSet {
         let count = u64::try_from(self.load.operations_per_commit / 3).unwrap_or(1).max(1);
         self.next(count)

@@ -1,4 +1,4 @@
-//! Rows to test with, and an [`Owner`] that numbers commits.
+//! Row fixtures, and an [`Owner`] that numbers commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,13 +22,13 @@ use millpond_store::{Opened, Store, StoreError, StoreErrorKind, StoreFactory, St
 /// The environment that most rules use.
 pub const ENVIRONMENT: &str = "orgs/o/projects/p/envs/e";
 
-/// Milliseconds as a time.
+/// Converts milliseconds to a timestamp.
 #[must_use]
 pub const fn at(millis: i64) -> Timestamp {
     Timestamp::from_millis(millis)
 }
 
-/// A ready delivery in queue 1, all of whose times are its sequence.
+/// Returns a ready delivery in queue 1, with timestamps derived from its sequence.
 #[must_use]
 pub fn delivery(sequence: u64) -> DeliveryRow {
     let time = at(i64::try_from(sequence).expect("sequences are below 2^40"));
@@ -57,7 +57,8 @@ pub fn delivery(sequence: u64) -> DeliveryRow {
     }
 }
 
-/// A delivery no field of which has its default: a group's progress with a message of its own.
+/// Returns a delivery with a non-default value in every field. It is a progress row, so its message has a
+/// different sequence.
 #[must_use]
 pub fn odd_delivery(sequence: u64) -> DeliveryRow {
     let dead_letter =
@@ -87,13 +88,13 @@ pub fn odd_delivery(sequence: u64) -> DeliveryRow {
     }
 }
 
-/// A ready delivery that is the progress of a cursor with a message, otherwise like [`delivery`].
+/// Returns a ready progress row for a cursor and a message, otherwise like [`delivery`].
 #[must_use]
 pub fn progress(sequence: u64, cursor: u32, message: u64) -> DeliveryRow {
     DeliveryRow { message: Sequence(message), queue: QueueNumber(cursor), ..delivery(sequence) }
 }
 
-/// A segment no two words of which are alike, the first and last bit of all among those set.
+/// Returns a segment whose words all differ, with the first and last bits set.
 #[must_use]
 pub fn segment(log: u32, index: u64) -> SegmentRow {
     let mut live = [0; SegmentRow::WORDS];
@@ -105,13 +106,13 @@ pub fn segment(log: u32, index: u64) -> SegmentRow {
     SegmentRow { log: QueueNumber(log), index, live }
 }
 
-/// A run of a cursor.
+/// Returns a run of a cursor.
 #[must_use]
 pub fn run(cursor: u32, first: u64, last: u64) -> RunRow {
     RunRow { cursor: QueueNumber(cursor), first: LogNumber(first), last: LogNumber(last) }
 }
 
-/// A trigger with default policies.
+/// Returns a trigger with default policies.
 #[must_use]
 pub fn trigger(id: &str) -> TriggerRow {
     TriggerRow {
@@ -127,7 +128,7 @@ pub fn trigger(id: &str) -> TriggerRow {
     }
 }
 
-/// A trigger no field of which has its default.
+/// Returns a trigger with a non-default value in every field.
 #[must_use]
 pub fn odd_trigger(id: &str) -> TriggerRow {
     let spec = TriggerSpec {
@@ -151,14 +152,14 @@ pub fn odd_trigger(id: &str) -> TriggerRow {
     }
 }
 
-/// A secret that took the place of another.
+/// Returns a secret that has been rotated.
 #[must_use]
 pub fn secret(since: i64) -> SecretRow {
     let previous = Some((format!("before'\u{0}{since}").into(), at(i64::MAX)));
     SecretRow { current: format!("now\"\u{0}{since}").into(), previous, since: at(since) }
 }
 
-/// A message with a little JSON in it.
+/// Returns a message with a small JSON payload.
 #[must_use]
 pub fn message(sequence: u64) -> MessageRow {
     let content = MessageContent {
@@ -169,7 +170,7 @@ pub fn message(sequence: u64) -> MessageRow {
     MessageRow { sequence: Sequence(sequence), content: Arc::new(content), chunks: 0 }
 }
 
-/// A queue with default policies.
+/// Returns a queue with default policies.
 #[must_use]
 pub fn queue(number: u32) -> QueueRow {
     QueueRow {
@@ -192,7 +193,7 @@ pub fn queue(number: u32) -> QueueRow {
     }
 }
 
-/// A queue no field of which has its default.
+/// Returns a queue with a non-default value in every field.
 #[must_use]
 pub fn odd_queue(number: u32) -> QueueRow {
     let spec = QueueSpec {
@@ -238,7 +239,7 @@ pub fn odd_queue(number: u32) -> QueueRow {
     }
 }
 
-/// Counters with a value of its own in each field.
+/// Returns counters with a distinct value in each field.
 #[must_use]
 pub fn counters(queue: u32, base: u64) -> CountersRow {
     CountersRow {
@@ -264,7 +265,7 @@ pub fn counters(queue: u32, base: u64) -> CountersRow {
     }
 }
 
-/// A remembered send.
+/// Returns the idempotency record of a send.
 #[must_use]
 pub fn dedup(queue: u32, key: &str, expires_at: i64) -> DedupRow {
     DedupRow {
@@ -280,7 +281,7 @@ pub fn dedup(queue: u32, key: &str, expires_at: i64) -> DedupRow {
     }
 }
 
-/// A chunk of as many bytes as its number and one, each of which tells it apart.
+/// Returns a chunk of `number + 1` bytes, whose value depends on the sequence and the number.
 #[must_use]
 pub fn chunk(sequence: u64, number: u32) -> ChunkRow {
     let length = usize::try_from(number).map_or(1, |number| number + 1);
@@ -288,13 +289,13 @@ pub fn chunk(sequence: u64, number: u32) -> ChunkRow {
     ChunkRow { sequence: Sequence(sequence), number, data: vec![byte; length].into() }
 }
 
-/// A remembered call that is no send.
+/// Returns the idempotency record of a request other than a send.
 #[must_use]
 pub fn call(key: &str, answer: Remembered, expires_at: i64) -> DedupRow {
     DedupRow { key: DedupKey { queue: None, key: key.into() }, digest: 7, answer, expires_at: at(expires_at) }
 }
 
-/// An environment's row as commit `n` would leave it.
+/// Returns an environment's row as of commit `n`.
 #[must_use]
 pub fn environment(n: u64) -> EnvironmentRow {
     EnvironmentRow {
@@ -309,13 +310,13 @@ pub fn environment(n: u64) -> EnvironmentRow {
 
 /// An open environment, its reader, and the number of its last commit.
 pub struct Owner {
-    /// The right to write.
+    /// The write handle.
     pub store: Box<dyn Store>,
-    /// Reads it.
+    /// The read handle.
     pub reader: Box<dyn StoreReader>,
-    /// What was found at open.
+    /// The state loaded when the environment was opened.
     pub opened: Opened,
-    /// The last commit that worked.
+    /// The last successful commit.
     pub commit: u64,
 }
 
@@ -335,10 +336,10 @@ impl Owner {
         Self { store, reader, opened, commit }
     }
 
-    /// Commits under the next number what `fill` puts into the set.
+    /// Commits the changes that `fill` adds, with the next commit number.
     ///
     /// # Errors
-    /// Those of the store.
+    /// Any error from the store.
     pub fn try_commit(&mut self, fill: impl FnOnce(&mut ChangeSet)) -> Result<(), StoreError> {
         let number = self.commit + 1;
         let mut changes = ChangeSet {
@@ -352,30 +353,30 @@ impl Owner {
         Ok(())
     }
 
-    /// As [`Owner::try_commit`], which must work.
+    /// Commits like [`Owner::try_commit`], but panics on failure.
     pub fn commit(&mut self, fill: impl FnOnce(&mut ChangeSet)) {
         self.try_commit(fill).expect("the commit works");
     }
 
-    /// Commits deliveries, with messages of their own unless they are progress.
+    /// Inserts deliveries, each with a message unless it is a progress row.
     pub fn send(&mut self, rows: impl IntoIterator<Item = DeliveryRow>) {
         self.commit(|changes| rows.into_iter().for_each(|row| insert(changes, row)));
     }
 
-    /// Commits removals.
+    /// Deletes deliveries.
     pub fn remove(&mut self, sequences: impl IntoIterator<Item = u64>) {
         let removals = sequences.into_iter().map(|sequence| DeliveryChange::Remove(Sequence(sequence)));
         self.commit(|changes| changes.deliveries.extend(removals));
     }
 
-    /// One delivery as it is stored.
+    /// Reads one delivery.
     pub fn delivery(&mut self, sequence: u64) -> Option<DeliveryRow> {
         let rows = self.reader.read(&[RowKey::Delivery(Sequence(sequence))]).expect("reads work");
         assert_eq!(rows.deliveries.len(), 1, "one answer for one key");
         rows.deliveries.into_iter().next().and_then(|(_, row)| row)
     }
 
-    /// A group's progress with one message as it is stored.
+    /// Reads a group's progress row for one message.
     pub fn progress(&mut self, cursor: u32, message: u64) -> Option<DeliveryRow> {
         let key = ProgressKey { cursor: QueueNumber(cursor), message: Sequence(message) };
         let rows = self.reader.read(&[RowKey::Progress(key)]).expect("reads work");
@@ -383,45 +384,45 @@ impl Owner {
         rows.progress.into_iter().next().and_then(|(_, row)| row)
     }
 
-    /// One remembered call as it is stored.
+    /// Reads one idempotency record.
     pub fn dedup(&mut self, key: &DedupKey) -> Option<DedupRow> {
         let rows = self.reader.read(&[RowKey::Dedup(key.clone())]).expect("reads work");
         assert_eq!(rows.dedup.len(), 1, "one answer for one key");
         rows.dedup.into_iter().next().and_then(|(_, row)| row)
     }
 
-    /// Content of one message.
+    /// Reads one message's content.
     pub fn content(&mut self, sequence: u64) -> Option<Arc<MessageContent>> {
         let contents = self.reader.contents(&[Sequence(sequence)]).expect("reads work");
         assert_eq!(contents.len(), 1, "one answer for one message");
         contents.into_iter().next().flatten()
     }
 
-    /// One chunk.
+    /// Reads one chunk.
     pub fn chunk(&mut self, sequence: u64, number: u32) -> Option<Vec<u8>> {
         self.reader.chunk(Sequence(sequence), number).expect("reads work")
     }
 
-    /// All uploads.
+    /// Reads all uploads.
     pub fn uploads(&mut self) -> Vec<UploadRow> {
         let page = self.scan(&Scan::Uploads { after: None, limit: 1_000 });
         assert!(page.end, "tests have few of them");
         page.uploads
     }
 
-    /// One page.
+    /// Reads one page of a scan.
     pub fn scan(&mut self, scan: &Scan) -> Page {
         self.reader.scan(scan).expect("scans work")
     }
 
-    /// Closes in good order.
+    /// Closes the store cleanly.
     pub fn close(self) {
         drop(self.reader);
         self.store.close().expect("the store closes");
     }
 }
 
-/// Puts a new delivery into a set, with a message unless it is progress.
+/// Adds a new delivery to a change set, with a message unless it is a progress row.
 pub fn insert(changes: &mut ChangeSet, row: DeliveryRow) {
     if !row.is_progress() {
         changes.messages.push(message(row.sequence.0));
@@ -429,7 +430,7 @@ pub fn insert(changes: &mut ChangeSet, row: DeliveryRow) {
     changes.deliveries.push(DeliveryChange::Insert(row));
 }
 
-/// Puts a delivery into a set whose message is a copy.
+/// Adds a new delivery to a change set, with a copy of the message `from`.
 pub fn insert_copy(changes: &mut ChangeSet, from: u64, row: DeliveryRow) {
     changes.copies.push(MessageCopy { from: Sequence(from), to: row.sequence });
     changes.deliveries.push(DeliveryChange::Insert(row));
@@ -438,7 +439,7 @@ pub fn insert_copy(changes: &mut ChangeSet, from: u64, row: DeliveryRow) {
 /// Asserts the kind of an error.
 ///
 /// # Panics
-/// When there is none, or another one.
+/// Panics if the result is `Ok` or an error of another kind.
 #[track_caller]
 pub fn assert_fails<T>(result: Result<T, StoreError>, kind: StoreErrorKind) {
     match result {

@@ -1,4 +1,4 @@
-//! The rules, in the order in which they are exercised: from what everything needs to what builds on it.
+//! The rules in the order in which they run, most fundamental first.
 
 mod catalogue;
 mod chunks;
@@ -22,11 +22,11 @@ use crate::Place;
 /// One rule of the contract.
 #[derive(Clone, Copy, Debug)]
 pub struct Rule {
-    /// What it demands, as a sentence.
+    /// The requirement, as a sentence.
     pub name: &'static str,
-    /// Checks a backend over a new place; panics when it breaks the rule.
+    /// Checks a backend on fresh storage, and panics if it breaks the rule.
     pub check: fn(&mut dyn Place),
-    /// It is about what is written beside the owner.
+    /// Whether the rule needs application transactions.
     pub beside: bool,
 }
 
@@ -168,7 +168,7 @@ rules! { BESIDE true:
         claims_are_answered_along_with_rows;
 }
 
-/// Every rule.
+/// Returns all rules.
 pub fn rules() -> impl Iterator<Item = &'static Rule> {
     OF_OWNERS.iter().chain(BESIDE)
 }

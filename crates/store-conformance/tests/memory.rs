@@ -1,4 +1,4 @@
-//! The memory store keeps the contract.
+//! Runs the conformance suite on the in-memory store.
 
 use millpond_store::{MemoryDisk, Snapshots, StoreFactory};
 use millpond_store_conformance::{Beside, Place, exercise};

@@ -6,17 +6,17 @@ use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Error;
 use tokio_postgres::error::{DbError, Severity};
 
-/// Raised by the statement that moves the fence.
+/// The SQLSTATE raised by the statement that advances the fence.
 pub(crate) const STATE_FENCED: &str = "MP001";
-/// Raised where rows are not there that have to be.
+/// The SQLSTATE raised when expected rows are missing.
 pub(crate) const STATE_CORRUPT: &str = "MP002";
 
-/// Something went wrong before a commit was sent, or in a read: nothing happened.
+/// Maps an error from a read or from before the commit was sent, when nothing has been written.
 pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
     move |error| StoreError::new(kind_of(&error), context).with_source(told(error))
 }
 
-/// What the server says, with the connection's part left out.
+/// Returns PostgreSQL's own message if there is one, without the driver's wrapper.
 fn told(error: Error) -> Box<dyn std::error::Error + Send + Sync> {
     match error.as_db_error() {
         Some(database) => describe(database).into(),
@@ -50,26 +50,26 @@ pub(crate) fn is_damage(error: &StoreError) -> bool {
     error.source.as_ref().is_some_and(|source| source.to_string().ends_with("(SQLSTATE XX001)"))
 }
 
-/// Whether the server itself refused: then it is known that nothing happened. What ends the connection tells nothing about a
-/// commit, nor does a pooler in between that has lost its server.
+/// Returns whether PostgreSQL itself rejected the statement, which proves that nothing was committed. An
+/// error that ends the connection, or comes from a pooler that lost its server, leaves the outcome unknown.
 pub(crate) fn is_refusal(error: &Error) -> bool {
     error.as_db_error().is_some_and(|error| {
-        // A pooler says the severity in one form only.
+        // A pooler sends only the localized severity field.
         let goes_on =
             error.parsed_severity().map_or(error.severity() == "ERROR", |said| said == Severity::Error);
         goes_on && tells_outcome(error.code().code())
     })
 }
 
-/// Whether an error of this state says that nothing happened.
+/// Returns whether this SQLSTATE proves that nothing was committed.
 fn tells_outcome(state: &str) -> bool {
     !state.starts_with("08") && !state.starts_with("57P") && state != "40003"
 }
 
-/// The kind of an error, if nothing happened.
+/// Classifies an error after which nothing was committed.
 pub(crate) fn kind_of(error: &Error) -> StoreErrorKind {
     let Some(state) = error.code() else {
-        // A value that is not of the type that the statement names is no matter of the network.
+        // A type mismatch is not a network failure.
         let damaged = error.to_string().starts_with("error deserializing")
             || error.to_string().starts_with("error serializing");
         return if damaged { StoreErrorKind::Corrupt } else { StoreErrorKind::Unavailable };
@@ -81,15 +81,16 @@ fn kind_of_state(state: &str) -> StoreErrorKind {
     match state {
         STATE_FENCED => StoreErrorKind::Fenced,
         STATE_CORRUPT => StoreErrorKind::Corrupt,
-        // Serialization, a deadlock.
+        // Serialization failure or deadlock.
         "40001" | "40P01" => StoreErrorKind::Conflict,
         "53100" => StoreErrorKind::Full,
-        // A right that was taken away comes back when it is given; a statement that is there already is a pooler's doing.
+        // A revoked privilege can be granted again, and a duplicate prepared statement is caused by a pooler.
         "42501" | "42P05" => StoreErrorKind::Unavailable,
         _ => match state.get(..2) {
-            // Data exceptions, broken constraints, tables or columns that are not there, damaged pages.
+            // Data exceptions, constraint violations, missing tables or columns, and corrupted pages.
             Some("21" | "22" | "23" | "42" | "XX") => StoreErrorKind::Corrupt,
-            // Connections, resources, an operator, a read-only standby, a lock that is held: all of it may pass.
+            // Connection failures, exhausted resources, operator intervention, a read-only standby and lock
+            // timeouts can all be transient.
             _ => StoreErrorKind::Unavailable,
         },
     }

@@ -52,7 +52,7 @@ macro_rules! within_budget {
     };
 }
 
-/// Columns of the intake that [`commands`] reads, in its order.
+/// The intake columns that [`commands`] decodes, in order.
 macro_rules! intake_columns {
     () => {
         intake_columns!("true")
@@ -76,13 +76,14 @@ macro_rules! intake_columns {
 }
 pub(crate) use intake_columns;
 
-/// What later transactions wrote, from the first within reach on.
+/// Reads the commands of transactions from [`Reach::since`] onwards.
 pub(crate) const PAGE: &str = concat!(
     "select ",
     intake_columns!(in_order "order by i.transaction, id"),
     " from intake i where environment = $1 and transaction >= $2::bigint::text::xid8 order by i.transaction, id limit $3"
 );
-/// What earlier ones wrote, if they have ended: one that is open may have written any number.
+/// Reads the commands of the transactions in [`Reach::earlier`] that have ended. Open ones are skipped,
+/// because they may have written any number of rows.
 pub(crate) const EARLIER: &str = concat!(
     "select ",
     intake_columns!(in_order ""),
@@ -91,30 +92,31 @@ pub(crate) const EARLIER: &str = concat!(
     " offset 0) r where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot()) limit $3"
 );
 
-/// The transaction of the owner's last commit.
+/// Reads the transaction ID of the owner's last commit.
 pub(crate) const DURABLE: &str =
     "select transaction::text::bigint from head where environment = $1 order by commit_seq desc limit 1";
-/// How far the owner before had read.
+/// Reads the [`Reach`] that the previous owner stored.
 pub(crate) const REACHED: &str =
     "select since, earlier from intake_reach where environment = $1 order by since desc limit 1";
-/// In the place of its newest version, or as a new row.
+/// Stores the [`Reach`] by updating the newest version of its row, or inserting one.
 pub(crate) const STORE_REACH: &str = "with placed as (select (select r.ctid from intake_reach r where r.environment = $1 \
      order by r.since desc limit 1) as place), changed as (update intake_reach r set since = $2, earlier = $3 \
      from placed n where r.ctid = n.place) insert into intake_reach select $1, $2, $3 from placed where place is null";
 
 /// The kind of a job command.
 const JOB: i16 = 7;
-/// The kind of a cancellation that stands before the send of its message or job. It is never taken in where it stands.
+/// The kind of a cancellation that sorts before the send of its message or job. It is never ingested at that
+/// position.
 const EARLY_CANCEL: i16 = 6;
-/// Makes ordinary cancellations of such, as the last commands of the transactions that sent their messages. Those are within reach for as
-/// long as the sends wait.
+/// Turns early cancellations into ordinary ones, as the last commands of the transactions that sent their
+/// messages. Reads cover those transactions for as long as the sends are pending.
 pub(crate) const PUT_BEHIND: &str = "update intake c set kind = case when c.data is null then 4 else 7 end, \
      transaction = coalesce((select s.transaction from intake s \
      where s.id >= c.sequence and s.id <= c.sequence order by s.id), c.transaction) \
      where ctid = any(array(select t.place from unnest($1::bigint[]) n(id) cross join lateral \
      (select t.ctid as place, t.kind from intake t where t.id >= n.id and t.id <= n.id order by t.id offset 0) t where t.kind = 6))";
 
-/// Ids of the rows of a page that are for [`PUT_BEHIND`].
+/// Returns the IDs of a page's early cancellations, for [`PUT_BEHIND`].
 pub(crate) fn early_cancels(rows: &[Row]) -> Result<Vec<i64>, StoreError> {
     let mut ids = Vec::new();
     for row in rows {
@@ -136,7 +138,7 @@ pub(crate) fn fitting(rows: &[Row]) -> Result<usize, StoreError> {
     Ok(rows.len())
 }
 
-/// The commands of a page.
+/// Decodes the commands of a page.
 pub(crate) fn commands(rows: &[Row]) -> Result<Vec<External>, StoreError> {
     rows.iter().map(command).collect()
 }
@@ -187,7 +189,7 @@ fn send(row: &Row) -> Result<ExternalSend, StoreError> {
     })
 }
 
-/// A text as SQL wrote it: what stands for U+0000 elsewhere stands for itself here.
+/// Reads text that was written from SQL. It is not unescaped, so the escape for U+0000 is taken literally.
 fn written(row: &Row, column: usize) -> Result<Box<str>, StoreError> {
     get::<String>(row, column).map(Into::into)
 }
@@ -219,7 +221,8 @@ fn lease(row: &Row) -> Result<LeaseRef, StoreError> {
     })
 }
 
-/// What is negative counts as zero: a row that cannot be read would stop its environment for good.
+/// Reads a duration. A negative one counts as zero, because an undecodable row would stop its environment
+/// permanently.
 fn millis(row: &Row, column: usize) -> Result<Option<Duration>, StoreError> {
     Ok(get::<Option<i64>>(row, column)?.map(|millis| Duration::from_millis(millis.max(0).cast_unsigned())))
 }

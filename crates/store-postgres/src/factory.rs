@@ -65,9 +65,9 @@ pub(crate) struct OpenStore {
     name: String,
 }
 
-/// After a commit that found no room, new messages are refused for so long.
+/// How long sends are rejected after a commit fails on a full disk.
 const FULL_FOR: Duration = Duration::from_secs(5);
-/// How old a figure of the size may be.
+/// The maximum age of a cached size measurement.
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
 impl PostgresFactory {
@@ -352,7 +352,7 @@ impl FactoryState {
 
 impl Drop for FactoryState {
     fn drop(&mut self) {
-        // A thread can only have ended by a panic, which was told already.
+        // `join` fails only after a panic, which has already been reported.
         let join = |thread: Option<JoinHandle<()>>| drop(thread.map(JoinHandle::join));
         self.upkeep.stop(&self.pool);
         join(self.vacuuming.take());
@@ -369,7 +369,7 @@ impl OpenStore {
         Self { shared: Arc::clone(shared), name: name.to_owned() }
     }
 
-    /// Remembers what was seen durable, so that a database that goes back in time is noticed.
+    /// Records a durable commit, so that a database that later loses it is detected.
     pub(crate) fn note(&self, seen: Seen) {
         self.shared.presence.memory.note(&self.name, seen);
     }

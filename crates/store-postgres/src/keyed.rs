@@ -5,7 +5,8 @@
 //! looked up separately (`offset 0` stops the subquery from being flattened into a join) and the row is
 //! written by `ctid`.
 
-/// Rows of a table as `t`, one lookup a key: `from` this. `$keys` is a list of keys, such as `unnest($2::bigint[]) n(sequence)`.
+/// A `from` clause that joins a table as `t`, with one lookup per key. `$keys` is a list of keys, such as
+/// `unnest($2::bigint[]) n(sequence)`.
 macro_rules! lookup {
     ($keys:literal, $table:literal, $condition:literal) => {
         concat!(
@@ -36,9 +37,10 @@ macro_rules! delete_keyed {
     };
 }
 
-/// Writes rows that almost every commit rewrites, each in the place of its newest version, or as a new row. `$columns` of `$arrays` are
-/// those of the table behind the environment, in its order, but for the last, `written`, which is `$commit`. What finds the newest is
-/// no walk over older versions, which stay while some transaction is open (`migrations/0001_tables.sql`).
+/// Upserts rows that almost every commit rewrites. `$arrays` supplies `$columns`: the table's columns in
+/// order, without `environment` and the final `written`, which is set to `$commit`. The newest version is
+/// found without scanning the dead ones, which accumulate while any transaction is open
+/// (`migrations/0001_tables.sql`).
 macro_rules! put_newest {
     ($table:literal, $arrays:literal, $columns:literal, $condition:literal, $set:literal, $commit:literal) => {
         concat!(

@@ -25,7 +25,7 @@ const BY_CONTROL_DATA: &str = "select (select system_identifier::text from pg_co
 const BY_START_TIME: &str = "select 'started ' || extract(epoch from pg_postmaster_start_time()), 0::bigint, \
      (select oid from pg_database where datname = current_database())";
 
-/// Where a database is.
+/// The identity of a database.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Identity {
     pub(crate) system: String,
@@ -33,14 +33,14 @@ pub(crate) struct Identity {
     pub(crate) database: u32,
 }
 
-/// What an owner saw last of an environment, while the process lives.
+/// The last epoch and commit that this process saw for an environment. Kept only in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Seen {
     pub(crate) epoch: i64,
     pub(crate) commit: CommitSequence,
 }
 
-/// What is stored of an environment before it is taken over.
+/// An environment's stored state before a takeover.
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) identity: Identity,
@@ -49,7 +49,7 @@ pub(crate) struct Stored {
 }
 
 impl Identity {
-    /// Whether both are the same database of the same cluster, on whichever timeline.
+    /// Returns whether both are the same database in the same cluster, on any timeline.
     pub(crate) fn is_same_database(&self, other: &Self) -> bool {
         self.system == other.system && self.database == other.database
     }
@@ -77,7 +77,8 @@ impl Identity {
     }
 }
 
-/// What an environment is. `lived_lately`: a server was there within the last minute, as this database knows.
+/// Determines an environment's lineage. `lived_lately` is whether this database shows that a server was
+/// running within the last minute.
 pub(crate) fn judge(stored: &Stored, found: &Identity, seen: Option<Seen>, lived_lately: bool) -> Lineage {
     if stored.epoch == 0 {
         return Lineage::New;

@@ -85,7 +85,7 @@ impl Member {
         Ok(factory.get().cloned())
     }
 
-    /// Returns whether nothing seems to be in the way of [`Member::join`] any more.
+    /// Returns whether [`Member::join`] is likely to succeed.
     #[must_use]
     pub fn may_join(&self) -> bool {
         let roster = self.shared.roster.read();
@@ -102,7 +102,7 @@ impl Member {
         Relay::start(database_url, pool.settings().clone(), pool.server_id(), Role::Serve)
     }
 
-    /// Gives up the ownership lease for good. Blocks.
+    /// Releases the ownership lease permanently. Blocks.
     pub fn release(&self) {
         if let Some(factory) = self.shared.joined() {
             factory.presence.release();

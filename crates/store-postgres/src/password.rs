@@ -14,7 +14,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::connection::{Endpoint, Parameters, invalid, is_url};
 
-/// Directories of sockets that libpq is built with; in the password file `localhost` stands for them.
+/// libpq's usual default socket directories. In the password file, `localhost` matches them.
 const SOCKETS: [&str; 2] = ["/tmp", "/var/run/postgresql"];
 
 /// Adds a password to a connection string that has none: `given` if present, otherwise the match in `file`.
@@ -44,12 +44,12 @@ fn add(url: &str, password: &str) -> String {
     format!("{url} password='{}'", password.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
-/// What the password file has for this connection.
+/// Returns the password file's entry for this connection.
 pub(crate) fn in_file(parameters: &Parameters, file: &Path) -> Result<Option<String>, StoreError> {
     let unreadable =
         |error| invalid(&format!("the password file {} cannot be read: {error}", file.display()));
     let about = match fs::metadata(file) {
-        // As libpq does: /dev/null, for one, says that there is none.
+        // As in libpq, anything but a regular file, such as /dev/null, means no password.
         Ok(about) if !about.is_file() => return Ok(None),
         Ok(about) => about,
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
@@ -59,7 +59,7 @@ pub(crate) fn in_file(parameters: &Parameters, file: &Path) -> Result<Option<Str
     };
     let text = fs::read(file).map_err(unreadable)?;
     let found = find(parameters, &String::from_utf8_lossy(&text));
-    // libpq passes over such a file with a warning, and people then look for the password that they have written down.
+    // libpq skips such a file with a warning, which leaves users wondering why their password is ignored.
     if found.is_some() && about.permissions().mode() & 0o077 != 0 {
         let file = file.display();
         return Err(invalid(&format!(
@@ -98,7 +98,7 @@ fn fits(field: &str, value: &str) -> bool {
     field == "*" || plain(field) == value
 }
 
-/// The parts of a line, each as it is written.
+/// Splits a line into fields, keeping their escapes.
 fn fields(line: &str) -> Vec<&str> {
     let mut is_escaped = false;
     let ends = move |letter: char| {
@@ -109,7 +109,7 @@ fn fields(line: &str) -> Vec<&str> {
     line.split(ends).collect()
 }
 
-/// A part without its escapes.
+/// Unescapes a field.
 fn plain(field: &str) -> String {
     let (mut plain, mut letters) = (String::new(), field.chars());
     while let Some(letter) = letters.next() {

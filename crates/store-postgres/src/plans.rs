@@ -8,10 +8,10 @@ use crate::session::preparation;
 use crate::write::{messages, queues};
 use crate::{external, job_ranges, reader, scan, sweep, watcher, write};
 
-/// Statements whose order or bound is that of an index over a whole environment, and which read no more of it than they answer.
+/// Statements that scan an index over a whole environment, but read no more rows than they return.
 const WALKS: &[&str] = &[scan::EXPIRY, scan::UPLOADS];
 
-/// Statements that take the orders over all queues.
+/// Statements that may use the expiry indexes, which span all queues.
 const BY_EXPIRY: &[&str] = &[scan::DEDUP_EXPIRY, scan::EXPIRY, scan::EXPIRY_AFTER];
 
 const STATEMENTS: &[&str] = &[
@@ -65,7 +65,7 @@ const STATEMENTS: &[&str] = &[
     watcher::WAITING,
 ];
 
-/// How many parameters a statement has.
+/// Counts a statement's parameters.
 fn parameters(statement: &str) -> usize {
     (1..).take_while(|number| statement.contains(&format!("${number}"))).count()
 }
@@ -91,7 +91,8 @@ fn bare(column: &str) -> &str {
     column.trim_matches(['(', ')'])
 }
 
-/// The columns that a part of an index condition is about, and whether rows are compared, of which the walk has to end at a bound.
+/// Returns the columns in one term of an index condition, and whether it is a row comparison that sets an
+/// upper bound.
 fn conditioned(part: &str) -> (Vec<&str>, bool) {
     let part = part.trim_start_matches('(');
     let operator = [" <= ", " >= ", " = ", " < ", " > "].into_iter().find(|operator| part.contains(operator));
@@ -104,8 +105,8 @@ fn conditioned(part: &str) -> (Vec<&str>, bool) {
     }
 }
 
-/// Whether a scan of an index reads more than it answers: it passes over one of the columns, or does not end where the condition does.
-/// (A walk ends at a comparison of rows only if their first column decides.)
+/// Returns whether an index scan reads more rows than it returns: it skips an index column, or does not stop
+/// where the condition does. A row comparison stops a scan only by its first column.
 fn walks_too_far(indexes: &Indexes, scan: &str, condition: &str) -> bool {
     let Some(index) = scan.split(" using ").nth(1).and_then(|rest| rest.split(' ').next()) else {
         return false;
@@ -120,12 +121,12 @@ fn walks_too_far(indexes: &Indexes, scan: &str, condition: &str) -> bool {
     leaves_out || parts.iter().any(|(_, is_bound)| *is_bound)
 }
 
-/// What is wrong with a plan: it reads rows that it does not want.
+/// Returns the lines of a plan that show it reading unneeded rows.
 fn faults(statement: &str, plan: &str, indexes: &Indexes) -> Vec<String> {
     let walks = WALKS.contains(&statement);
     let lines: Vec<_> = plan.lines().map(str::trim).collect();
     let is_bad = |(number, line): (usize, &&str)| {
-        // Of the newest row, of which there is one.
+        // These scans read only the newest row.
         let newest = ["head_pkey", "intake_reach_pkey"].map(|key| format!("Index Scan Backward using {key}"));
         let is_newest = number > 0 && newest.iter().any(|scan| lines[number - 1].contains(scan));
         let too_far = number > 0
@@ -140,7 +141,7 @@ fn faults(statement: &str, plan: &str, indexes: &Indexes) -> Vec<String> {
             || (line.contains("_expiry on ") && !BY_EXPIRY.contains(&statement))
             || (line.starts_with("Filter:")
                 && !is_of_one_row(statement)
-                // Of the transactions that are asked for.
+                // This filter applies only to the requested transactions.
                 && !line.starts_with("Filter: pg_visible_in_snapshot(")
                 && *line != "Filter: (place IS NULL)")
     };
@@ -148,7 +149,7 @@ fn faults(statement: &str, plan: &str, indexes: &Indexes) -> Vec<String> {
     found.map(|(_, line)| (*line).to_owned()).collect()
 }
 
-/// What is asked besides the key, of the one row that has it, or of the rows of a page.
+/// Returns whether a statement's filters apply only to a row found by key, or to the rows of one page.
 fn is_of_one_row(statement: &str) -> bool {
     [external::CLAIM, external::PUT_BEHIND, sweep::MARK, watcher::WAITING, write::FENCE, write::TAKE_EXTERNAL]
         .contains(&statement)
@@ -175,7 +176,7 @@ fn check(cluster: &Cluster, database: &str, state: &str) {
     assert!(bad.is_empty(), "{}", bad.join("\n"));
 }
 
-/// Rows of one environment in each table that grows.
+/// Inserts rows for one environment into each table that grows.
 const FILL: &str = "\
     insert into delivery select 1, n, 0, n % 6, 0, false, n, n, n, n, 1, 0, 0, n, n, n, n, null, null, null, 1, 0, null, 0 \
         from generate_series($from, $to) n; \
@@ -219,7 +220,7 @@ fn plans_do_not_depend_on_what_is_known_of_the_tables() {
     check(&cluster, "planned", "grown since");
     sql("analyze");
     check(&cluster, "planned", "analyzed with many rows");
-    // The table is short then, its indexes are not.
+    // Afterwards the tables are small, but their indexes are not.
     sql(EMPTY);
     cluster.sql("planned", "vacuum (analyze)").expect("the server runs");
     check(&cluster, "planned", "emptied");

@@ -13,7 +13,7 @@ use crate::settings::PostgresSettings;
 /// The first key of the advisory lock that marks a server's connections: `mlpd` in ASCII.
 const LOCK_CLASS: i32 = 0x6d6c_7064;
 
-/// Where connections come from.
+/// The connection pool.
 #[derive(Debug)]
 pub(crate) struct Pool {
     target: Target,
@@ -22,11 +22,12 @@ pub(crate) struct Pool {
     free: Mutex<Free>,
 }
 
-/// Connections that are free, all of one generation.
+/// The idle connections, all from one generation.
 #[derive(Debug, Default)]
 struct Free {
     sessions: Vec<Session>,
-    /// How often those that were free were forgotten: who was connected before that is not taken back.
+    /// Incremented whenever the idle connections are discarded. Connections from an earlier generation are
+    /// not reused.
     generation: u64,
 }
 
@@ -44,7 +45,7 @@ impl Pool {
         &self.server_id
     }
 
-    /// A connection that is free, or a new one.
+    /// Returns an idle connection, or a new one.
     pub(crate) fn take(&self) -> Result<Session, StoreError> {
         let free = self.lock_free().sessions.pop();
         match free.filter(|session| !session.is_closed()) {
@@ -53,12 +54,12 @@ impl Pool {
         }
     }
 
-    /// A new connection, to a server that is no standby: what a standby shows may be of the past.
+    /// Opens a connection. A standby is rejected, because its data may be stale.
     pub(crate) fn connect(&self) -> Result<Session, StoreError> {
         self.connect_for(self.settings.answer_timeout)
     }
 
-    /// The same, waiting no longer than this for any answer.
+    /// Opens a connection like [`Pool::connect`], with this statement timeout.
     pub(crate) fn connect_for(&self, answer_timeout: Duration) -> Result<Session, StoreError> {
         self.prepare(self.connect_unprepared(answer_timeout)?)
     }
@@ -95,7 +96,7 @@ impl Pool {
         self.with(|session| session.query(sql, &[&LOCK_CLASS, &server_id], context)).map(drop)
     }
 
-    /// A connection in order is free again.
+    /// Returns a healthy connection to the pool.
     pub(crate) fn give(&self, session: Session) {
         let mut free = self.lock_free();
         if session.generation() == free.generation {
@@ -103,7 +104,8 @@ impl Pool {
         }
     }
 
-    /// One that failed speaks for all: those that are free, and those in use, are of the same server, which may be gone.
+    /// Discards the idle connections, and those in use once they are returned. After one fails, the server
+    /// that they all share may be gone.
     pub(crate) fn forget_free(&self) {
         let mut free = self.lock_free();
         free.generation += 1;
@@ -114,8 +116,7 @@ impl Pool {
         self.free.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs work that changes nothing, or can be done twice: once more on a new connection if one that was free turns out to
-    /// be broken.
+    /// Runs read-only or idempotent work. Retries once on a new connection if the idle one turns out to be broken.
     pub(crate) fn with<T>(
         &self,
         mut work: impl FnMut(&mut Session) -> Result<T, StoreError>,

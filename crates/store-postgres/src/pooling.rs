@@ -10,19 +10,20 @@ use tokio_postgres::SimpleQueryMessage;
 use crate::pool::Pool;
 use crate::session::Session;
 
-/// How often two connections are compared. A pooler gives the one that was just let go to who asks next; on a busy one others
-/// may be faster, but not each time.
+/// How many times two connections are compared. A pooler assigns the most recently released backend to the
+/// next client. On a busy pooler another client may get it first, but not every time.
 const ROUNDS: u32 = 8;
 
-/// Refuses a pooler that gives each transaction whichever connection is free.
+/// Rejects a pooler that assigns a backend per transaction.
 ///
 /// # Errors
-/// `Unavailable`: two connections were seen on the same process of the server, or one on two; or there is no second one.
+/// `Unavailable` if two connections share a backend process, one connection uses two, or a second connection
+/// cannot be opened.
 pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
     // A pooler would pass changed settings, such as `search_path`, on to the application's own transactions.
     let one = pool.connect_unprepared(pool.settings().answer_timeout)?;
     let own = process_of(&one)?;
-    // A pooler accepts a connection at once, and runs out of room only at its first statement.
+    // A pooler accepts a connection immediately. An exhausted pool shows only at the first statement.
     let two = pool.connect_unprepared(pool.settings().connect_timeout);
     let two = two.and_then(|two| process_of(&two).map(|_| two)).map_err(|error| {
         let what =
@@ -34,7 +35,7 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
         two.batch("begin; set local idle_in_transaction_session_timeout = 0", context)?;
         let other = process_of(&two)?;
         two.batch("rollback", context)?;
-        // Behind the transaction: there may be room for one only.
+        // Checked after the transaction has ended, because the pool may have only one backend.
         if other == own || process_of(&one)? != own {
             let what = "the database is behind a pooler that shares connections between transactions, as PgBouncer does with \
                         pool_mode = transaction: use the database's direct address for the server, or use pool_mode = session";
@@ -45,7 +46,8 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Which process of the server answers. By text alone: what is prepared may be gone at the next statement.
+/// Returns the backend's process ID. Uses a simple query, because a prepared statement may not survive behind
+/// a pooler.
 fn process_of(session: &Session) -> Result<Option<String>, StoreError> {
     let answers = session
         .wait(session.client().simple_query("select pg_backend_pid()"), "reading the backend process ID")?;

@@ -43,7 +43,7 @@ use crate::schema;
 use crate::session::Session;
 
 pub(crate) const RENEW_EVERY: Duration = Duration::from_secs(1);
-/// After a renewal that failed.
+/// The delay after a failed renewal.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 /// How long the lease counts as held after a renewal is sent: one second less than its takeover age.
 pub(crate) const HELD_FOR: Duration = Duration::from_secs(4);
@@ -51,12 +51,12 @@ pub(crate) const HELD_FOR: Duration = Duration::from_secs(4);
 pub(crate) const FREE_AFTER: Duration = Duration::from_secs(5);
 /// A row of this age has missed a renewal.
 pub(crate) const OVERDUE_AFTER: Duration = Duration::from_millis(1_800);
-/// A renewal that is not answered within this time is sent again, on a new connection: an old one may be dead and not know it.
+/// The timeout for a renewal. It is then retried on a new connection, because the old one may have died silently.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
-/// How long a server that starts waits for a row to get old.
+/// How long a starting server waits for another server's lease to expire.
 const PATIENCE: Duration = Duration::from_secs(7);
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
-/// What the column `process` says of a server that stopped in order.
+/// The value of the column `process` after a clean shutdown.
 const STOPPED: &str = "stopped";
 
 /// The shared state of the ownership lease.
@@ -70,7 +70,7 @@ pub(crate) struct Presence {
     begun: Instant,
     /// Nanoseconds since `begun` until which the ownership lease is held.
     held_until: AtomicU64,
-    /// Counts how often the ownership lease was taken.
+    /// The number of times that the ownership lease has been acquired.
     hold: AtomicU64,
     /// A server was seen within a minute before this one took the ownership lease.
     lived_lately: AtomicBool,
@@ -78,7 +78,7 @@ pub(crate) struct Presence {
     is_dropped: AtomicBool,
     /// How far the database's clock is ahead of this machine's, in milliseconds.
     clock_offset: AtomicI64,
-    /// Which database has the row, and when the row was renewed last: microseconds by the database's clock.
+    /// The database that has the row, and the row's last renewal in microseconds by the database's clock.
     renewed: Mutex<(Identity, i64)>,
     pub(crate) memory: Memory,
     /// For each other server, its last renewal and when this server first saw that.
@@ -155,7 +155,7 @@ impl Presence {
         drop(lock(&self.renewing));
     }
 
-    /// The number of the hold, if the ownership lease is held right now.
+    /// Returns the number of the current acquisition, if the ownership lease is held.
     pub(crate) fn hold(&self) -> Option<u64> {
         let hold = self.hold.load(Ordering::Acquire);
         let until = Duration::from_nanos(self.held_until.load(Ordering::Acquire));
@@ -166,7 +166,7 @@ impl Presence {
         self.term.load(Ordering::Acquire)
     }
 
-    /// Whether a server was here within a minute before this one.
+    /// Returns whether a server was running within a minute before this one acquired the lease.
     pub(crate) fn lived_lately(&self) -> bool {
         self.lived_lately.load(Ordering::Acquire)
     }
@@ -175,17 +175,17 @@ impl Presence {
         self.is_dropped.load(Ordering::Acquire)
     }
 
-    /// Whether the ownership lease is held in this database.
+    /// Returns whether the ownership lease is held in this database.
     pub(crate) fn is_in(&self, identity: &Identity) -> bool {
         lock(&self.renewed).0 == *identity
     }
 
-    /// How far the database's clock is ahead of this machine's, in milliseconds.
+    /// Returns how far the database's clock is ahead of this machine's, in milliseconds.
     pub(crate) fn clock_offset_millis(&self) -> i64 {
         self.clock_offset.load(Ordering::Relaxed)
     }
 
-    /// This server's row.
+    /// Returns the ID of this server's row.
     pub(crate) fn id(&self) -> &str {
         &self.id
     }
@@ -203,7 +203,7 @@ impl Presence {
             }
             let result = self.connected(session.take(), pool).and_then(|(connected, found)| {
                 if found.is_some() {
-                    // It may lead to another machine.
+                    // A new connection may have reached another machine, with another clock.
                     clock = ClockSamples::default();
                 }
                 self.renew_once(&connected, pool, found)?;
@@ -279,7 +279,7 @@ impl Presence {
         Ok(())
     }
 
-    /// Compares the row with what was left there. `before` and `now` are when it was renewed, in microseconds.
+    /// Compares the row with this server's last write to it. `before` and `now` are renewal times in microseconds.
     fn note_found(&self, found: Option<Found>, before: i64, now: i64) {
         let mut renewed = lock(&self.renewed);
         let lacks = found.as_ref().is_some_and(|found| found.lacks);
@@ -298,7 +298,7 @@ impl Presence {
         *renewed = (identity, now);
     }
 
-    /// A connection, and, if it is a new one, to what it leads.
+    /// Returns a connection and, if it is new, the state of the database that it reached.
     fn connected(
         &self,
         session: Option<Session>,
@@ -319,10 +319,10 @@ impl Presence {
     }
 }
 
-/// What a new connection leads to.
+/// The state of the database that a new connection reached.
 struct Found {
     identity: Identity,
-    /// Something that was seen durable is not there.
+    /// Whether a commit that was seen to be durable is missing.
     lacks: bool,
 }
 
@@ -330,7 +330,7 @@ const NO_CONTROL_DATA: &str = "cannot run pg_control_system, pg_control_checkpoi
      pg_walfile_name: a database restart or failover while this server is stopped will count as a restore, \
      which invalidates leases";
 
-/// A server that was there within this time counts as having been there lately.
+/// A server seen within this time counts as recently running.
 const LATELY_MICROS: i64 = 60_000_000;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-/// Returns the host name and process ID, for people.
+/// Returns the host name and process ID, for display.
 pub(crate) fn name() -> String {
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     format!("{} process {}", host.trim(), std::process::id())
 }
 
-/// Boot, process namespace, number and start of this process; empty where the system does not tell.
+/// Returns this process's boot ID, PID namespace, PID and start time, or an empty string if they are unavailable.
 pub(crate) fn this() -> String {
     let told = || {
         let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
@@ -19,7 +19,8 @@ pub(crate) fn this() -> String {
     told().unwrap_or_default()
 }
 
-/// Whether a process that [`this`] described was on this machine and is gone. When in doubt it is not.
+/// Returns whether a process that [`this`] described ran on this machine and has exited. Returns `false` if
+/// in doubt.
 pub(crate) fn is_gone(described: &str) -> bool {
     let (this, other) = (this(), parts(described));
     let (Some((place, ..)), Some((other_place, number, start))) = (parts(&this), other) else { return false };
@@ -32,7 +33,8 @@ pub(crate) fn is_elsewhere(described: &str) -> bool {
     parts(&this()).zip(parts(described)).is_some_and(|(own, other)| own.0 != other.0)
 }
 
-/// No process has the number. That its file cannot be read says nothing: some systems show each user only his own.
+/// Returns whether no process has this PID. An unreadable `/proc` entry proves nothing, because some systems
+/// hide other users' processes.
 fn is_unknown(number: u32) -> bool {
     let number = i32::try_from(number).ok().and_then(rustix::process::Pid::from_raw);
     number.is_some_and(|number| rustix::process::test_kill_process(number) == Err(rustix::io::Errno::SRCH))
@@ -44,12 +46,13 @@ fn parts(described: &str) -> Option<(&str, u32, u64)> {
     Some((place, number.parse().ok()?, start.parse().ok()?))
 }
 
-/// Whether a process lives, or only waits to be buried, and when it began, in ticks since the machine did. `None`: that is not told.
+/// Returns whether a process is alive rather than a zombie, and its start time in ticks since boot. Returns
+/// `None` if they are unavailable.
 fn state_of(number: u32) -> Option<(bool, u64)> {
     // The main thread's file has the same values as the process's. qemu-user fakes the process's with the start of the
     // calling thread, so a server would take itself for a process that has exited.
     let status = fs::read_to_string(format!("/proc/{number}/task/{number}/stat")).ok()?;
-    // The name, in parentheses, may hold anything.
+    // The name, in parentheses, can contain any character.
     let mut fields = status.rsplit_once(')')?.1.split_whitespace();
     let lives = fields.next()? != "Z";
     Some((lives, fields.nth(18)?.parse().ok()?))
@@ -75,7 +78,7 @@ mod tests {
     #[test]
     fn a_process_of_which_nothing_is_told_is_not_gone() {
         assert!(!is_unknown(std::process::id()));
-        // It belongs to somebody else, unless this is root.
+        // PID 1 belongs to another user, unless the test runs as root.
         assert!(!is_unknown(1));
         assert!(!is_unknown(0), "no number of a process");
     }

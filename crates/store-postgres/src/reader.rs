@@ -27,13 +27,13 @@ use crate::row::{self, dedup_columns, delivery_columns, get};
 use crate::scan::{Walk, page};
 use crate::session::Session;
 
-/// Reads of one environment.
+/// The read handle for one environment.
 #[derive(Debug)]
 pub(crate) struct PostgresReader {
     shared: Arc<FactoryState>,
     environment: i32,
     epoch: i64,
-    /// The owner's last commit: a database that does not have it went back in time.
+    /// The owner's last commit. A database that lacks it has been rolled back.
     durable: Arc<AtomicU64>,
     reached: Arc<Reached>,
     claims: Arc<Claims>,
@@ -56,7 +56,7 @@ impl PostgresReader {
         Self { shared, environment, epoch, durable, reached, claims }
     }
 
-    /// Asks all of it in one snapshot.
+    /// Runs all queries in one snapshot.
     fn ask(
         &self,
         queries: &[Query<'_>],
@@ -74,8 +74,9 @@ impl PostgresReader {
         Ok((commit, answers))
     }
 
-    /// Adds to a page what else its last transaction wrote. Read in later snapshots than the page, which see less of it only by what was
-    /// taken meanwhile: whoever took that knows that it is on the page of an earlier one.
+    /// Appends the rest of a page's last transaction. It is read in later snapshots, which lack only commands
+    /// that were consumed in the meantime. The owner that consumed them can tell that the page is from an
+    /// earlier snapshot.
     fn add_rest(&self, rows: &mut Vec<Row>) -> Result<(), StoreError> {
         let Some(last) = rows.last() else { return Ok(()) };
         let (id, transaction): (i64, i64) = (get(last, 0)?, get(last, 1)?);
@@ -88,7 +89,7 @@ impl PostgresReader {
         Ok(())
     }
 
-    /// Where the intake has to be read, as the database knows it.
+    /// Reads the stored [`Reach`] of the intake.
     fn stored_reach(&self) -> Result<Reach, StoreError> {
         let environment = self.environment;
         let (_, answers) = self.ask(&[(REACHED, vec![&environment])], "reading the intake position")?;
@@ -315,7 +316,8 @@ impl StoreReader for PostgresReader {
         if !early.is_empty() {
             let context = "ordering cancellations after their sends";
             self.shared.pool.with(|session| session.query(PUT_BEHIND, &[&early], context))?;
-            // Read anew, a page has both, so that nobody is handed the message in between.
+            // The next read returns the send and its cancellation on one page, so the message cannot be
+            // delivered in between.
             return Ok(ExternalPage { snapshot, commands: Vec::new(), more: true, is_shared: true });
         }
         Ok(ExternalPage { snapshot, commands: external::commands(&rows)?, more, is_shared: true })

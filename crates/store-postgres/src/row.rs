@@ -20,7 +20,7 @@ use tokio_postgres::types::FromSql;
 
 use crate::text::given;
 
-/// Columns that [`delivery`] reads, in its order, of rows that are called so.
+/// The columns that [`delivery`] decodes, in order, qualified with the given table alias.
 macro_rules! delivery_columns {
     ($row:literal) => {
         concat!(
@@ -75,7 +75,7 @@ macro_rules! delivery_columns {
 }
 pub(crate) use delivery_columns;
 
-/// Columns that [`dedup`] reads, in its order, of rows that are called so.
+/// The columns that [`dedup`] decodes, in order, qualified with the given table alias.
 macro_rules! dedup_columns {
     ($row:literal) => {
         concat!(
@@ -102,7 +102,7 @@ macro_rules! dedup_columns {
 }
 pub(crate) use dedup_columns;
 
-/// The counters `c` of a queue `q`, to be joined.
+/// A subquery that joins the newest counters `c` to a queue `q`.
 macro_rules! newest_counters {
     () => {
         "lateral (select n.* from counters n where n.environment = q.environment and n.queue = q.number \
@@ -111,29 +111,29 @@ macro_rules! newest_counters {
 }
 pub(crate) use newest_counters;
 
-/// Columns that [`queue_with_counters`] reads, in its order, of a left join.
+/// The columns of a left join that [`queue_with_counters`] decodes, in order.
 pub(crate) const QUEUE_COLUMNS: &str = "q.number, q.name, q.uid, q.generation, q.revision, q.created_at, q.updated_at, \
      q.annotations, q.spec, q.paused_at, q.purged_through, q.deleted, q.sweep_owed, q.dead_purged_through, q.role, q.parent, \
      q.log, q.start, c.ready, c.delayed, c.leased, c.dead, c.completed, c.cancelled, c.waiting_bytes, c.leased_bytes, \
      c.dead_bytes, c.finished_bytes, c.total_sent, c.total_delivered, c.total_undone, c.total_acked, c.total_dead, \
      c.total_expired, c.consumer_seen_at, c.position, q.settled_by_sql";
 
-/// What stands for the queue of a remembered call that is no send; queues count from 0.
+/// The queue number stored for the idempotency record of a request other than a send. Real numbers start at 0.
 const NO_QUEUE: i64 = -1;
 
-/// The column that says of which queue a key is.
+/// Returns the value of the `queue` column for an idempotency key.
 pub(crate) fn queue_of(key: &DedupKey) -> i64 {
     key.queue.map_or(NO_QUEUE, |queue| i64::from(queue.0))
 }
 
 type Read<T> = Result<T, StoreError>;
 
-/// A column's value; another type than the table has is damage.
+/// Reads a column. A type mismatch is treated as corruption.
 pub(crate) fn get<'a, T: FromSql<'a>>(row: &'a Row, column: usize) -> Read<T> {
     row.try_get(column).map_err(|error| damaged(column).with_source(error))
 }
 
-/// A code or text that this version does not know is damage.
+/// Unwraps a decoded value. A code or text that this version does not know is treated as corruption.
 pub(crate) fn known<T>(column: usize, value: Option<T>) -> Read<T> {
     value.ok_or_else(|| damaged(column))
 }
@@ -154,7 +154,7 @@ pub(crate) fn unsigned(row: &Row, column: usize) -> Read<u64> {
     get::<i64>(row, column).map(i64::cast_unsigned)
 }
 
-/// A number that was narrower before it was stored.
+/// Reads an integer column into a narrower type.
 pub(crate) fn narrow<T: TryFrom<i64>>(row: &Row, column: usize) -> Read<T> {
     known(column, T::try_from(get::<i64>(row, column)?).ok())
 }
@@ -177,7 +177,7 @@ fn sixteen_bytes(row: &Row, column: usize) -> Read<u128> {
     known(column, bytes.try_into().ok()).map(u128::from_be_bytes)
 }
 
-/// A delivery, from [`delivery_columns`].
+/// Decodes a delivery from [`delivery_columns`].
 pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
     let priority: i64 = get(row, 3)?;
     let dead_letter = match get::<Option<i64>>(row, 16)? {
@@ -215,7 +215,7 @@ pub(crate) fn delivery(row: &Row) -> Read<DeliveryRow> {
     })
 }
 
-/// A remembered call, from [`dedup_columns`].
+/// Decodes an idempotency record from [`dedup_columns`].
 pub(crate) fn dedup(row: &Row) -> Read<DedupRow> {
     let queue = match get::<i64>(row, 0)? {
         NO_QUEUE => None,
@@ -257,12 +257,12 @@ pub(crate) fn chunk_data(row: &Row, first: usize, number: u32) -> Option<&[u8]> 
     intact_chunk(number, get(row, first).ok()?, get(row, first + 1).ok()?)
 }
 
-/// An upload, from `sequence, chunks`.
+/// Decodes an upload from `sequence, chunks`.
 pub(crate) fn upload(row: &Row) -> Read<UploadRow> {
     Ok(UploadRow { sequence: sequence(row, 0)?, chunks: narrow(row, 1)? })
 }
 
-/// A queue and its counters, from [`QUEUE_COLUMNS`].
+/// Decodes a queue and its counters from [`QUEUE_COLUMNS`].
 pub(crate) fn queue_with_counters(row: &Row) -> Read<(QueueRow, CountersRow)> {
     let role = (
         i64::from(get::<i16>(row, 14)?),
@@ -313,7 +313,7 @@ pub(crate) fn queue_with_counters(row: &Row) -> Read<(QueueRow, CountersRow)> {
     Ok((queue, counters))
 }
 
-/// A segment, from `log, place, live`.
+/// Decodes a segment from `log, place, live`.
 pub(crate) fn segment(row: &Row) -> Read<SegmentRow> {
     let bytes: &[u8; LIVE_BYTES] = known(2, get::<&[u8]>(row, 2)?.try_into().ok())?;
     Ok(SegmentRow {
@@ -323,13 +323,13 @@ pub(crate) fn segment(row: &Row) -> Read<SegmentRow> {
     })
 }
 
-/// A run, from `cursor, first, last`.
+/// Decodes a run from `cursor, first, last`.
 pub(crate) fn run(row: &Row) -> Read<RunRow> {
     let number = |column| unsigned(row, column).map(LogNumber);
     Ok(RunRow { cursor: QueueNumber(narrow(row, 0)?), first: number(1)?, last: number(2)? })
 }
 
-/// A trigger, from `id, number, uid, created_at, deployment, topic, consumer, target, spec`.
+/// Decodes a trigger from `id, number, uid, created_at, deployment, topic, consumer, target, spec`.
 pub(crate) fn trigger(row: &Row) -> Read<TriggerRow> {
     Ok(TriggerRow {
         id: text(row, 0)?,
@@ -344,7 +344,8 @@ pub(crate) fn trigger(row: &Row) -> Read<TriggerRow> {
     })
 }
 
-/// What the owner needs of `head`, from these columns on: `incarnation, stamp, next_sequence, next_queue, dedup_count, leases_void_below`.
+/// Decodes an environment's row from `head`. The columns from `first` on are `incarnation, stamp,
+/// next_sequence, next_queue, dedup_count, leases_void_below`.
 pub(crate) fn environment(row: &Row, first: usize) -> Read<EnvironmentRow> {
     Ok(EnvironmentRow {
         incarnation: Incarnation(unsigned(row, first)?),
@@ -356,7 +357,7 @@ pub(crate) fn environment(row: &Row, first: usize) -> Read<EnvironmentRow> {
     })
 }
 
-/// The secret, from `current, previous, previous_until, since`.
+/// Decodes the secret from `current, previous, previous_until, since`.
 pub(crate) fn secret(row: &Row) -> Read<SecretRow> {
     let until = get::<Option<i64>>(row, 2)?.map(Timestamp::from_millis);
     let previous = match (optional_text(row, 1)?, until) {
@@ -367,7 +368,7 @@ pub(crate) fn secret(row: &Row) -> Read<SecretRow> {
     Ok(SecretRow { current: text(row, 0)?, previous, since: time(row, 3)? })
 }
 
-/// What `low_water` has for an order: `queue` and `kind`.
+/// Returns the `queue` and `kind` columns that identify an index in `low_water`.
 pub(crate) fn order_columns(order: StoredOrder) -> (i64, i16) {
     let state = |state| i16::try_from(state_code(state)).unwrap_or(i16::MAX);
     match order {
@@ -378,7 +379,7 @@ pub(crate) fn order_columns(order: StoredOrder) -> (i64, i16) {
     }
 }
 
-/// A low-water mark, from `queue, kind, priority_descending, retried, order_at, sequence`.
+/// Decodes a low-water mark from `queue, kind, priority_descending, retried, order_at, sequence`.
 pub(crate) fn low_water(row: &Row) -> Read<LowWater> {
     let (number, kind): (i64, i16) = (get(row, 0)?, get(row, 1)?);
     let order = if number == NO_QUEUE {

@@ -57,7 +57,7 @@ pub(crate) const DEDUP_EXPIRY: &str = concat!(
 pub(crate) const UPLOADS: &str =
     "select sequence, chunks from upload where environment = $1 and sequence > $3 order by sequence limit $2";
 
-/// What a scan asks for.
+/// The query and parameters of a scan.
 pub(crate) struct Walk {
     pub(crate) sql: &'static str,
     pub(crate) values: Vec<Value>,
@@ -101,7 +101,7 @@ impl Walk {
     }
 }
 
-/// The page that the rows are; the caller fills in the snapshot.
+/// Decodes rows into a page. The caller fills in the snapshot.
 pub(crate) fn page(scan: &Scan, rows: &[Row]) -> Result<Page, StoreError> {
     let (Scan::Ready { limit, .. }
     | Scan::Due { limit, .. }

@@ -5,13 +5,13 @@ use millpond_store::{StoreError, StoreErrorKind};
 use crate::row::get;
 use crate::session::{Session, quoted};
 
-/// One step of the schema. `@schema@` stands for the schema's name as SQL has it.
+/// One migration. `@schema@` is replaced with the schema's quoted name.
 struct Step {
     name: &'static str,
     sql: &'static str,
 }
 
-/// All steps; the first has number 1.
+/// All migrations, numbered from 1.
 const STEPS: &[Step] = &[
     Step { name: "tables", sql: include_str!("../migrations/0001_tables.sql") },
     Step { name: "functions", sql: include_str!("../migrations/0002_functions.sql") },
@@ -26,7 +26,7 @@ const STEPS: &[Step] = &[
     Step { name: "pg_boss", sql: include_str!("../migrations/0011_pg_boss.sql") },
 ];
 
-/// The oldest PostgreSQL that will do, and the newest that tests run on: numbers as `server_version_num` has them.
+/// The oldest supported PostgreSQL version and the newest tested one, as in `server_version_num`.
 const VERSION_MIN: i32 = 140_000;
 const VERSION_TESTED: i32 = 189_999;
 
@@ -66,14 +66,15 @@ pub(crate) fn migrate(session: &Session, schema: &str) -> Result<(), StoreError>
         }
         let Err(error) = migrate_from(session, schema, known) else { return Ok(()) };
         session.batch("rollback", "finishing a migration")?;
-        // Several servers may be started at once: whoever waited for another to make the same is refused, and finds it made.
+        // If several servers start at once, those that lose the race get an error, and then find the
+        // migration applied.
         if applied(session, schema)? == before {
             return Err(error);
         }
     }
 }
 
-/// Whether the schema is what this version reads. Changes nothing.
+/// Checks that the schema has exactly this version's migrations, without changing it.
 pub(crate) fn check_current(session: &Session, schema: &str) -> Result<(), StoreError> {
     let (applied, known) = (applied(session, schema)?, known());
     check_not_later(schema, applied, known)?;
@@ -87,7 +88,7 @@ pub(crate) fn check_current(session: &Session, schema: &str) -> Result<(), Store
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
-/// How many steps this version knows.
+/// Returns the number of migrations that this version knows.
 pub(crate) fn known() -> i32 {
     i32::try_from(STEPS.len()).unwrap_or(i32::MAX)
 }
@@ -102,7 +103,8 @@ fn check_not_later(schema: &str, applied: i32, known: i32) -> Result<(), StoreEr
     Err(StoreError::new(StoreErrorKind::Corrupt, what))
 }
 
-/// In one transaction. What it makes, no other can make before it has ended; and who finds it made waits for its lock.
+/// Migrates in one transaction. A concurrent server blocks on creating the same objects or, if they exist, on
+/// the lock of the table `migration`.
 fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), StoreError> {
     let context = "migrating the schema";
     session.batch("begin", context)?;
@@ -123,7 +125,7 @@ fn migrate_from(session: &Session, schema: &str, known: i32) -> Result<(), Store
         if number > applied {
             tracing::info!(schema, step = step.name, "applying a schema migration");
             let literal = format!("'{}'", schema.replace('\'', "''"));
-            // A name may have what ends the body of a function.
+            // The schema's name can contain `$$`, which would end a function body.
             let sql = step.sql.replace("$$", &body_quote(schema));
             let sql = sql.replace("@schema@", &quoted(schema)).replace("@name@", &literal);
             session.batch(&sql, context)?;
@@ -148,13 +150,14 @@ fn check_may_create(session: &Session, schema: &str) -> Result<(), StoreError> {
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
-/// What bodies of functions stand between: nothing that the schema's name has.
+/// Returns a dollar quote for function bodies that does not occur in the schema's name.
 fn body_quote(schema: &str) -> String {
     let quotes = (0_u32..).map(|number| format!("$f{number}$"));
     quotes.into_iter().find(|quote| !schema.contains(quote)).unwrap_or_default()
 }
 
-/// Whoever owns a schema, or may create in it, decides what runs with the rights of its functions.
+/// Rejects a schema that another role controls. A role that owns it or can create objects in it could run
+/// code with the privileges of its functions.
 fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
     let context = "checking the schema's owner";
     let sql = "select o.rolname, o.rolname = current_user or (not u.rolsuper and pg_has_role(o.oid, 'usage')), \
@@ -183,7 +186,7 @@ fn check_owner(session: &Session, schema: &str) -> Result<(), StoreError> {
     Err(StoreError::new(StoreErrorKind::Unavailable, what))
 }
 
-/// The last step that was applied; 0: none.
+/// Returns the number of the last applied migration, or 0 if there is none.
 fn applied(session: &Session, schema: &str) -> Result<i32, StoreError> {
     let context = "reading the schema's version";
     let table = format!("{}.migration", quoted(schema));
@@ -237,7 +240,8 @@ fn check_number(number: i32, version: &str) -> Result<(), StoreError> {
 mod tests {
     use super::*;
 
-    /// Others are looked for on the search path of whoever first calls the function in a session.
+    /// Type names that are SQL keywords. Other unqualified names are resolved on the search path of the
+    /// function's first caller in a session.
     const WORDS: [&str; 7] = ["bigint", "boolean", "double", "integer", "interval", "numeric", "smallint"];
 
     #[test]

@@ -19,34 +19,34 @@ use crate::connection::Target;
 use crate::error::before_commit;
 use crate::settings::PostgresSettings;
 
-/// Parameters of a statement.
+/// The parameters of a statement.
 pub(crate) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
 
-/// What came beside the answers.
+/// Asynchronous messages received on a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Heard {
-    /// The warning that a commit is not on the standbys that it should have waited for.
+    /// Whether PostgreSQL warned that a commit may not have reached its synchronous standbys.
     warned: AtomicBool,
-    /// A notification.
+    /// Whether a notification arrived.
     notified: AtomicBool,
 }
 
 /// One connection, with the statements that it has prepared.
 pub(crate) struct Session {
-    /// Before the runtime: with it the connection ends.
+    /// Declared before the runtime, so that it is dropped first. Dropping it closes the connection.
     client: Client,
     statements: HashMap<&'static str, Statement>,
     heard: Arc<Heard>,
     answer_timeout: Duration,
-    /// Which of the pool's generations it is of.
+    /// The pool generation that it belongs to.
     generation: u64,
-    /// `None`: it is being dropped.
+    /// `None` only while the session is being dropped.
     runtime: Option<Runtime>,
 }
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // Without waiting, which a thread that serves others must not.
+        // The shutdown must not block, because this may be a worker thread of another runtime.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
@@ -70,7 +70,7 @@ impl Session {
         let client = match block_on(&runtime, connect(target, settings, &heard)) {
             Ok(client) => client,
             Err(error) => {
-                // Dropped as it is, it panics where the caller belongs to another runtime, as a server that starts does.
+                // Dropping a runtime panics inside another runtime, which is where a starting server calls this.
                 runtime.shutdown_background();
                 return Err(error);
             }
@@ -89,12 +89,12 @@ impl Session {
         self.generation
     }
 
-    /// Runs statements that answer nothing.
+    /// Runs statements that return no rows.
     pub(crate) fn batch(&self, sql: &str, context: &'static str) -> Result<(), StoreError> {
         self.wait(self.client.batch_execute(sql), context)
     }
 
-    /// Runs one statement, by its text.
+    /// Runs one statement, given as text.
     pub(crate) fn query<T: ?Sized + ToStatement + Sync>(
         &self,
         sql: &T,
@@ -104,7 +104,7 @@ impl Session {
         self.wait(self.client.query(sql, values), context)
     }
 
-    /// Waits for answers from the database; a bounded time.
+    /// Waits for a result from the database, with a timeout.
     pub(crate) fn wait<T: Send>(
         &self,
         work: impl Future<Output = Result<T, Error>> + Send,
@@ -116,13 +116,13 @@ impl Session {
         }
     }
 
-    /// Waits for answers from the database; `None`: none came in time, and the connection is of no use any more.
+    /// Waits for a result from the database. Returns `None` on a timeout, after which the connection is unusable.
     pub(crate) fn run<T: Send>(&self, work: impl Future<Output = T> + Send) -> Option<T> {
         let runtime = self.runtime.as_ref()?;
         block_on(runtime, async { timeout(self.answer_timeout, work).await }).ok()
     }
 
-    /// Prepares what is not prepared yet, all at once.
+    /// Prepares the statements that are not prepared yet, in one pipeline.
     pub(crate) fn prepare(&mut self, texts: &[&'static str]) -> Result<(), StoreError> {
         let missing: Vec<_> =
             texts.iter().copied().filter(|text| !self.statements.contains_key(text)).collect();
@@ -135,7 +135,7 @@ impl Session {
         Ok(())
     }
 
-    /// A statement that [`Session::prepare`] has prepared.
+    /// Returns a statement that [`Session::prepare`] has prepared.
     pub(crate) fn statement(&self, text: &str) -> Result<&Statement, StoreError> {
         let missing = || StoreError::new(StoreErrorKind::Corrupt, "a statement was not prepared");
         self.statements.get(text).ok_or_else(missing)
@@ -145,39 +145,39 @@ impl Session {
         &self.client
     }
 
-    /// Whether a commit was not waited for by its standbys since this was last asked.
+    /// Returns whether a commit has skipped its wait for synchronous standbys since the last call.
     pub(crate) fn take_warning(&self) -> bool {
         self.heard.warned.swap(false, Ordering::Relaxed)
     }
 
-    /// Whether a notification came since this was last asked.
+    /// Returns whether a notification has arrived since the last call.
     pub(crate) fn take_notification(&self) -> bool {
         self.heard.notified.swap(false, Ordering::Relaxed)
     }
 
-    /// The connection is gone, as far as is known.
+    /// Returns whether the connection is known to be closed.
     pub(crate) fn is_closed(&self) -> bool {
         self.client.is_closed()
     }
 
-    /// Waits until a notification comes, but no longer than `most`.
+    /// Waits up to `most` for a notification.
     pub(crate) fn await_notification(&self, most: Duration) {
         let came = async {
             while !self.heard.notified.load(Ordering::Relaxed) && !self.client.is_closed() {
                 tokio::time::sleep(NOTIFICATION_LOOK.min(most)).await;
             }
         };
-        // It came, or the time is over: the caller looks in either case.
+        // The caller polls after a notification and after a timeout alike.
         if let Some(runtime) = &self.runtime {
             let _: Result<(), _> = block_on(runtime, async { timeout(most, came).await });
         }
     }
 }
 
-/// How often a thread that waits for a notification sees whether the driver has got one.
+/// How often a waiting thread checks whether the driver has received a notification.
 const NOTIFICATION_LOOK: Duration = Duration::from_millis(2);
 
-/// Waits on this thread, or, where it belongs to another runtime, on one of its own.
+/// Blocks on this thread or, if it belongs to another runtime, on a new one.
 fn block_on<T: Send>(runtime: &Runtime, work: impl Future<Output = T> + Send) -> T {
     if Handle::try_current().is_err() {
         return runtime.block_on(work);
@@ -201,7 +201,7 @@ async fn connect(
                 AsyncMessage::Notification(_) => heard.notified.store(true, Ordering::Relaxed),
                 AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
                     tracing::warn!(message = notice.message(), "database warning");
-                    // There are others, such as that numbers of transactions run out, and they say nothing of a commit.
+                    // Other warnings, such as those about transaction ID wraparound, do not concern the commit.
                     if notice.routine() == Some("SyncRepWaitForLSN") {
                         heard.warned.store(true, Ordering::Relaxed);
                     }
@@ -214,8 +214,9 @@ async fn connect(
     Ok(client)
 }
 
-/// What every connection relies on. Plans always take indexes: how many rows a table has, or is thought to have, must not turn a step
-/// of bounded work into a walk over all. What settings cannot force, statements do (`keyed.rs`).
+/// Returns the settings that every connection relies on. They force index scans, so that a table's actual or
+/// estimated size cannot turn bounded work into a full scan. Where settings cannot force a plan, the
+/// statement's form does (`keyed.rs`).
 pub(crate) fn preparation(schema: &str) -> String {
     let schema = quoted(schema);
     format!(
@@ -230,7 +231,7 @@ pub(crate) fn preparation(schema: &str) -> String {
     )
 }
 
-/// A name as SQL has it.
+/// Quotes an SQL identifier.
 pub(crate) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

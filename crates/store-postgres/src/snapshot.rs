@@ -25,14 +25,16 @@ use crate::{schema, text as texts};
 
 type Value = Box<dyn ToSql + Sync + Send>;
 
-/// Counting a backlog of many millions may take so long.
+/// The statement timeout. Counting a backlog of many millions of rows can take minutes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A server takes in what SQL sent within milliseconds; at some hundred messages a second there are moments at which nothing waits.
+/// How long to wait for an empty intake. A server ingests SQL commands within milliseconds, so at a few
+/// hundred messages a second the intake is sometimes empty.
 const TAKEN_IN_WITHIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(10);
 
-/// What is read stays as it is for as long as whoever takes it needs; tables are read as a whole, once.
+/// Lets the snapshot stay open as long as its reader needs, and allows the joins that suit reading whole
+/// tables once.
 const PREPARATION: &str =
     "set idle_in_transaction_session_timeout = 0; set enable_mergejoin = on; set enable_hashjoin = on";
 
@@ -76,7 +78,7 @@ impl Snapshots for PostgresSnapshots {
         let rows = self.connect()?.query("select name from environment", &[], "listing environments")?;
         let mut names =
             rows.iter().map(|row| text(row, 0).map(String::from)).collect::<Result<Vec<_>, _>>()?;
-        // As it is stored a text may sort otherwise than as it was given.
+        // Escaped text can sort differently from the original.
         names.sort_unstable();
         Ok(names)
     }
@@ -90,11 +92,11 @@ impl Snapshots for PostgresSnapshots {
 }
 
 struct PostgresSnapshot {
-    /// Within the transaction, which ends with it.
+    /// Holds the read transaction, which ends when it is dropped.
     session: Session,
     number: i32,
     head: SnapshotHead,
-    /// The kind to read next, and the key of the last row read of it, as it is stored; none: all was read.
+    /// The kind to read next and the last stored key read of that kind. `None` once all rows are read.
     at: Option<(RowKind, Option<Key>)>,
 }
 
@@ -122,7 +124,7 @@ impl PostgresSnapshot {
     fn page(&self, kind: RowKind, after: Option<&Key>) -> Result<Vec<StoredRow>, StoreError> {
         let rows = match lengths(kind) {
             None => PAGE_ROWS,
-            // What is in the rows is asked for once it is known how many of them are a page.
+            // Contents are read only after their lengths have determined how many rows fit in a page.
             Some(lengths) => fitting(&self.ask(kind, lengths, after, PAGE_ROWS)?)?,
         };
         self.ask(kind, &columns(kind), after, rows)?.iter().map(|row| stored(kind, row)).collect()
@@ -171,7 +173,7 @@ fn wait_for_empty_intake(
     }
 }
 
-/// The environment's number and row, and how many rows there are of each kind.
+/// Reads the environment's number and row, and counts the rows of each kind.
 fn head(session: &Session, name: &str) -> Result<(i32, SnapshotHead), StoreError> {
     let context = "counting rows";
     let sql = "select number, commit_seq, incarnation, stamp, next_sequence, next_queue, dedup_count, leases_void_below \
@@ -190,7 +192,7 @@ fn head(session: &Session, name: &str) -> Result<(i32, SnapshotHead), StoreError
     };
     let mut head = SnapshotHead { commit, environment, ..SnapshotHead::default() };
     for kind in RowKind::ALL {
-        // Tables are called by the words for what is in them.
+        // Tables are named after the kind of row that they hold.
         head.counts.add(kind, count(kind.word())?);
     }
     let sql = "select m.sequence from message m where m.environment = $1 and not exists \
@@ -204,7 +206,7 @@ fn head(session: &Session, name: &str) -> Result<(i32, SnapshotHead), StoreError
     }
 }
 
-/// The key of a row, as it is stored.
+/// A row's key in its stored form.
 enum Key {
     One(i64),
     Two(i64, i64),
@@ -241,7 +243,7 @@ impl Key {
     }
 }
 
-/// Columns of its key behind the environment, as the primary key has them.
+/// Returns the columns of a kind's primary key that follow `environment`.
 fn key_columns(kind: RowKind) -> &'static [&'static str] {
     match kind {
         RowKind::Queue => &["q.number"],
@@ -278,10 +280,10 @@ fn columns(kind: RowKind) -> String {
     }
 }
 
-/// Where in a delivery's row its message is.
+/// The index of the first message column in a delivery's row.
 const MESSAGE: usize = 23;
 
-/// How many bytes of contents a row has, for kinds that have any; found out without reading them.
+/// Returns the SQL for the size of a row's contents, for kinds that have any. It does not read the contents.
 fn lengths(kind: RowKind) -> Option<&'static str> {
     match kind {
         RowKind::Chunk => Some("octet_length(data)::bigint"),
@@ -311,7 +313,7 @@ fn page_sql(kind: RowKind, columns: &str, is_behind: bool) -> String {
     )
 }
 
-/// How many of the rows of these lengths are a page.
+/// Returns how many of the rows with these lengths fit in a page.
 fn fitting(lengths: &[Row]) -> Result<usize, StoreError> {
     let mut bytes = 0;
     for (row, number) in lengths.iter().zip(1..) {

@@ -15,7 +15,7 @@ use crate::reader::PostgresReader;
 use crate::session::Session;
 use crate::write::{self, Beside};
 
-/// The owner of one environment.
+/// The write handle for one environment.
 #[derive(Debug)]
 pub(crate) struct PostgresStore {
     shared: Arc<FactoryState>,
@@ -29,9 +29,9 @@ pub(crate) struct PostgresStore {
     claims: Arc<Claims>,
     /// A commit whose outcome is unknown; nothing is written before it is resolved.
     unresolved: Option<CommitSequence>,
-    /// Its number was asked for, and what became of that is not known either.
+    /// Whether an earlier attempt to claim that commit's number also had an unknown outcome.
     claim_sent: bool,
-    /// Whether the database knows the environment as one that is being imported; none: that was not looked at.
+    /// Whether the database marks the environment as being imported. `None` if unknown.
     importing: Option<bool>,
     /// Declared last, so the environment counts as open until the other fields are dropped.
     open: OpenStore,
@@ -93,7 +93,7 @@ impl Store for PostgresStore {
             }
             Err(error) => match error.kind {
                 StoreErrorKind::Unknown => self.unresolved = Some(changes.commit),
-                // Who is fenced may have talked to a database that is not served any more.
+                // A fenced owner may be connected to a database that is no longer in service.
                 StoreErrorKind::Fenced | StoreErrorKind::Unavailable => self.shared.pool.forget_free(),
                 StoreErrorKind::Full => self.shared.note_full(),
                 _ => self.shared.pool.give(session),
@@ -104,14 +104,14 @@ impl Store for PostgresStore {
 
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
         self.check_hold()?;
-        // The connections that are free may be of a server that is gone.
+        // The idle connections may lead to a server that is gone.
         self.shared.pool.forget_free();
         let session = self.shared.pool.connect()?;
         let was_sent = std::mem::replace(&mut self.claim_sent, true);
         let resolution = claim_number(&session, self.environment, self.epoch, commit)?;
         self.shared.pool.give(session);
         if was_sent && resolution == Resolution::Happened {
-            // The number may be taken by the claim before, whose answer was lost.
+            // The earlier claim, whose response was lost, may have taken the number.
             let context = format!("commit {commit} was submitted twice");
             return Err(StoreError::new(StoreErrorKind::Unknown, context));
         }
@@ -147,8 +147,8 @@ impl Store for PostgresStore {
     }
 }
 
-/// `Lost` if the number was free and is now taken, `Happened` if this owner's commit has it. The first statement waits for a
-/// transaction under way that takes the number.
+/// Returns `Lost` if the commit number was unused and is now claimed, or `Happened` if this owner's commit
+/// has it. The first statement waits for any transaction in flight that uses the number.
 fn claim_number(
     session: &Session,
     environment: i32,
@@ -161,7 +161,8 @@ fn claim_number(
     if !session.query(sql, &[&environment, &epoch, &number], context)?.is_empty() {
         return Ok(Resolution::Lost);
     }
-    // A write, so that it waits for whoever the commit has to wait for: what is there is not yet what a failover keeps.
+    // This is a write so that it waits for the synchronous standbys. A commit that is only visible here could
+    // still be lost in a failover.
     let sql =
         "update head set epoch = $2 where environment = $1 and epoch = $2 and commit_seq = $3 returning 1";
     session.take_warning();

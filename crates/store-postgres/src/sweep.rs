@@ -11,14 +11,15 @@ use tokio_postgres::Row;
 use crate::row::get;
 use crate::session::{Session, Values};
 
-/// How often it begins.
+/// The interval between the starts of sweeps.
 const EVERY: Duration = Duration::from_secs(10);
-/// One sweep in so many looks for leases that ended without a commit of their own.
+/// Every Nth sweep also looks for claims whose lease ended without a commit marking them.
 const MARK_EVERY: u32 = 6;
-/// Rows of one page.
+/// The number of rows in a page.
 const PAGE: i64 = 1_000;
 
-/// Marks those of a page, by keys, whose lease has ended and which do not say so; answers the last of the page, if there may be more.
+/// Marks the claims in one page, in key order, whose lease has ended but which are not marked yet. Returns
+/// the page's last key if more may follow.
 pub(crate) const MARK: &str = "with page as materialized (select t.environment, t.delivery, t.generation, t.ended_by, t.ctid as place \
      from settlement t where (t.environment, t.delivery, t.generation) > ($1, $2, $3) \
      order by t.environment, t.delivery, t.generation limit $4), \
@@ -27,36 +28,37 @@ pub(crate) const MARK: &str = "with page as materialized (select t.environment, 
      where d.environment = p.environment and d.sequence = p.delivery offset 0) d \
      where d.state = 2 and d.lease_generation = p.generation)))) \
      select environment, delivery, generation from page limit 1 offset $4 - 1";
-/// Whoever has a snapshot from before the end of a lease may still see it as held: keys of leases that ended stay until the
-/// oldest snapshot, and the oldest transaction, are younger. Answers whether the page was full.
+/// Deletes a page of ended claims, and returns whether the page was full. A snapshot from before a lease
+/// ended still sees it as held, so its claim is kept until the oldest snapshot and the oldest transaction are
+/// both newer.
 pub(crate) const REMOVE: &str = "with gone as (delete from settlement s where s.ctid = any(array( \
      select t.ctid from settlement t where t.ended_by < (select least(pg_snapshot_xmin(pg_current_snapshot()), \
      greatest(0, pg_snapshot_xmax(pg_current_snapshot())::text::bigint \
      - coalesce((select max(age(a.backend_xmin)) from pg_stat_activity a), 0))::text::xid8)) \
      order by t.ended_by limit $1)) returning 1) select count(*) >= $1 from gone";
 
-/// Sweeps of the watcher.
+/// The state of the watcher's sweeps.
 #[derive(Debug, Default)]
 pub(crate) struct Sweep {
-    /// When the last one began.
+    /// When the last sweep began.
     begun: Option<Instant>,
     count: u32,
-    /// What is left to do of it.
+    /// The key after which marking continues, if it has not finished.
     marks: Option<Key>,
     removes: bool,
 }
 
-/// Of a row: environment, delivery, generation.
+/// A claim's key: environment, delivery and lease generation.
 type Key = (i32, i64, i64);
 const BEFORE_ALL: Key = (i32::MIN, i64::MIN, i64::MIN);
 
 impl Sweep {
-    /// Whether it has more to do at once.
+    /// Returns whether a sweep is in progress.
     pub(crate) fn goes_on(&self) -> bool {
         self.marks.is_some() || self.removes
     }
 
-    /// Works off a page, if it is time.
+    /// Processes one page, if a sweep is in progress or due.
     pub(crate) fn step(&mut self, session: &Session) -> Result<(), StoreError> {
         if !self.goes_on() && self.begun.is_none_or(|begun| begun.elapsed() >= EVERY) {
             self.begun = Some(Instant::now());

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 const MARK: char = '\u{10FFFF}';
 
-/// As it is stored.
+/// Escapes text for storage.
 pub(crate) fn stored(text: &str) -> Cow<'_, str> {
     if !text.contains(['\0', MARK]) {
         return Cow::Borrowed(text);
@@ -23,7 +23,7 @@ pub(crate) fn stored(text: &str) -> Cow<'_, str> {
     Cow::Owned(stored)
 }
 
-/// As it was given; `None`: it was not stored by [`stored`].
+/// Unescapes stored text. Returns `None` if [`stored`] could not have produced it.
 pub(crate) fn given(stored: String) -> Option<String> {
     if !stored.contains(MARK) {
         return Some(stored);

@@ -27,16 +27,17 @@ use crate::pool::Pool;
 use crate::row::{get, text};
 use crate::session::{Session, quoted};
 
-/// How often it is asked whether much was removed.
+/// How often the count of removed rows is checked.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// After an error.
+/// The delay after an error.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-/// A vacuum of a large table, with its indexes.
+/// The statement timeout, long enough to vacuum a large table and its indexes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// A table is vacuumed for a tenth of the time at most, unless that would be less often than this.
+/// The maximum pause between vacuums of a table. Up to it, pauses limit vacuuming to a tenth of the time.
 const REST_MAX: Duration = Duration::from_secs(60);
 
-/// Tables of which much is dead, and the oldest transaction that may still see something. A vacuum sees nothing that others keep.
+/// Lists the tables with many dead tuples, and the oldest transaction that may still need any. Autovacuum
+/// workers are ignored, because they do not keep dead tuples from being removed.
 pub(crate) const UNTIDY: &str = "select s.relname::text, least(pg_snapshot_xmin(pg_current_snapshot())::text::bigint, \
      pg_snapshot_xmax(pg_current_snapshot())::text::bigint - coalesce((select max(age(a.backend_xmin)) \
      from pg_stat_activity a where a.backend_type <> 'autovacuum worker'), 0)) \
@@ -49,10 +50,10 @@ const LARGE: &str = "select name from unnest(array['chunk', 'delivery', 'message
 /// What a removed chunk counts for, in removed rows.
 const CHUNK_ROWS: u64 = 256;
 
-/// What is shared with those who commit.
+/// The state that the upkeep thread shares with writers.
 #[derive(Debug, Default)]
 pub(crate) struct Upkeep {
-    /// Rows that were replaced or removed since tables were looked at.
+    /// Rows updated or deleted since the table statistics were last read.
     replaced: AtomicU64,
     /// Messages removed since the tables were last truncated.
     removed: AtomicU64,
@@ -60,7 +61,7 @@ pub(crate) struct Upkeep {
     is_busy: AtomicBool,
     /// Whether no deleted environment has rows left. Unknown, and so `false`, at startup.
     deletions_done: AtomicBool,
-    /// The database's process that vacuums; 0: none does.
+    /// The process ID of the backend that is vacuuming, or 0 if there is none.
     vacuuming: AtomicI32,
     ended: Mutex<bool>,
     end: Condvar,
@@ -75,7 +76,7 @@ struct Last {
 }
 
 impl Upkeep {
-    /// Counts what a commit leaves behind.
+    /// Counts the dead tuples that a commit leaves.
     pub(crate) fn note(&self, changes: &ChangeSet) {
         let is_replaced = |change: &&DeliveryChange| !matches!(change, DeliveryChange::Insert(_));
         let rows = changes.deliveries.iter().filter(is_replaced).count()
@@ -91,7 +92,7 @@ impl Upkeep {
         self.is_busy.store(true, Ordering::Relaxed);
     }
 
-    /// Works until [`Upkeep::stop`].
+    /// Starts the upkeep thread, which runs until [`Upkeep::stop`].
     pub(crate) fn start(
         self: &Arc<Self>,
         pool: Arc<Pool>,
@@ -104,7 +105,7 @@ impl Upkeep {
         thread.spawn(move || upkeep.run(&pool, &ownership)).map_err(failed)
     }
 
-    /// Ends it, and a vacuum that is under way.
+    /// Stops the thread and cancels any vacuum in progress.
     pub(crate) fn stop(&self, pool: &Pool) {
         *self.lock_ended() = true;
         self.end.notify_all();
@@ -205,7 +206,7 @@ impl Upkeep {
         work: impl FnOnce(&Session) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         let session = pool.connect_for(ANSWER_TIMEOUT)?;
-        // That a table was passed over, because somebody else vacuums it, is no warning to anybody.
+        // Suppresses the warning that a table was skipped because another session is vacuuming it.
         session.batch("set client_min_messages = error", "preparing a vacuum")?;
         let rows = session.query("select pg_backend_pid()", &[], "preparing a vacuum")?;
         let process = rows.first().map_or(Ok(0), |row| get(row, 0))?;
@@ -226,7 +227,7 @@ impl Upkeep {
             return Ok(());
         }
         let begun = Instant::now();
-        // Nobody waits for it, and it waits for nobody. Making a file shorter would lock the table.
+        // This vacuum neither blocks nor waits for other sessions. Truncating a file would lock the table.
         let sql = format!("vacuum (skip_locked, truncate false, parallel 0) {}", quoted(&table));
         session.batch(&sql, "vacuuming")?;
         let (ended, took) = (Instant::now(), begun.elapsed());
@@ -235,7 +236,7 @@ impl Upkeep {
         Ok(())
     }
 
-    /// Waits; `true`: it is over.
+    /// Sleeps for `time`. Returns `true` if the thread has been stopped.
     fn wait(&self, time: Duration) -> bool {
         let waited = self.end.wait_timeout_while(self.lock_ended(), time, |ended| !*ended);
         *waited.unwrap_or_else(PoisonError::into_inner).0
@@ -247,7 +248,7 @@ impl Upkeep {
 }
 
 impl Last {
-    /// Whether another vacuum can find more, and enough time has passed.
+    /// Returns whether another vacuum could reclaim more, and enough time has passed.
     fn is_over(&self, oldest: i64) -> bool {
         oldest != self.oldest && self.ended.elapsed() >= REST_MAX.min(self.took * 9)
     }

@@ -29,22 +29,23 @@ use crate::session::Session;
 use crate::sweep::Sweep;
 
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// Looks that found nothing before it sleeps.
+/// The number of consecutive empty polls after which the watcher sleeps.
 const LOOKS_BEFORE_SLEEP: u32 = 5;
 const LOOK_AT_LEAST_EVERY: Duration = Duration::from_millis(250);
 const _: () =
     assert!(LOOK_AT_LEAST_EVERY.as_millis() <= 500, "a lost notification may cost at most a second");
-/// Environments in which commands wait for longer are told again.
+/// The interval at which environments that still have pending commands are woken again.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
-/// Of how many transactions one look asks where they wrote. After more than that all environments are looked at.
+/// The maximum number of rows, one per transaction and environment, in a poll. After a full poll, all
+/// environments are checked.
 const PAGE: i64 = 10_000;
 
-/// The thread that watches, and what others know of it.
+/// The shared state of the watcher thread.
 #[derive(Debug, Default)]
 pub(crate) struct Watcher {
     ended: Mutex<bool>,
     end: Condvar,
-    /// Whether it is known to be asleep, by itself.
+    /// Whether the watcher has marked itself asleep.
     asleep: AtomicBool,
 }
 
@@ -70,7 +71,7 @@ impl Watcher {
         self.end.notify_all();
     }
 
-    /// Waits; `true`: it is over.
+    /// Sleeps for `time`. Returns `true` if the watcher has been stopped.
     fn wait(&self, time: Duration) -> bool {
         let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = self.end.wait_timeout_while(ended, time, |ended| !*ended);
@@ -85,7 +86,7 @@ struct Run {
     channel: String,
     wake: Wake,
     begun: Instant,
-    /// Since when nothing is noticed.
+    /// Tracks how long polling has been failing.
     outage: Outage,
 }
 
@@ -103,12 +104,13 @@ impl Run {
         }
     }
 
-    /// Looks until the connection fails or it is over.
+    /// Polls until the connection fails or the watcher is stopped.
     fn watch(&mut self, session: &mut Session) -> Result<(), StoreError> {
         session.batch(&format!("listen {}", self.channel), "listening")?;
         self.set_asleep(session, false)?;
         forget_reach_of_copies(session)?;
-        // Of this connection: after a crash, numbers of transactions that left nothing are given again.
+        // The horizon is per connection, because a crash lets PostgreSQL reuse the IDs of transactions that
+        // left nothing durable.
         let mut horizon = Horizon::of(&session.query(HORIZON, &[], CONTEXT)?)?;
         let (mut in_vain, mut reminded, mut sweep) = (0, Instant::now(), Sweep::default());
         let mut may_wait = self.remind_all(session)?;
@@ -133,7 +135,7 @@ impl Run {
             if has_found && asleep {
                 self.set_asleep(session, false)?;
             } else if in_vain == LOOKS_BEFORE_SLEEP && !asleep {
-                // It looks once more before it sleeps: who wrote before this was seen did not notify.
+                // Polls once more before sleeping, because senders that did not see the flag yet have not notified.
                 self.set_asleep(session, true)?;
                 continue;
             }
@@ -161,7 +163,8 @@ impl Run {
         Ok(())
     }
 
-    /// The environments in which it found something, and whether there may be more. Leaves behind what it did not see.
+    /// Wakes and returns the environments with new commands, and whether there may be more. Advances
+    /// `horizon` to this poll's snapshot.
     fn look(
         &self,
         session: &mut Session,
@@ -177,7 +180,8 @@ impl Run {
         Ok((environments, is_full))
     }
 
-    /// Tells again of those of these environments in which something waits still: one that was told may have failed since.
+    /// Wakes and returns those of these environments that still have pending commands. One that was woken
+    /// earlier may have failed since.
     fn remind(&self, session: &Session, among: &BTreeSet<i32>) -> Result<BTreeSet<i32>, StoreError> {
         let among: Vec<i32> = among.iter().copied().collect();
         let waiting = session.query(WAITING, &[&among], CONTEXT)?;
@@ -194,7 +198,8 @@ impl Run {
     }
 }
 
-/// What is known of transactions of another cluster says nothing of this one's: what SQL sent here would be looked for behind them.
+/// Deletes each stored reach that came from another database. Its transaction IDs can be higher than this
+/// cluster's, so reads would skip the commands sent here.
 fn forget_reach_of_copies(session: &Session) -> Result<(), StoreError> {
     let Identity { system, timeline: _, database } = Identity::of(session)?;
     let sql = "delete from intake_reach r using environment e where e.number = r.environment and (e.system, e.database) <> ($1, $2)";
@@ -202,15 +207,15 @@ fn forget_reach_of_copies(session: &Session) -> Result<(), StoreError> {
 }
 
 const CONTEXT: &str = "polling the SQL intake";
-/// Where transactions wrote from this one on.
+/// Finds the environments that transactions from `$1` onwards wrote to.
 pub(crate) const NEW: &str = "select distinct environment, transaction from intake where transaction >= $1::bigint::text::xid8 \
      order by transaction, environment limit $2";
-/// Where those of these wrote that have ended.
+/// Finds the environments that the listed transactions wrote to, if they have ended.
 pub(crate) const ENDED: &str = "select r.environment from unnest($1::bigint[]) n(number) cross join lateral \
      (select distinct environment, transaction from intake where transaction >= n.number::text::xid8 \
      and transaction <= n.number::text::xid8 order by transaction, environment offset 0) r \
      where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot())";
-/// Those of these environments of which something lies within reach (`external/reach.rs`).
+/// Finds which of the listed environments have commands within their stored reach (`external/reach.rs`).
 pub(crate) const WAITING: &str = "select e.number, e.name from unnest($1::integer[]) n(number) \
      cross join lateral (select * from environment e where e.number = n.number offset 0) e \
      left join lateral (select r.since, r.earlier from intake_reach r \
@@ -219,7 +224,7 @@ pub(crate) const WAITING: &str = "select e.number, e.name from unnest($1::intege
      or exists (select from unnest(r.earlier) n(number) cross join lateral (select from intake i where i.environment = e.number \
      and i.transaction = n.number::text::xid8 limit 1) i where pg_visible_in_snapshot(n.number::text::xid8, pg_current_snapshot()))";
 
-/// What a look sees that one with this horizon did not, and the horizon of this one.
+/// Returns a new snapshot's horizon, and the rows that are visible to it but were not at `horizon`.
 fn ask(session: &mut Session, horizon: &Horizon) -> Result<(Horizon, [Vec<Row>; 2]), StoreError> {
     session.prepare(&[HORIZON, NEW, ENDED])?;
     let client = session.client();

@@ -29,7 +29,7 @@ struct Step {
     values: Vec<Value>,
 }
 
-/// Statements of one transaction, in order.
+/// The statements of one transaction, in order.
 #[derive(Default)]
 struct Steps {
     steps: Vec<Step>,
@@ -43,7 +43,7 @@ macro_rules! step {
 
 use step;
 
-/// What an array of a column is made of.
+/// Collects one column's values for an array parameter.
 fn column<R, T>(rows: &[R], value: impl FnMut(&R) -> T) -> Vec<T> {
     rows.iter().map(value).collect()
 }
@@ -52,7 +52,7 @@ fn text_of(text: &str) -> String {
     stored(text).into_owned()
 }
 
-/// A code; all of them are small.
+/// Converts a code to `smallint`, which every code fits.
 fn small(code: i64) -> i16 {
     i16::try_from(code).unwrap_or(i16::MAX)
 }
@@ -61,18 +61,18 @@ fn count_of<T>(rows: &[T]) -> i64 {
     i64::try_from(rows.len()).unwrap_or(i64::MAX)
 }
 
-/// What is written beside the changes, if it is to be.
+/// Optional state that is written in the same transaction as a change set.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Beside {
-    /// Where the intake has to be read.
+    /// The transactions that the next intake read must cover.
     pub(crate) reach: Option<Reach>,
-    /// Whether the environment is being imported, so that SQL leaves it alone.
+    /// Whether the environment is being imported, in which case the SQL functions reject calls for it.
     pub(crate) importing: Option<bool>,
 }
 
 const IMPORTING: &str = "update environment set importing = $2 where number = $1 and importing <> $2";
 
-/// Writes everything and commits.
+/// Writes all changes and commits.
 pub(crate) fn commit(
     session: &mut Session,
     environment: i32,
@@ -106,7 +106,7 @@ pub(crate) fn commit(
     let unknown = |why: &str| StoreError::new(StoreErrorKind::Unknown, format!("committing: {why}"));
     let answers = match answers {
         None => return Err(unknown("no response")),
-        // The connection is given up, and with it the transaction.
+        // The connection is discarded, which rolls the transaction back.
         Some(Err(unsent)) => {
             let what = "a statement could not be sent";
             return Err(StoreError::new(StoreErrorKind::Unavailable, what).with_source(unsent));
@@ -123,17 +123,17 @@ pub(crate) fn commit(
     }
 }
 
-/// Sends all, each as soon as the one before it is on its way, and waits for the answers.
+/// Pipelines the statements in order and waits for their results.
 ///
 /// # Errors
-/// One could not be sent, and so none behind it was: above all not `commit`.
+/// A statement could not be sent, so no later one was, in particular not `commit`.
 async fn answers_in_order(
     statements: Vec<BoxFuture<'_, Result<(), Error>>>,
 ) -> Result<Vec<Result<(), Error>>, Error> {
     let mut sent = Vec::new();
     for statement in statements {
         let mut statement = Box::pin(maybe_done(statement));
-        // The driver writes a statement down when it is first polled.
+        // The driver queues a statement when its future is first polled.
         poll_fn(|context| {
             let _: Poll<()> = statement.as_mut().poll(context);
             Poll::Ready(())
@@ -193,12 +193,13 @@ fn fence(steps: &mut Steps, environment: i32, epoch: i64, changes: &ChangeSet) {
     );
 }
 
-/// Each is asked for as a range, so that only the index by number gives the order.
+/// Deletes ingested commands. Each ID is matched as a range, so that only the index by ID can provide the order.
 pub(crate) const TAKE_EXTERNAL: &str = "with taken as (delete from intake where ctid = any(array(select t.place from unnest($2::bigint[]) n(id) \
      cross join lateral (select t.ctid as place, t.environment from intake t where t.id >= n.id and t.id <= n.id \
      order by t.id offset 0) t \
      where t.environment = $1)) returning 1) select demand(count(*), $3, 'MP002') from taken";
-/// They stay until nobody can still see the lease as held: see the function `complete`.
+/// Marks claims as ended. They are kept until no transaction can see the lease as held; see the SQL function
+/// `complete`.
 pub(crate) const END_CLAIMS: &str = "update settlement s set ended_by = pg_current_xact_id() \
      from (select (select t.ctid from settlement t where t.environment = $1 and t.delivery = n.delivery \
      and t.generation = n.generation) as place from unnest($2::bigint[], $3::bigint[]) n(delivery, generation)) n \

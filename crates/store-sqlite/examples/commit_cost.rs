@@ -1,11 +1,12 @@
-//! What a commit costs: messages sent, claimed and removed, at 32, 256 and 1,024 operations a commit.
+//! Measures the cost of commits that send, lease and delete messages, at 32, 256 and 1,024 operations each.
 //!
 //! ```text
 //! cargo run --release -p millpond-store-sqlite --example commit_cost [seconds [directory [off [operations]]]]
 //! ```
 //!
-//! Prints whole lifecycles a second, and the CPU time of the process for each. `off` turns flushing off, which tells
-//! the disk's part from SQLite's (any other word leaves it on). The directory has to lie on the disk that is meant: `/tmp` may be memory.
+//! Prints complete lifecycles per second and the CPU time per lifecycle. `off` disables flushing, which
+//! separates the disk's cost from SQLite's; any other word leaves it on. The directory must be on the disk to
+//! be measured: `/tmp` may be in memory.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,7 +46,7 @@ fn main() {
     }
 }
 
-/// CPU time of the process, in user and system mode.
+/// Returns the user and system CPU time of the process.
 fn cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").expect("this is Linux");
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_ascii_whitespace().collect();

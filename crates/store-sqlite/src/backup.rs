@@ -26,19 +26,19 @@ use crate::factory::FactoryState;
 use crate::migrate::{self, LAYOUT, Schema};
 use crate::snapshot;
 
-/// What `backup.json` says it is. The number rises when its form changes.
+/// The format identifier in `backup.json`. Increment the version when the format changes.
 const FORMAT: &str = "millpond backup, sqlite, version 1";
 
-/// Its name in the directory.
+/// The manifest's file name.
 pub(crate) const MANIFEST: &str = "backup.json";
 
 /// The suffix of a backup directory's name until the backup is complete.
 pub const UNFINISHED: &str = ".part";
 
-/// Pages that are copied at once where nobody waits.
+/// The pages copied per step for a closed environment, where no commit is waiting.
 const PAGES: u32 = 4_096;
 
-/// A backup of a data directory that is being made.
+/// A backup of a data directory, in progress.
 pub(crate) struct NewBackup {
     shared: Arc<FactoryState>,
     to: PathBuf,
@@ -136,7 +136,7 @@ impl Backup for NewBackup {
         let context = "copying a database";
         let to = self.next_file();
         let Some(from) = self.shared.database_of(environment)? else {
-            // Known and never opened: its database is still to be made.
+            // The environment was never opened, so it has no database yet.
             let empty = Database { path: to, vfs: None, synchronous: self.shared.settings.synchronous };
             let connection = empty.open(crate::connection::Missing::Create, 0, Schema::Environment)?;
             return set(&connection, "journal_mode", "delete").map_err(before_commit(context));
@@ -158,7 +158,7 @@ impl Backup for NewBackup {
     fn add(&mut self, environment: &str) -> Result<BackedUp, StoreError> {
         let path = self.next_file();
         let connection = open_copy(&path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
-        // One file: neither it nor who reads it needs a log beside it.
+        // Leaving WAL mode makes the copy a single file that can be read without a WAL.
         set(&connection, "journal_mode", "delete").map_err(before_commit("finishing a copy"))?;
         let (commit, counts) = check(&connection, &path)?;
         connection.close().map_err(|(_, error)| before_commit("closing a copy")(error))?;
@@ -177,7 +177,7 @@ impl Backup for NewBackup {
 
 impl Drop for NewBackup {
     fn drop(&mut self) {
-        // Of a finished one it is gone. If it cannot be removed, its name says what it is.
+        // A finished backup has been renamed. If removal fails, the suffix still marks the directory as incomplete.
         let _: std::io::Result<()> = fs::remove_dir_all(&self.unfinished);
     }
 }
@@ -193,7 +193,7 @@ pub(crate) fn open_copy(path: &Path, flags: OpenFlags) -> Result<Connection, Sto
     Ok(connection)
 }
 
-/// Has SQLite check every page, and counts rows.
+/// Runs SQLite's integrity check and counts the rows.
 pub(crate) fn check(connection: &Connection, path: &Path) -> Result<(CommitSequence, RowCounts), StoreError> {
     let failed = |error| before_commit("checking a copy")(error);
     let found: String =
@@ -206,7 +206,7 @@ pub(crate) fn check(connection: &Connection, path: &Path) -> Result<(CommitSeque
     Ok((head.commit, head.counts))
 }
 
-/// SHA-256 of a file, and its length.
+/// Returns a file's SHA-256 and length.
 pub(crate) fn digest(path: &Path) -> Result<(String, u64), StoreError> {
     let read = || {
         let (mut file, mut hash, mut bytes) = (File::open(path)?, Sha256::new(), 0);
@@ -254,13 +254,13 @@ impl Entry {
             counts,
             bytes: number("bytes")?,
         };
-        // A name without a way out of the directory.
+        // Only a bare file name is accepted, to prevent path traversal.
         let file = text("file").filter(|file| Path::new(file).file_name() == Some(file.as_ref()))?;
         Some(Self { file, sha256: text("sha256")?, of })
     }
 }
 
-/// Reads what a backup says that it holds.
+/// Reads a backup's manifest.
 pub(crate) fn manifest(directory: &Path) -> Result<Manifest, StoreError> {
     let path = directory.join(MANIFEST);
     let text = fs::read_to_string(&path).map_err(of_file(format!("reading {}", path.display())))?;

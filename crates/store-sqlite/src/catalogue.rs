@@ -15,22 +15,22 @@ use crate::error::before_commit;
 use crate::migrate::Schema;
 use crate::row::known;
 
-/// Page cache of the catalogue.
+/// The catalogue's page cache size.
 const CACHE_KIB: u32 = 512;
 
-/// Pages of log at which it is moved into the database.
+/// The WAL size, in pages, that triggers a checkpoint.
 const CHECKPOINT_PAGES: i64 = 1_000;
 
-/// Names of environments and what is known of each.
+/// The catalogue database.
 #[derive(Debug)]
 pub(crate) struct Catalogue {
     connection: Mutex<Connection>,
 }
 
-/// One environment.
+/// An environment's entry in the catalogue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Entry {
-    /// Its random name, in `environments/` and `lineage/`.
+    /// Its random file name in `environments/` and `lineage/`.
     pub(crate) file: String,
     /// Whether its file has to exist.
     pub(crate) missing: Missing,
@@ -39,7 +39,7 @@ pub(crate) struct Entry {
 impl Catalogue {
     pub(crate) fn open(database: &Database, missing: Missing) -> Result<Self, StoreError> {
         let connection = database.open(missing, CACHE_KIB, Schema::Catalogue)?;
-        // It is written seldom and by whoever needs it, so it may checkpoint as SQLite does by itself.
+        // Writes to the catalogue are rare, so SQLite's automatic checkpoints are acceptable.
         let context = "opening the catalogue";
         set(&connection, "wal_autocheckpoint", CHECKPOINT_PAGES).map_err(before_commit(context))?;
         let checkpoint_is_off = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
@@ -47,14 +47,14 @@ impl Catalogue {
         Ok(Self { connection: Mutex::new(connection) })
     }
 
-    /// Makes a name known. `false`: it was.
+    /// Adds an environment. Returns `false` if it already exists.
     pub(crate) fn create(&self, name: &str) -> Result<bool, StoreError> {
         let sql =
             "insert into environment values (?1, lower(hex(randomblob(16))), 0, null) on conflict do nothing";
         self.write(sql, params![name]).map(|changed| changed == 1)
     }
 
-    /// What is known of a name.
+    /// Returns an environment's entry.
     pub(crate) fn find(&self, name: &str) -> Result<Option<Entry>, StoreError> {
         let sql = "select file, opened from environment where name = ?1";
         let entry = |row: &rusqlite::Row<'_>| {
@@ -66,7 +66,7 @@ impl Catalogue {
         find().map_err(before_commit("reading the catalogue"))
     }
 
-    /// All names, in their order.
+    /// Returns all names, sorted.
     pub(crate) fn names(&self) -> Result<Vec<String>, StoreError> {
         let connection = self.lock();
         let names = || {
@@ -76,14 +76,14 @@ impl Catalogue {
         names().map_err(before_commit("reading the catalogue"))
     }
 
-    /// A name for a file that nobody has.
+    /// Generates a random, unused file name.
     pub(crate) fn draw_file(&self) -> Result<String, StoreError> {
         let draw = self.lock().query_row("select lower(hex(randomblob(16)))", [], |row| row.get(0));
         draw.map_err(before_commit("drawing a name"))
     }
 
-    /// Names other files for environments, or new environments, and adds `keys`, all in one commit. Returns the
-    /// files that were theirs. A key that already exists is kept, unless only the new one is revoked.
+    /// Points existing or new environments at other files and adds `keys`, all in one commit. Returns the
+    /// replaced files. A key that already exists is kept, unless only the new one is revoked.
     pub(crate) fn replace(
         &self,
         files: &[(&str, &str)],
@@ -123,14 +123,14 @@ impl Catalogue {
             .map(drop)
     }
 
-    /// Its file exists, and until its owner says more it is due at once.
+    /// Records that an environment's file exists, and marks it as due immediately until its owner sets a due time.
     pub(crate) fn note_open(&self, name: &str) -> Result<(), StoreError> {
         let sql = "update environment set opened = 1, next_due = ?2 \
                    where name = ?1 and (opened = 0 or next_due is not ?2)";
         self.write(sql, params![name, i64::MIN]).map(drop)
     }
 
-    /// When a closed one has to be opened by itself.
+    /// Records when a closed environment must be reopened.
     pub(crate) fn set_next_due(&self, name: &str, next_due: Option<i64>) -> Result<(), StoreError> {
         let sql = "update environment set next_due = ?2 where name = ?1";
         match self.write(sql, params![name, next_due])? {
@@ -139,7 +139,7 @@ impl Catalogue {
         }
     }
 
-    /// Those due at or before `now`, those due first in front.
+    /// Returns the environments that are due at or before `now`, earliest first.
     pub(crate) fn due(&self, now: i64, limit: usize) -> Result<Vec<String>, StoreError> {
         let sql = "select name from environment where next_due <= ?1 order by next_due, name limit ?2";
         let connection = self.lock();

@@ -19,8 +19,8 @@ use crate::connection::{BUSY_TIMEOUT, Database};
 use crate::settings::SqliteSettings;
 
 thread_local! {
-    /// Frames in the log after the last commit on this thread. The hook is a plain function, so it has nowhere else
-    /// to put them; it runs inside COMMIT, on the thread that commits.
+    /// The number of WAL frames after this thread's last commit. The WAL hook is a plain function without
+    /// state, and runs inside COMMIT on the committing thread, so it uses a thread-local.
     static FRAMES: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -29,7 +29,7 @@ fn note_frames(_: &mut Wal, frames: c_int) -> Result<(), Error> {
     Ok(())
 }
 
-/// What becomes of the file of a log that is emptied.
+/// What to do with the WAL file when the WAL is emptied.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LogFile {
     /// Later commits reuse its blocks.
@@ -37,15 +37,15 @@ pub(crate) enum LogFile {
     Truncate,
 }
 
-/// The log of one open store.
+/// The WAL of one open store.
 #[derive(Debug)]
 pub(crate) struct Log {
     database: Database,
     page_bytes: u64,
-    /// Frames in the log, and how many of them are in the database.
+    /// The number of frames in the WAL, and how many of them are checkpointed.
     frames: AtomicU64,
     moved: AtomicU64,
-    /// The thread has been asked and is not done.
+    /// Whether a background checkpoint has been requested and has not finished.
     is_asked: AtomicBool,
     /// The thread's connection; dropped with the store.
     connection: Mutex<Option<Connection>>,
@@ -63,17 +63,17 @@ impl Log {
         })
     }
 
-    /// Watches the commits of the writer's connection.
+    /// Installs the WAL hook on the writer's connection.
     pub(crate) fn watch(connection: &mut Connection) -> Result<(), Error> {
         connection.wal_hook(Some(note_frames))
     }
 
-    /// Bytes in the log.
+    /// Returns the WAL's size in bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.frames.load(Ordering::Relaxed) * self.page_bytes
     }
 
-    /// Lets go of the thread's connection, so that the writer's is the last.
+    /// Closes the checkpoint thread's connection, so that the writer's is the last.
     pub(crate) fn close(&self) {
         self.connection.lock().unwrap_or_else(PoisonError::into_inner).take();
     }
@@ -100,14 +100,15 @@ impl Log {
         if own.is_none() {
             *own = self.database.open_checkpointer().ok();
         }
-        // What keeps a checkpoint from working keeps the next commit from working too, and that one has a caller to
-        // tell. Until then the log only grows.
+        // Errors are ignored: whatever breaks a checkpoint also breaks the next commit, which reports it to a
+        // caller. Until then the WAL only grows.
         if let Some(connection) = own.as_ref() {
             let _: Result<bool, Error> = self.checkpoint(connection);
         }
     }
 
-    /// Moves what no reader needs in the log. `true`: all of it, so that the next commit begins the log anew.
+    /// Checkpoints the frames that no reader needs. Returns `true` if that was all of them, in which case the
+    /// next commit resets the WAL.
     pub(crate) fn checkpoint(&self, connection: &Connection) -> Result<bool, Error> {
         let mut statement = connection.prepare_cached("pragma wal_checkpoint(passive)")?;
         let (busy, frames, moved) = statement
@@ -119,7 +120,7 @@ impl Log {
     }
 }
 
-/// The thread, and when it is woken.
+/// The checkpoint thread and its thresholds.
 #[derive(Debug)]
 pub(crate) struct Checkpointer {
     wake_bytes: u64,
@@ -128,14 +129,15 @@ pub(crate) struct Checkpointer {
 }
 
 impl Checkpointer {
-    /// With a thread.
+    /// Starts a checkpointer with a background thread.
     pub(crate) fn start(settings: &SqliteSettings) -> std::io::Result<Self> {
         let (sender, logs) = channel();
         let thread = std::thread::Builder::new().name("checkpoint".into()).spawn(move || serve(&logs))?;
         Ok(Self { thread: Some((sender, thread)), ..Self::inline(settings) })
     }
 
-    /// Without a thread: the writer does everything, at the lower threshold. Deterministic.
+    /// Creates a deterministic checkpointer without a thread. The writer runs every checkpoint, at the lower
+    /// threshold.
     pub(crate) fn inline(settings: &SqliteSettings) -> Self {
         let (wake_bytes, inline_bytes) = (settings.checkpoint_wake_bytes, settings.checkpoint_inline_bytes);
         Self { wake_bytes, inline_bytes, thread: None }
@@ -177,7 +179,7 @@ impl Drop for Checkpointer {
     fn drop(&mut self) {
         if let Some((sender, thread)) = self.thread.take() {
             drop(sender);
-            // A thread that panicked has nothing to hand over.
+            // If the thread panicked, there is nothing to clean up.
             let _: std::thread::Result<()> = thread.join();
         }
     }

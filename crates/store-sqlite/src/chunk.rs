@@ -7,7 +7,7 @@ use millpond_core::id::Sequence;
 use millpond_store::checksum;
 use rusqlite::{Connection, Error, params};
 
-/// Writes and removes; `false`: a chunk that should be there is not.
+/// Inserts and deletes chunks and uploads. Returns `false` if an expected chunk is missing.
 pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<bool, Error> {
     for (sequence, number, data, checksum) in checksum::new_chunks(changes) {
         let sql = "insert into chunk values (?1, ?2, ?3, ?4)";
@@ -32,8 +32,8 @@ pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<bool
     Ok(fits)
 }
 
-/// Copies the chunks of a message. One that is not there is null, which the table refuses. One by one, because a statement that reads
-/// the table that it writes would first put them all aside.
+/// Copies a message's chunks. A missing chunk reads as null, which violates a constraint. Each has its own
+/// statement, because one that reads the table it writes would first buffer all of them in a temporary table.
 pub(crate) fn copy(connection: &Connection, from: Sequence, to: Sequence, chunks: u32) -> Result<(), Error> {
     let sql = "insert into chunk select ?2, ?3, data, checksum from (select 1) left join chunk on sequence = ?1 and number = ?3";
     let mut statement = connection.prepare_cached(sql)?;

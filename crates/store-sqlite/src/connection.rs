@@ -14,13 +14,13 @@ use crate::error::before_commit;
 use crate::migrate::{self, Schema};
 use crate::settings::Synchronous;
 
-/// How long a connection waits for another one's write lock; only a take-over ever meets one.
+/// The timeout for another connection's write lock. Only a takeover ever waits for one.
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Statements kept prepared by each connection: all that a writer uses.
+/// The size of each connection's prepared statement cache, enough for all of a writer's statements.
 const STATEMENTS: usize = 48;
 
-/// Where a database is and how it is written.
+/// A database's location and write settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Database {
     pub(crate) path: PathBuf,
@@ -28,7 +28,7 @@ pub(crate) struct Database {
     pub(crate) synchronous: Synchronous,
 }
 
-/// Whether a database may be made where there is none.
+/// Whether a missing database may be created.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Missing {
     Create,
@@ -48,7 +48,7 @@ impl Database {
         Ok(connection)
     }
 
-    /// The first half of [`Self::open`], which writes nothing.
+    /// Performs the first half of [`Self::open`], which writes nothing.
     pub(crate) fn connect_writer(&self, missing: Missing) -> Result<Connection, StoreError> {
         let create = match missing {
             Missing::Create => OpenFlags::SQLITE_OPEN_CREATE,
@@ -65,7 +65,7 @@ impl Database {
         }
     }
 
-    /// A connection that only reads.
+    /// Opens a read-only connection.
     pub(crate) fn open_reader(&self, cache_kib: u32) -> Result<Connection, StoreError> {
         let context = "opening a reader";
         let connection = self.connect(OpenFlags::SQLITE_OPEN_READ_WRITE).map_err(before_commit(context))?;
@@ -74,7 +74,7 @@ impl Database {
         Ok(connection)
     }
 
-    /// A connection that does nothing but checkpoints.
+    /// Opens a connection that is used only for checkpoints.
     pub(crate) fn open_checkpointer(&self) -> Result<Connection, Error> {
         let connection = self.connect(OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         set(&connection, "cache_size", 0)?;
@@ -97,7 +97,7 @@ impl Database {
         Ok(connection)
     }
 
-    /// The second half: pragmas and migrations.
+    /// Performs the second half of opening a writer: pragmas and migrations.
     pub(crate) fn prepare_writer(
         &self,
         connection: &Connection,
@@ -110,8 +110,9 @@ impl Database {
             Missing::Create => migrate::layout_if_any(connection, &self.path)?,
             Missing::IsLost => Some(migrate::layout(connection, &self.path)?),
         };
-        // A new database turns to WAL by a rollback journal. Only `extra` makes its deletion durable: one that comes back
-        // after a loss of power undoes the turn, and with it every commit in the log.
+        // A new database switches to WAL mode through a rollback journal, whose deletion is durable only with
+        // `extra`. A journal that reappears after a power failure would undo the switch, and with it every
+        // commit in the WAL.
         let while_turning = if self.synchronous == Synchronous::Full { "extra" } else { "off" };
         set(connection, "synchronous", while_turning).map_err(failed)?;
         if layout.is_none() {
@@ -132,7 +133,7 @@ impl Database {
     }
 }
 
-/// Flushes a directory, so that files made in it stay.
+/// Flushes a directory, so that files created in it survive a power failure.
 pub(crate) fn sync_directory(path: &Path) -> std::io::Result<()> {
     std::fs::File::open(path)?.sync_all()
 }

@@ -16,9 +16,9 @@ use rusqlite::{Connection, Error, OpenFlags, ffi};
 
 use crate::connection::set;
 
-/// A copy that is under way.
+/// A copy in progress.
 ///
-/// Invariant: whoever holds it drops it before the connection that it was begun on.
+/// Invariant: it is dropped before its source connection.
 #[derive(Debug)]
 pub(crate) struct Copying {
     handle: NonNull<ffi::sqlite3_backup>,
@@ -26,13 +26,13 @@ pub(crate) struct Copying {
     _to: Connection,
 }
 
-// SAFETY: what the handle points to is used by whoever has the connection, which moves between threads along with it.
+// SAFETY: the handle is used only by the owner of the source connection, and moves between threads with it.
 unsafe impl Send for Copying {}
 
 impl Copying {
     /// Begins a copy in a new file.
     pub(crate) fn begin(from: &Connection, to: &Path) -> Result<Self, Error> {
-        // SQLite would write over what it finds.
+        // SQLite would overwrite an existing file.
         let made = OpenOptions::new().write(true).create_new(true).open(to);
         made.map_err(|error| {
             let text = format!("creating {}: {error}", to.display());
@@ -40,27 +40,27 @@ impl Copying {
         })?;
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX;
         let to = Connection::open_with_flags(to, flags)?;
-        // Nobody looks at it before it is whole, and then it is flushed at once.
+        // The copy is not read until it is complete, and is then flushed once.
         set(&to, "journal_mode", "off")?;
         set(&to, "synchronous", "off")?;
-        // SAFETY: both handles are of open connections, and the names are C strings.
+        // SAFETY: both handles belong to open connections, and the names are C strings.
         let handle = unsafe {
             ffi::sqlite3_backup_init(to.handle(), c"main".as_ptr(), from.handle(), c"main".as_ptr())
         };
         match NonNull::new(handle) {
             Some(handle) => Ok(Self { handle, _to: to }),
-            // SAFETY: the handle is of an open connection.
+            // SAFETY: the handle belongs to an open connection.
             None => Err(failure(unsafe { ffi::sqlite3_errcode(to.handle()) })),
         }
     }
 
-    /// Copies so many pages.
+    /// Copies up to `pages` pages.
     pub(crate) fn step(&mut self, pages: u32) -> Result<CopyProgress, Error> {
         let pages = i32::try_from(pages).unwrap_or(i32::MAX);
         // SAFETY: the handle lives as long as this value, and both connections live longer.
         let code = unsafe { ffi::sqlite3_backup_step(self.handle.as_ptr(), pages) };
         match code {
-            // Somebody has the lock for a moment: the next step tries again.
+            // If the database is briefly locked, the next step retries.
             ffi::SQLITE_OK | ffi::SQLITE_DONE | ffi::SQLITE_BUSY | ffi::SQLITE_LOCKED => {}
             code => return Err(failure(code)),
         }
@@ -72,7 +72,7 @@ impl Copying {
             )
         };
         let count = |pages| u64::try_from(pages).unwrap_or(0);
-        // What is whole is what SQLite says is: none may be left of a copy that has not begun.
+        // Only SQLITE_DONE means complete: a copy that has not started also reports 0 remaining pages.
         let left = if code == ffi::SQLITE_DONE { 0 } else { count(left).max(1) };
         Ok(CopyProgress { pages: count(pages), pages_left: left })
     }
@@ -80,7 +80,7 @@ impl Copying {
 
 impl Drop for Copying {
     fn drop(&mut self) {
-        // SAFETY: as above; nothing uses the handle after this. What it says was said by the last step.
+        // SAFETY: as above, and the handle is not used again. The result only repeats that of the last step.
         unsafe { ffi::sqlite3_backup_finish(self.handle.as_ptr()) };
     }
 }

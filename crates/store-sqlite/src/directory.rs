@@ -13,22 +13,23 @@ use millpond_store::{StoreError, StoreErrorKind};
 use crate::connection::sync_directory;
 use crate::error::of_file;
 
-/// What the file `format` says. The number rises when the layout of the directory changes.
+/// The contents of the file `format`. Increment the number when the directory layout changes.
 const FORMAT: &str = "millpond data directory, sqlite, layout 1\n";
 
-/// Names that may be in a directory that is not Millpond's yet: what a creation that was cut short leaves, what a
-/// new file system has, and the backups that were kept when damaged data was cleared away.
+/// Entries allowed in a directory that is not initialized yet: leftovers of an interrupted creation, a new
+/// file system's `lost+found`, and backups that were kept when damaged data was removed.
 const HARMLESS: [&str; 4] = ["backups", "format.new", "lock", "lost+found"];
 
-/// Folders made before `format`: empty ones are of a creation that was cut short, too.
+/// Subdirectories created before `format`. If empty, they are also leftovers of an interrupted creation.
 const FOLDERS: [&str; 2] = ["environments", "lineage"];
 
-/// Makes a directory that only its owner may enter: it will hold messages and signing secrets. One that is there stays as it is.
+/// Creates a directory that only its owner can access, because it will hold messages and signing secrets. An
+/// existing directory is left unchanged.
 pub(crate) fn make_private(path: &Path) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
-/// Takes a data directory for this process, making it if need be. It is released when the file is dropped.
+/// Locks a data directory for this process, creating it if necessary. Dropping the file releases the lock.
 pub(crate) fn take(path: &Path) -> Result<File, StoreError> {
     let context = |what: &str| format!("{what} {}", path.display());
     make_private(path).map_err(of_file(context("creating the data directory")))?;
@@ -49,7 +50,7 @@ pub(crate) fn take(path: &Path) -> Result<File, StoreError> {
     Ok(lock)
 }
 
-/// Takes a data directory that has to be there.
+/// Locks a data directory that must already exist.
 pub(crate) fn take_existing(path: &Path) -> Result<File, StoreError> {
     if path.join("format").exists() {
         return take(path);

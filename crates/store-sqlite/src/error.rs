@@ -3,7 +3,7 @@
 use millpond_store::{StoreError, StoreErrorKind};
 use rusqlite::{Error, ErrorCode, ffi};
 
-/// Something went wrong before COMMIT, or in a read: nothing happened.
+/// Maps an error from a read or from before COMMIT, when nothing has been written.
 pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
     move |error| {
         let kind = match &error {
@@ -18,7 +18,7 @@ pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> Stor
     }
 }
 
-/// COMMIT failed: after an error of input or output nobody knows whether the log holds it.
+/// Maps an error from COMMIT. After an I/O error, it is unknown whether the commit reached the WAL.
 pub(crate) fn at_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
     move |error| match &error {
         Error::SqliteFailure(failure, _) if failure.code == ErrorCode::SystemIoFailure => {
@@ -28,7 +28,7 @@ pub(crate) fn at_commit(context: &'static str) -> impl FnOnce(Error) -> StoreErr
     }
 }
 
-/// An error of the file system, outside SQLite.
+/// Maps a file system error from outside SQLite.
 pub(crate) fn of_file(context: impl Into<String>) -> impl FnOnce(std::io::Error) -> StoreError {
     let context = context.into();
     move |error| {

@@ -44,14 +44,14 @@ pub(crate) struct FactoryState {
     pub(crate) environments: PathBuf,
     pub(crate) vfs: Option<String>,
     pub(crate) open: Mutex<OpenStores>,
-    /// Connections of owners that left with an unknown outcome, and of take-overs that failed, by file. A flush that
-    /// failed may have lost frames that the page cache still shows; while one of these is open, the log's index does not take them in, and the take-over
-    /// writes over them.
+    /// Connections kept after an unresolved commit or a failed takeover, by file. A failed flush may have
+    /// lost frames that the page cache still shows. While such a connection is open, the WAL index is not
+    /// rebuilt to include those frames, and the next takeover overwrites them.
     pub(crate) unresolved: Mutex<HashMap<String, Connection>>,
     pub(crate) _lock: Option<File>,
 }
 
-/// Which environments are open, and who has the large cache.
+/// The open environments, and which of them has the large page cache.
 #[derive(Debug, Default)]
 pub(crate) struct OpenStores {
     counts: HashMap<String, usize>,
@@ -106,7 +106,7 @@ impl SqliteFactory {
     /// # Errors
     /// As [`SqliteFactory::open`], and `Unavailable` if the directory does not exist.
     pub fn open_existing(path: &Path, settings: SqliteSettings) -> Result<Self, StoreError> {
-        // Taken again by the next line: a directory is never unmade, so that what was looked at stays.
+        // `open` takes the lock again. A data directory is never removed, so the check stays valid in between.
         drop(directory::take_existing(path)?);
         Self::open(path, settings)
     }
@@ -121,7 +121,7 @@ impl SqliteFactory {
         }
     }
 
-    /// What is shared.
+    /// Returns the shared state.
     pub(crate) fn shared(&self) -> &FactoryState {
         &self.shared
     }
@@ -179,7 +179,8 @@ impl SqliteFactory {
 
     fn after_full<T>(&self, attempt: impl Fn() -> Result<T, StoreError>) -> Result<T, StoreError> {
         match with_reserve(&*self.shared.space, attempt) {
-            // The outcome of an opening or of a note in the catalogue binds nobody: it can simply be done again.
+            // Opening an environment and updating the catalogue are safe to retry, so an unknown outcome is
+            // harmless.
             Err(error) if error.kind == StoreErrorKind::Unknown => {
                 Err(StoreError { kind: StoreErrorKind::Unavailable, ..error })
             }
@@ -238,7 +239,7 @@ impl StoreFactory for SqliteFactory {
 }
 
 impl FactoryState {
-    /// The database of an environment; none if it was never opened.
+    /// Returns an environment's database, or `None` if it was never opened.
     pub(crate) fn database_of(&self, name: &str) -> Result<Option<Database>, StoreError> {
         let Some(entry) = self.catalogue.find(name)? else {
             let context = format!("there is no environment {name}");
@@ -250,7 +251,7 @@ impl FactoryState {
         Ok(is_there.then(|| Database { path, vfs: self.vfs.clone(), synchronous }))
     }
 
-    /// Keeps a connection until the environment of this file is taken over.
+    /// Keeps a connection open until the environment in this file is taken over.
     pub(crate) fn keep_until_reopened(&self, file: &str, connection: Connection) {
         let mut unresolved = self.unresolved.lock().unwrap_or_else(PoisonError::into_inner);
         unresolved.insert(file.to_owned(), connection);
@@ -287,7 +288,7 @@ impl Drop for OpenStore {
     }
 }
 
-/// Whether the catalogue may be made: only while there is no database that it would have to name.
+/// Decides whether a missing catalogue may be created: only if no environment database exists.
 fn catalogue_missing(catalogue: &Path, environments: &Path) -> Result<Missing, StoreError> {
     let mut has_databases = false;
     let context = format!("reading {}", environments.display());
@@ -313,7 +314,7 @@ fn catalogue_missing(catalogue: &Path, environments: &Path) -> Result<Missing, S
     Ok(Missing::IsLost)
 }
 
-/// What taking an environment over found.
+/// The result of a takeover.
 struct Taken {
     epoch: i64,
     lineage: String,
@@ -321,7 +322,7 @@ struct Taken {
     opened: Opened,
 }
 
-/// Raises the epoch in a transaction of its own, which fences whoever was the owner, and settles the lineage.
+/// Increments the epoch in its own transaction, which fences the previous owner, and determines the lineage.
 fn take_over(
     connection: &Connection,
     mark: Option<&Mark>,
@@ -329,7 +330,7 @@ fn take_over(
 ) -> Result<Taken, StoreError> {
     let result = take_over_in_transaction(connection, mark, assume_restart);
     if result.is_err() && !connection.is_autocommit() {
-        // The error that counts is the one that led here.
+        // The original error takes precedence over a failed rollback.
         let _: Result<(), rusqlite::Error> = connection.execute_batch("rollback");
     }
     result.map_err(before_commit("taking ownership of an environment"))
@@ -361,7 +362,7 @@ fn take_over_in_transaction(
         _ => judge(mark, &stored_lineage, commit),
     };
     if lineage == Lineage::Restored {
-        // Along with the lineage: an owner that dies before its first commit leaves its successor the same.
+        // Committed with the lineage, so leases stay void even if this owner crashes before its first commit.
         let void_below = LeaseGeneration::HIGHEST.0.cast_signed();
         let sql = "update environment set lineage = lower(hex(randomblob(16))), leases_void_below = ?1";
         connection.execute(sql, params![void_below])?;
@@ -374,7 +375,7 @@ fn take_over_in_transaction(
     let queues = connection.prepare(&sql)?.query_map([], queue_with_counters)?.collect::<Result<_, _>>()?;
     let (segments, runs) = segment::all(connection)?;
     let (triggers, secret) = trigger::all(connection)?;
-    // Rows that are removed leave nothing in the way of scans here.
+    // Deleted rows do not slow scans in SQLite, so it keeps no low-water marks.
     let low_water = Vec::new();
     let opened = Opened { commit, environment, queues, segments, runs, triggers, secret, low_water, lineage };
     Ok(Taken {

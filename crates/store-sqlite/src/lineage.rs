@@ -22,22 +22,23 @@ use millpond_store::{Lineage, StoreError};
 use crate::connection::sync_directory;
 use crate::error::of_file;
 
-/// How far the time of writing that a mark states may be from when its file changed. After a loss of power content and
-/// inode may be of different moments.
+/// The tolerance between the write time that a marker records and its file's change time. After a power
+/// failure, the contents and the inode can be from different moments.
 const WRITING_SECONDS: u64 = 60;
 
-/// What is remembered of a database outside of it.
+/// The contents of a marker, which is stored outside its database.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Mark {
     pub(crate) lineage: String,
     pub(crate) commit: CommitSequence,
 }
 
-/// Where marks are kept; `file` is the random name of an environment.
+/// Storage for markers. `file` is an environment's random file name.
 pub(crate) trait Witnesses: Send + Sync + std::fmt::Debug {
-    /// The mark, if there is one that can be trusted.
+    /// Reads a marker. Returns `None` if it is missing or cannot be trusted.
     fn load(&self, file: &str) -> Option<Mark>;
-    /// Begins a mark anew, durably, in a place of its own: one that is copied back over this one names another place.
+    /// Durably creates a marker as a new file, so that an older marker copied over it records the wrong file
+    /// identity.
     fn begin(&self, file: &str, mark: &Mark) -> Result<Box<dyn Marker>, StoreError>;
 }
 
@@ -56,7 +57,7 @@ pub(crate) fn missing_commits(mark: Option<&Mark>, lineage: &str, commit: Commit
     mark.filter(|mark| mark.lineage == lineage).map_or(0, |mark| mark.commit.0.saturating_sub(commit.0))
 }
 
-/// What a database with this lineage and commit is.
+/// Determines whether a database with this lineage ID and commit was restarted or restored.
 pub(crate) fn judge(mark: Option<&Mark>, lineage: &str, commit: CommitSequence) -> Lineage {
     match mark {
         Some(mark) if mark.lineage == lineage && mark.commit <= commit => Lineage::Restarted,
@@ -64,7 +65,7 @@ pub(crate) fn judge(mark: Option<&Mark>, lineage: &str, commit: CommitSequence) 
     }
 }
 
-/// Marks in files, one an environment: `lineage commit written inode born`, each of fixed width.
+/// Markers stored as one file per environment, with the fixed-width fields `lineage commit written inode born`.
 #[derive(Debug)]
 pub(crate) struct WitnessFiles {
     directory: PathBuf,
@@ -97,13 +98,13 @@ impl Marker for MarkerFile {
     }
 }
 
-/// Whether the file changed when its content says. A copy cannot set the time that the kernel notes.
+/// Returns whether the file's change time matches the time that it records. A copy cannot set the change time.
 fn is_written_at(file: &Metadata, written: u64) -> bool {
     let changed = u64::try_from(file.ctime()).unwrap_or(0);
     changed.abs_diff(written) <= WRITING_SECONDS
 }
 
-/// Which file it is. Inodes are used again, so the time of its making belongs to it, where it is known.
+/// Returns a file's identity. Inodes are reused, so it includes the creation time where available.
 fn identity(file: &Metadata) -> String {
     let born = file.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
     format!("{:020} {:020}", file.ino(), born.unwrap_or_default().as_nanos())

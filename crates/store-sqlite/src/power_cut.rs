@@ -34,22 +34,22 @@ use crate::space::{Known, Space};
 
 use medium::Medium;
 
-/// A disk in memory. A clone is another handle to the same.
+/// An in-memory disk. Clones share the same data.
 #[derive(Clone, Debug)]
 pub struct Disk {
     number: u64,
     medium: Arc<Mutex<Medium>>,
 }
 
-/// All files at one moment; marks of lineages are not among them.
+/// A point-in-time copy of all files, without the lineage markers.
 #[derive(Clone, Debug)]
 pub struct Backup(BTreeMap<String, Vec<u8>>);
 
 impl Disk {
-    /// An empty disk.
+    /// Creates an empty disk.
     ///
     /// # Errors
-    /// `Unavailable`: SQLite takes no file layer.
+    /// `Unavailable` if SQLite rejects the VFS.
     pub fn new() -> Result<Self, StoreError> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let disk = Self { number: NEXT.fetch_add(1, Ordering::Relaxed), medium: Arc::default() };
@@ -58,11 +58,11 @@ impl Disk {
         Ok(disk)
     }
 
-    /// A factory over what the disk holds now. After a power cut everything that came of it only fails: drop it and
-    /// ask for another one.
+    /// Opens a factory on the disk's current contents. After a power cut, the factory and its stores only
+    /// return errors: drop them and open another.
     ///
     /// # Errors
-    /// Those of opening the catalogue.
+    /// Any error from opening the catalogue.
     pub fn factory(&self, settings: SqliteSettings) -> Result<SqliteFactory, StoreError> {
         let catalogue = Database {
             path: format!("/{}/catalogue.sqlite", self.number).into(),
@@ -83,52 +83,52 @@ impl Disk {
         }))
     }
 
-    /// Cuts the power and turns it on again. What was not flushed is kept, lost or torn as `random` says.
+    /// Cuts the power and restores it. `random` decides which unflushed writes are kept, lost or torn.
     pub fn power_cut(&self, random: &mut dyn FnMut() -> u64) {
         self.medium().power_cut(random);
     }
 
-    /// Everything fails after so many further writes, truncations, deletions and flushes, as if the power had gone in
-    /// the middle of the next one; until [`Disk::power_cut`].
+    /// Makes all I/O fail after `operations` more writes, truncations, deletions and flushes, as if the power
+    /// had failed during the next one. The failure lasts until [`Disk::power_cut`].
     pub fn fail_after(&self, operations: u64) {
         self.medium().operations_left = Some(operations);
     }
 
-    /// Whether the power that [`Disk::fail_after`] takes away is gone.
+    /// Returns whether the failure scheduled by [`Disk::fail_after`] has begun.
     #[must_use]
     pub fn has_failed(&self) -> bool {
         self.medium().operations_left == Some(0)
     }
 
-    /// The next flushes fail, so many of them. What they should have flushed is durable or not, and a later flush
-    /// does not make up for it, as on Linux.
+    /// Makes the next `count` flushes fail. Their writes may or may not be durable and, as on Linux, a later
+    /// flush does not retry them.
     pub fn fail_flushes(&self, count: u64) {
         self.medium().failing_flushes = count;
     }
 
-    /// So many flushes are still to fail.
+    /// Returns the number of flushes that are still to fail.
     #[must_use]
     pub fn failing_flushes(&self) -> u64 {
         self.medium().failing_flushes
     }
 
-    /// Room for files, in bytes; `None`: any.
+    /// Sets the capacity in bytes. `None` means unlimited.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.medium().capacity = bytes;
     }
 
-    /// Bytes of capacity that are held back until the store gives them up.
+    /// Sets how much of the capacity is reserved until the store releases it.
     pub fn set_reserve(&self, bytes: u64) {
         self.medium().reserve = bytes;
     }
 
-    /// Bytes of all files.
+    /// Returns the total size of all files.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.medium().used_bytes()
     }
 
-    /// Writes, truncations, deletions and flushes so far.
+    /// Returns the number of writes, truncations, deletions and flushes so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.medium().operations
@@ -140,7 +140,7 @@ impl Disk {
         Backup(self.medium().back_up())
     }
 
-    /// Puts the files of a backup in place of those that are there. Handles of before only fail.
+    /// Replaces all files with those of a backup. Existing handles then only return errors.
     pub fn restore(&self, backup: &Backup) {
         self.medium().restore(&backup.0);
     }
@@ -169,7 +169,7 @@ fn lock(medium: &Mutex<Medium>) -> MutexGuard<'_, Medium> {
     medium.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Marks outlive every cut, so that a lost commit shows as a restore.
+/// Markers survive every power cut, so a lost commit shows up as a restore.
 impl Witnesses for Disk {
     fn load(&self, file: &str) -> Option<Mark> {
         let medium = self.medium();
@@ -203,7 +203,7 @@ impl Space for Disk {
     }
 
     fn make_room(&self, _: u64) {
-        // Its files have no size that the store can read, so the store never asks for any.
+        // The store cannot read the size of simulated files, so it never requests space.
     }
 
     fn is_exhausted(&self, _: &Known) -> bool {

@@ -14,7 +14,7 @@ use crate::error::{before_commit, is_damage};
 use crate::row::{self, CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS};
 use crate::scan;
 
-/// Reads of one environment.
+/// The read handle for one environment.
 #[derive(Debug)]
 pub(crate) struct SqliteReader {
     connection: Connection,
@@ -75,7 +75,7 @@ impl StoreReader for SqliteReader {
                     RowKey::Jobs(range) => {
                         rows.jobs.push((range.clone(), crate::record::job_entries(connection, range)?))
                     }
-                    // Nobody else writes here.
+                    // Only the owner writes to SQLite, so every claim is free.
                     RowKey::Claim(key) => rows.claims.push((*key, Claim::Free)),
                 }
             }
@@ -109,7 +109,7 @@ impl StoreReader for SqliteReader {
     }
 }
 
-/// A group's progress with one message, by cursor and message.
+/// Returns the query for a progress row by cursor and message.
 pub(crate) fn progress_sql() -> String {
     format!(
         "select {DELIVERY_COLUMNS} from delivery indexed by delivery_message where queue = ?1 and message = ?2 limit 1"

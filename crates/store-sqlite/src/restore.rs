@@ -19,21 +19,21 @@ use crate::backup::{Entry, Manifest, check, digest, manifest, open_copy};
 use crate::connection::{set, sync_directory};
 use crate::error::{before_commit, of_file};
 
-/// A backup, and what it says that it holds.
+/// A backup and its manifest.
 #[derive(Debug)]
 pub struct SqliteBackup {
     pub(crate) directory: PathBuf,
     pub(crate) manifest: Manifest,
-    /// The IDs of the keys whose current state a data directory has shown.
+    /// The IDs of the keys whose current state has been read from a data directory.
     pub(crate) checked_keys: HashSet<String>,
     restores_all_keys: bool,
 }
 
 impl SqliteBackup {
-    /// Reads what a backup says that it holds; the databases are checked when they are restored.
+    /// Reads a backup's manifest. The databases are verified when they are restored.
     ///
     /// # Errors
-    /// `Unavailable`: it cannot be read. `Corrupt`: it is no backup, or one of another version.
+    /// `Unavailable` if it cannot be read; `Corrupt` if it is not a backup or its version is unsupported.
     pub fn open(directory: &Path) -> Result<Self, StoreError> {
         let (manifest, checked_keys) = (manifest(directory)?, HashSet::new());
         Ok(Self { directory: directory.to_owned(), manifest, checked_keys, restores_all_keys: false })
@@ -44,7 +44,7 @@ impl SqliteBackup {
         self.restores_all_keys = true;
     }
 
-    /// The environments in it.
+    /// Returns the environments in the backup.
     pub fn environments(&self) -> impl Iterator<Item = &BackedUp> {
         self.manifest.entries.iter().map(|entry| &entry.of)
     }
@@ -57,7 +57,7 @@ impl SqliteBackup {
             .filter(|key| self.restores_all_keys || environments.contains(&key.parent))
     }
 
-    /// Opens the database of an environment, once it is what was backed up.
+    /// Opens an environment's database after verifying it against the manifest.
     pub(crate) fn open_checked(&self, environment: &str) -> Result<Connection, StoreError> {
         let entry = self.entry(environment)?;
         let path = self.directory.join(&entry.file);
@@ -73,14 +73,15 @@ impl SqliteBackup {
 }
 
 impl SqliteFactory {
-    /// Puts environments of a backup in place of what the data directory has under their names, all of them or none. What
-    /// is given from then on is of incarnations above `after`. `done` is told of each that was copied.
+    /// Restores environments from a backup atomically, replacing any with the same names. Their next
+    /// incarnations are higher than `after`. Calls `done` after each one is copied.
     ///
     /// Adds the access keys that are bound to these environments, or all after [`SqliteBackup::include_all_keys`].
     /// A key that is revoked in either place stays revoked.
     ///
     /// # Errors
-    /// `Unavailable`: the backup cannot be read or does not hold one of them. `Corrupt`: the backup is damaged. `Full`.
+    /// `Unavailable` if the backup cannot be read or lacks one of the environments; `Corrupt` if it is
+    /// damaged; `Full`.
     pub fn restore(
         &self,
         backup: &SqliteBackup,
@@ -108,7 +109,7 @@ impl SqliteFactory {
     }
 }
 
-/// Databases that nothing names yet; dropped, they are removed.
+/// Databases that the catalogue does not refer to yet. Dropping this removes them.
 struct NewFiles {
     directory: PathBuf,
     files: Vec<String>,
@@ -129,7 +130,7 @@ impl Drop for NewFiles {
     }
 }
 
-/// Opens a database, or a copy of it, once it is what the backup says. `named`: how errors call it.
+/// Opens a database, or a copy of it, after verifying it against the manifest. `named` is the path used in errors.
 fn open_checked(
     path: &Path,
     named: &Path,
@@ -151,7 +152,7 @@ fn open_checked(
     Ok(connection)
 }
 
-/// Copies one database, checks that it is what the backup says, and makes a restored copy of it.
+/// Copies one database, verifies it against the manifest and marks it as restored.
 fn put(from: &Path, to: &Path, entry: &Entry, after: Incarnation) -> Result<(), StoreError> {
     fs::copy(from, to).map_err(of_file(format!("copying {} to {}", from.display(), to.display())))?;
     let connection = open_checked(to, from, entry, OpenFlags::SQLITE_OPEN_READ_WRITE)?;

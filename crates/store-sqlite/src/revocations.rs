@@ -14,7 +14,7 @@ use crate::catalogue::read_access_keys;
 use crate::error::opening;
 
 impl SqliteBackup {
-    /// Takes over the revocations in another backup or in a data directory, whose server may be running.
+    /// Imports the revocations from another backup or from a data directory, whose server may be running.
     ///
     /// # Errors
     /// `Unavailable` or `Corrupt` if it cannot be read.
@@ -33,8 +33,8 @@ impl SqliteBackup {
         Ok(())
     }
 
-    /// Takes over the revocations in the data directory that was backed up and in the backups next to this one. Any of
-    /// them may have been lost, which [`SqliteBackup::unchecked_keys`] then shows.
+    /// Imports the revocations from the data directory that was backed up and from the backups next to this
+    /// one. Any of them may have been lost, which [`SqliteBackup::unchecked_keys`] then shows.
     pub fn find_revocations(&mut self) {
         if self.manifest.access_keys.is_empty() {
             return;

@@ -14,34 +14,34 @@ use millpond_store::persisted::{
 use rusqlite::types::Type;
 use rusqlite::{Error, Row};
 
-/// Columns that [`delivery`] reads, in its order.
+/// The columns that [`delivery`] decodes, in order.
 pub(crate) const DELIVERY_COLUMNS: &str = "sequence, queue, state, priority_descending, retried, order_at, due_at, \
      leased_at, lease_generation, delivery_count, failure_count, lost_lease_count, expires_at, nonce, sent_at, \
      entered, dead_at, dead_reason, dead_queue, size_bytes, chunks, message, hold";
 
-/// Columns that [`dedup`] reads, in its order.
+/// The columns that [`dedup`] decodes, in order.
 pub(crate) const DEDUP_COLUMNS: &str =
     "queue, key, digest, sent_at, first_sequence, count, nonce_seed, answer, expires_at";
 
-/// What stands for the queue of a remembered call that is no send; queues count from 0.
+/// The queue number stored for the idempotency record of a request other than a send. Real numbers start at 0.
 const NO_QUEUE: i64 = -1;
 
-/// The column that says of which queue a key is.
+/// Returns the value of the `queue` column for an idempotency key.
 pub(crate) fn queue_of(key: &DedupKey) -> i64 {
     key.queue.map_or(NO_QUEUE, |queue| i64::from(queue.0))
 }
 
-/// Columns that [`queue_with_counters`] reads, in its order.
+/// The columns that [`queue_with_counters`] decodes, in order.
 pub(crate) const QUEUE_COLUMNS: &str = "queue.number, name, uid, generation, revision, created_at, updated_at, \
      annotations, spec, paused_at, purged_through, deleted, sweep_owed, counters.ready, delayed, leased, dead, \
      completed, cancelled, waiting_bytes, leased_bytes, dead_bytes, finished_bytes, total_sent, total_delivered, total_undone, total_acked, total_dead, total_expired, \
      consumer_seen_at, dead_purged_through, position, role, parent, log, start, \
      settled_by_sql";
 
-/// How many they are.
+/// The number of columns in [`QUEUE_COLUMNS`].
 pub(crate) const QUEUE_COLUMN_COUNT: usize = 37;
 
-/// A delivery, from [`DELIVERY_COLUMNS`].
+/// Decodes a delivery from [`DELIVERY_COLUMNS`].
 pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
     let priority: i64 = row.get(3)?;
     let dead_letter = match row.get(16)? {
@@ -79,7 +79,7 @@ pub(crate) fn delivery(row: &Row<'_>) -> Result<DeliveryRow, Error> {
     })
 }
 
-/// A remembered call, from [`DEDUP_COLUMNS`].
+/// Decodes an idempotency record from [`DEDUP_COLUMNS`].
 pub(crate) fn dedup(row: &Row<'_>) -> Result<DedupRow, Error> {
     let queue = match row.get(0)? {
         NO_QUEUE => None,
@@ -102,7 +102,7 @@ pub(crate) fn dedup(row: &Row<'_>) -> Result<DedupRow, Error> {
     })
 }
 
-/// Columns that [`content`] reads, in its order.
+/// The columns that [`content`] decodes, in order.
 pub(crate) const CONTENT_COLUMNS: &str = "attributes, data_kind, data_bytes, chunks, data, checksum";
 
 /// Returns a message's content and the number of its chunks, from [`CONTENT_COLUMNS`], or `None` if it is damaged.
@@ -122,12 +122,12 @@ pub(crate) fn chunk_data<'a>(row: &'a Row<'_>, number: u32) -> Option<&'a [u8]> 
     intact_chunk(number, row.get_ref(0).ok()?.as_bytes().ok()?, row.get(1).ok()?)
 }
 
-/// An upload, from `sequence, chunks`.
+/// Decodes an upload from `sequence, chunks`.
 pub(crate) fn upload(row: &Row<'_>) -> Result<UploadRow, Error> {
     Ok(UploadRow { sequence: sequence(row, 0)?, chunks: row.get(1)? })
 }
 
-/// A queue and its counters, from [`QUEUE_COLUMNS`] of a left join.
+/// Decodes a queue and its counters from [`QUEUE_COLUMNS`] of a left join.
 pub(crate) fn queue_with_counters(row: &Row<'_>) -> Result<(QueueRow, CountersRow), Error> {
     let queue = QueueRow {
         number: QueueNumber(row.get(0)?),
@@ -184,7 +184,7 @@ pub(crate) fn unsigned(row: &Row<'_>, column: usize) -> Result<u64, Error> {
     row.get::<_, i64>(column).map(i64::cast_unsigned)
 }
 
-/// A code or text that this version does not know is damage.
+/// Unwraps a decoded value. A code or text that this version does not know is treated as corruption.
 pub(crate) fn known<T>(column: usize, value: Option<T>) -> Result<T, Error> {
     value.ok_or_else(|| Error::FromSqlConversionFailure(column, Type::Null, "not a known value".into()))
 }

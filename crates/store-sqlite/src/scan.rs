@@ -53,10 +53,10 @@ pub(crate) fn page(connection: &Connection, scan: &Scan) -> Result<Page, Error> 
 #[derive(Clone, Copy)]
 struct Order {
     index: &'static str,
-    /// Condition on the columns that are the same for the whole scan.
+    /// The condition on the columns that are constant for the whole scan.
     fixed: &'static str,
     fixed_count: usize,
-    /// Columns that order it; the rowid breaks ties.
+    /// The sort columns. The rowid breaks ties.
     key: &'static [&'static str],
 }
 
@@ -74,7 +74,7 @@ const DUE: Order = Order {
 };
 const EXPIRY: Order = Order { index: "delivery_expiry", fixed: "true", fixed_count: 0, key: &["expires_at"] };
 
-/// Values of one scan: those of the fixed columns, and the key behind which it begins.
+/// The parameters of one scan: the values of the constant columns, and the key after which it starts.
 struct From {
     fixed: Vec<i64>,
     after: Option<(Vec<i64>, Sequence)>,
@@ -102,7 +102,7 @@ fn walk(scan: &Scan) -> Option<(Order, From, usize)> {
 }
 
 impl Order {
-    /// Rows with the same key as the last one and a higher sequence.
+    /// Returns the query for rows with the start key and a higher sequence.
     fn ties_sql(&self) -> String {
         let number = |offset: usize| self.fixed_count + offset + 1;
         let equal: Vec<String> =
@@ -112,7 +112,7 @@ impl Order {
         self.sql(&condition, sequence + 1)
     }
 
-    /// Rows behind every row with the same key.
+    /// Returns the query for rows with a key greater than the start key.
     fn beyond_sql(&self) -> String {
         let numbers: Vec<String> =
             (1..=self.key.len()).map(|at| format!("?{}", self.fixed_count + at)).collect();
@@ -151,7 +151,7 @@ fn rows<T>(
     connection.prepare_cached(sql)?.query_map(values, read)?.collect()
 }
 
-/// Cuts a list that was read with [`one_more`] to its limit; `true`: nothing was cut.
+/// Truncates a list that was read with [`one_more`] to its limit. Returns `true` if nothing was removed.
 fn cut<T>(rows: &mut Vec<T>, limit: usize) -> bool {
     let end = rows.len() <= limit;
     rows.truncate(limit);

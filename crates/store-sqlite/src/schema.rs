@@ -3,7 +3,7 @@
 //! Times are milliseconds since the Unix epoch. Sequences are rowids, so every index implicitly ends in them.
 //! The indexes cover the scans of `scan.rs`, so that no scan visits a row that it does not return.
 
-/// The rows of one environment.
+/// The tables of an environment's database.
 pub(crate) const ENVIRONMENT: &str = "
 create table environment (
     id              integer primary key check (id = 1),
@@ -166,7 +166,7 @@ create table secret (
 insert into environment values (1, lower(hex(randomblob(16))), 0, 0, 0, 0, 0, 0, 0, 0);
 ";
 
-/// Environments of a data directory.
+/// The tables of the catalogue.
 pub(crate) const CATALOGUE: &str = "
 create table environment (
     name            text    primary key,

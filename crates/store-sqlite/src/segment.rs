@@ -9,7 +9,7 @@ use millpond_core::row::{RunRow, SegmentRow};
 use millpond_store::persisted::{LIVE_BYTES, live_from_bytes, live_to_bytes};
 use rusqlite::{Connection, Error, Row, params};
 
-/// Clears, then removes, then writes.
+/// Clears logs, then deletes segments and runs, then writes them.
 pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), Error> {
     for log in &changes.segments_cleared {
         remove_segments(connection, *log)?;
@@ -35,7 +35,7 @@ pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), 
     Ok(())
 }
 
-/// A queue leaves with what it has here, whichever role it had.
+/// Deletes a queue's segments and runs, whatever its role.
 pub(crate) fn remove_queue(connection: &Connection, number: QueueNumber) -> Result<(), Error> {
     remove_segments(connection, number)?;
     connection.prepare_cached("delete from run where cursor = ?1")?.execute([number.0])?;
@@ -47,7 +47,7 @@ fn remove_segments(connection: &Connection, log: QueueNumber) -> Result<(), Erro
     Ok(())
 }
 
-/// All segments and all runs, in the order of their keys.
+/// Returns all segments and all runs, ordered by key.
 pub(crate) fn all(connection: &Connection) -> Result<(Vec<SegmentRow>, Vec<RunRow>), Error> {
     let sql = format!("select {SEGMENT_COLUMNS} from segment order by log, place");
     let segments = connection.prepare(&sql)?.query_map([], segment)?.collect::<Result<_, _>>()?;
@@ -56,20 +56,20 @@ pub(crate) fn all(connection: &Connection) -> Result<(Vec<SegmentRow>, Vec<RunRo
     Ok((segments, runs))
 }
 
-/// Columns that [`segment`] reads, in its order.
+/// The columns that [`segment`] decodes, in order.
 pub(crate) const SEGMENT_COLUMNS: &str = "log, place, live";
 
-/// Columns that [`run`] reads, in its order.
+/// The columns that [`run`] decodes, in order.
 pub(crate) const RUN_COLUMNS: &str = "cursor, first, last";
 
-/// A segment, from [`SEGMENT_COLUMNS`].
+/// Decodes a segment from [`SEGMENT_COLUMNS`].
 pub(crate) fn segment(row: &Row<'_>) -> Result<SegmentRow, Error> {
     let bytes: [u8; LIVE_BYTES] = row.get(2)?;
     let live = live_from_bytes(&bytes);
     Ok(SegmentRow { log: QueueNumber(row.get(0)?), index: row.get::<_, i64>(1)?.cast_unsigned(), live })
 }
 
-/// A run, from [`RUN_COLUMNS`].
+/// Decodes a run from [`RUN_COLUMNS`].
 pub(crate) fn run(row: &Row<'_>) -> Result<RunRow, Error> {
     let number = |column| row.get::<_, i64>(column).map(|number| LogNumber(number.cast_unsigned()));
     Ok(RunRow { cursor: QueueNumber(row.get(0)?), first: number(1)?, last: number(2)? })

@@ -17,12 +17,12 @@ const START_WHEN_LOW_BYTES: u64 = 1 << 20;
 /// The pages released by one statement, and by one transaction while space is low, when the log has little room.
 const STATEMENT_PAGES: u32 = 64;
 const TRANSACTION_WHEN_LOW_PAGES: u32 = 256;
-/// The most live data with which a database is rebuilt.
+/// The maximum amount of live data at which a database is rebuilt.
 const REBUILD_BYTES_MAX: u64 = 64 << 20;
 /// The time for one step if there were commits since the last, and if there were none.
 const BUSY_STEP: Duration = Duration::from_millis(10);
 const IDLE_STEP: Duration = Duration::from_millis(200);
-/// The least time between steps, and the time after a failure.
+/// The minimum interval between steps, and the delay after a failure.
 const REST: Duration = Duration::from_millis(500);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The value of `pragma auto_vacuum` for incremental vacuum.

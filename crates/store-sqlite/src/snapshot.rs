@@ -24,7 +24,7 @@ use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS
 use crate::settings::Synchronous;
 use crate::{directory, record, row, segment, trigger};
 
-/// Page cache of a connection that reads everything once.
+/// The page cache size of a connection that reads each row once.
 const CACHE_KIB: u32 = 4 << 10;
 
 /// Snapshots of a backup or data directory. A data directory stays locked so that no server can start on it.
@@ -94,7 +94,7 @@ impl Snapshots for SqliteSnapshots {
     }
 }
 
-/// An environment that is known and was never opened.
+/// The snapshot of an environment that exists but was never opened.
 struct Empty(SnapshotHead);
 
 impl Snapshot for Empty {
@@ -111,7 +111,7 @@ struct SqliteSnapshot {
     connection: Connection,
     head: SnapshotHead,
     mark: Option<Mark>,
-    /// The kind to read next, and the key of the last row read of it, empty at first; none: all was read.
+    /// The kind to read next and the last key read of that kind, initially empty. `None` once all rows are read.
     at: Option<(RowKind, Vec<Value>)>,
 }
 
@@ -153,7 +153,7 @@ impl Snapshot for SqliteSnapshot {
     }
 }
 
-/// The environment's row, and how many rows there are of each kind.
+/// Reads the environment's row and counts the rows of each kind.
 pub(crate) fn head(connection: &Connection) -> Result<SnapshotHead, StoreError> {
     let context = "counting rows";
     let sql = "select incarnation, stamp, next_sequence, next_queue, dedup_count, leases_void_below, commit_seq \
@@ -188,7 +188,7 @@ pub(crate) fn head(connection: &Connection) -> Result<SnapshotHead, StoreError> 
     }
 }
 
-/// Columns of its key, which the primary key or an index over it has in this order.
+/// Returns a kind's key columns, in the order of its primary key or an index.
 fn key_columns(kind: RowKind) -> &'static [&'static str] {
     match kind {
         RowKind::Queue => &["number"],
@@ -202,7 +202,7 @@ fn key_columns(kind: RowKind) -> &'static [&'static str] {
     }
 }
 
-/// The key of a row, in the columns of [`key_columns`].
+/// Returns a row's values for [`key_columns`].
 fn key(row: &StoredRow) -> Vec<Value> {
     let sequence = |sequence: Sequence| Value::from(sequence.0.cast_signed());
     match row {
@@ -232,7 +232,7 @@ fn page_sql(kind: RowKind, is_first: bool) -> String {
         RowKind::Delivery => DELIVERY_COLUMNS.to_owned(),
         RowKind::Record => "value".to_owned(),
     };
-    // Tables are called by the words for what is in them.
+    // Tables are named after the kind of row that they hold.
     let table = match kind {
         RowKind::Queue => "queue left join counters on counters.queue = number",
         other => other.word(),

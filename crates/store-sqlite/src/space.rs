@@ -18,21 +18,21 @@ use crate::settings::SqliteSettings;
 /// The number of parts in which the reserve is released.
 const RESERVE_PARTS: u64 = 8;
 
-/// Room as the store sees it.
+/// The store's view of disk space.
 pub(crate) trait Space: Send + Sync + std::fmt::Debug {
     /// Releases a part of the reserve. Returns `false` if none is left.
     fn give_up_reserve(&self) -> bool;
-    /// Releases as much of the reserve as makes this many bytes free, if a part of it then remains.
+    /// Releases enough of the reserve to make this many bytes free, provided that part of the reserve remains.
     fn make_room(&self, bytes: u64);
     /// Returns whether the remaining space is needed for deletions.
     fn is_exhausted(&self, known: &Known) -> bool;
-    /// Whether room is short or the reserve is gone. Makes the reserve again when there is room.
+    /// Returns whether space is low or the reserve has been released. Replenishes the reserve if there is space.
     fn is_low(&self, known: &Known) -> bool;
-    /// Whether the log should give its room back before it is used again.
+    /// Returns whether the WAL should release its space before it is used again.
     fn is_tight(&self, known: &Known) -> bool;
 }
 
-/// Repeats a write that found the disk full, each time with more of the reserve.
+/// Retries a write that fails on a full disk, releasing more of the reserve each time.
 pub(crate) fn with_reserve<T>(
     space: &dyn Space,
     mut write: impl FnMut() -> Result<T, StoreError>,
@@ -45,12 +45,12 @@ pub(crate) fn with_reserve<T>(
     }
 }
 
-/// Room that the file system does not know of.
+/// Adjustments to the free space that the file system reports.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Known {
-    /// Bytes of the log's file. The log begins anew in them, or gives them back.
+    /// The size of the WAL file. This space is reused or released when the WAL resets.
     pub(crate) log_bytes: u64,
-    /// Bytes that the database will grow by when the log is moved into it.
+    /// The bytes by which the database will grow at the next checkpoint.
     pub(crate) owed_bytes: u64,
     /// Bytes of free pages inside the database. New messages reuse them until they are released.
     pub(crate) reusable_bytes: u64,
@@ -92,14 +92,14 @@ impl FileSpace {
         self.directory.join("reserve")
     }
 
-    /// Room left and the least that there should be, in bytes; `None`: the file system does not say.
+    /// Returns the free space and the required minimum in bytes, or `None` if the file system does not report them.
     fn room(&self) -> Option<(u64, u64)> {
         let found = statvfs(&self.directory).ok()?;
         let part = found.f_blocks.saturating_mul(found.f_frsize) / 1_000 * self.low_permille;
         Some((found.f_bavail.saturating_mul(found.f_frsize), part.max(self.low_bytes)))
     }
 
-    /// Returns whether less room is left than there should be once `wanted` bytes are taken.
+    /// Returns whether free space would be below the minimum after using `wanted` bytes.
     fn is_short(&self, known: &Known, wanted: u64) -> bool {
         self.room().is_some_and(|(free, least)| known.lacks(free, least, wanted))
     }
@@ -112,7 +112,7 @@ impl FileSpace {
         self.reserve_bytes.div_ceil(RESERVE_PARTS)
     }
 
-    /// Brings the reserve to its full size, if that leaves enough room.
+    /// Grows the reserve to its full size, if that leaves enough free space.
     fn replenish(&self, held: &mut u64, known: &Known) {
         if *held == self.reserve_bytes || self.is_short(known, self.reserve_bytes - *held) {
             return;

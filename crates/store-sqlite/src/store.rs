@@ -25,12 +25,12 @@ use crate::space::with_reserve;
 use crate::usage::Usage;
 use crate::write;
 
-/// The owner of one environment.
+/// The write handle for one environment.
 #[derive(Debug)]
 pub(crate) struct SqliteStore {
-    /// A copy that is under way. Before the connection, so that it is dropped before it.
+    /// The copy in progress. Declared before the connection, so that it is dropped first.
     copying: Option<Copying>,
-    /// `None`: closed.
+    /// `None` once the store is closed.
     connection: Option<Connection>,
     database: Database,
     log: Arc<Log>,
@@ -110,13 +110,15 @@ impl SqliteStore {
         self.shrinker.note_commit();
         let shared = &self.open.shared;
         if let Some(connection) = &self.connection {
-            // The commit is durable whatever becomes of a checkpoint, and one that fails is tried again after the next.
+            // The commit is durable even if the checkpoint fails, and the checkpoint is retried after the
+            // next commit.
             let _: Result<(), Error> = shared.checkpointer.after_commit(&self.log, connection);
         }
     }
 
-    /// Claims the number of a lost commit on a new connection. The old one stays until that is done: it keeps the log's
-    /// index, in which the lost commit is not, so that its half-flushed frames are written over and never read.
+    /// Claims the number of a lost commit on a new connection. The old connection stays open until then to
+    /// preserve the WAL index, which excludes the lost commit, so its partly flushed frames are overwritten
+    /// and never read.
     fn claim(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
         let mut connection = self.database.open(Missing::IsLost, self.open.cache_kib, Schema::Environment)?;
         Log::watch(&mut connection).map_err(before_commit("watching the write-ahead log"))?;
@@ -252,7 +254,8 @@ impl Store for SqliteStore {
         self.log.close();
         let Some(connection) = self.connection.take() else { return Ok(()) };
         let context = "closing a database";
-        // The last connection moves the log into the database and removes it; if readers are left, that is done here.
+        // Closing the last connection checkpoints and removes the WAL. Readers may still be open, so
+        // checkpoint here.
         self.log.checkpoint(&connection).map_err(before_commit(context))?;
         let checkpoint_is_off = DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE;
         connection.set_db_config(checkpoint_is_off, false).map_err(before_commit(context))?;
@@ -276,15 +279,16 @@ fn begin(connection: &Connection) -> Result<(), StoreError> {
     begin().map(drop).map_err(before_commit("beginning"))
 }
 
-/// SQLite rolls back by itself after some errors; whatever is left is rolled back here. If even that fails, the
-/// connection says so at the next statement.
+/// Rolls back the transaction, unless SQLite already did so after an error. If the rollback fails, the next
+/// statement reports it.
 fn roll_back(connection: &Connection) {
     if !connection.is_autocommit() {
         let _: Result<(), Error> = connection.execute_batch("rollback");
     }
 }
 
-/// `Lost` if the number was free and is now taken, `Happened` if this owner's commit has it, `None` if neither.
+/// Returns `Lost` if the commit number was unused and is now claimed, `Happened` if this owner's commit has
+/// it, and otherwise `None`.
 fn claim_number(
     connection: &Connection,
     epoch: i64,

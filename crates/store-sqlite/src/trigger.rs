@@ -9,7 +9,7 @@ use rusqlite::{Connection, Error, OptionalExtension, Row, params};
 
 use crate::row::{known, time, unsigned};
 
-/// Removes, then writes.
+/// Applies deletions before writes.
 pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), Error> {
     for id in &changes.triggers_removed {
         connection.prepare_cached("delete from trigger where id = ?1")?.execute([id])?;
@@ -38,7 +38,7 @@ pub(crate) fn write(connection: &Connection, changes: &ChangeSet) -> Result<(), 
     Ok(())
 }
 
-/// All triggers in the order of their ids, and the secret.
+/// Returns all triggers, ordered by ID, and the secret.
 pub(crate) fn all(connection: &Connection) -> Result<(Vec<TriggerRow>, SecretRow), Error> {
     let sql = format!("select {TRIGGER_COLUMNS} from trigger order by id");
     let triggers = connection.prepare(&sql)?.query_map([], trigger)?.collect::<Result<_, _>>()?;
@@ -47,14 +47,14 @@ pub(crate) fn all(connection: &Connection) -> Result<(Vec<TriggerRow>, SecretRow
     Ok((triggers, found.unwrap_or_default()))
 }
 
-/// Columns that [`trigger`] reads, in its order.
+/// The columns that [`trigger`] decodes, in order.
 pub(crate) const TRIGGER_COLUMNS: &str =
     "id, number, uid, created_at, deployment, topic, consumer, target, spec";
 
-/// Columns that [`secret`] reads, in its order.
+/// The columns that [`secret`] decodes, in order.
 pub(crate) const SECRET_COLUMNS: &str = "current, previous, previous_until, since";
 
-/// A trigger, from [`TRIGGER_COLUMNS`].
+/// Decodes a trigger from [`TRIGGER_COLUMNS`].
 pub(crate) fn trigger(row: &Row<'_>) -> Result<TriggerRow, Error> {
     Ok(TriggerRow {
         id: row.get(0)?,
@@ -69,7 +69,7 @@ pub(crate) fn trigger(row: &Row<'_>) -> Result<TriggerRow, Error> {
     })
 }
 
-/// The secret, from [`SECRET_COLUMNS`].
+/// Decodes the secret from [`SECRET_COLUMNS`].
 pub(crate) fn secret(row: &Row<'_>) -> Result<SecretRow, Error> {
     let until = row.get::<_, Option<i64>>(2)?.map(Timestamp::from_millis);
     let previous = match (row.get::<_, Option<Box<str>>>(1)?, until) {

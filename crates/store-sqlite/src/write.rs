@@ -24,7 +24,7 @@ use crate::error::before_commit;
 use crate::row::queue_of;
 use crate::{chunk, record, segment, trigger};
 
-/// Moves the fence and writes everything.
+/// Advances the fence and writes all changes.
 pub(crate) fn write(connection: &Connection, epoch: i64, changes: &ChangeSet) -> Result<(), StoreError> {
     let moved = fence(connection, epoch, changes.commit, &changes.environment);
     if !moved.map_err(before_commit("advancing the fence"))? {
@@ -61,7 +61,7 @@ fn fence(
     Ok(connection.prepare_cached(sql)?.execute(values)? == 1)
 }
 
-/// `false`: a row that should be there is not.
+/// Returns `false` if an expected row is missing.
 fn write_rows(connection: &Connection, changes: &ChangeSet) -> Result<bool, Error> {
     put_queues(connection, &changes.queues_put)?;
     put_counters(connection, &changes.counters)?;
@@ -164,7 +164,7 @@ fn insert_messages(connection: &Connection, rows: &[MessageRow]) -> Result<(), E
     })
 }
 
-/// Before anything is removed: a message may leave with the commit that copies it.
+/// Copies messages. It runs before any deletion, because a commit can both copy and delete a message.
 fn copy_messages(connection: &Connection, copies: &[MessageCopy]) -> Result<bool, Error> {
     let new: BTreeSet<Sequence> = copies.iter().map(|copy| copy.to).collect();
     for MessageCopy { from, to } in copies {
@@ -199,8 +199,8 @@ impl Insert {
     }
 }
 
-/// Rows that one statement inserts. While it runs its cursors stay at the end of each B-tree, which saves the walk from
-/// the root; beyond sixteen rows nothing more is won.
+/// The number of rows per insert statement. Its cursors stay at the end of each B-tree, which saves a descent
+/// from the root for each row. More than sixteen rows bring no further gain.
 const GROUP: usize = 16;
 
 fn insert_deliveries(connection: &Connection, changes: &[DeliveryChange]) -> Result<(), Error> {
@@ -216,7 +216,7 @@ fn insert_deliveries(connection: &Connection, changes: &[DeliveryChange]) -> Res
     })
 }
 
-/// Inserts whole groups by one statement and what is left by another.
+/// Inserts full groups with the multi-row statement, and the remainder with the single-row one.
 fn insert_in_groups<T>(
     connection: &Connection,
     Insert { columns, one, group }: &Insert,
@@ -241,15 +241,16 @@ fn insert_in_groups<T>(
     insert(one, 1, rest)
 }
 
-/// Sets what a lease, a nack or a promotion changes, if the row stays where it is by expiry and message, which keeps those
-/// indexes as they are: SQLite decides by the columns that are named, not by their values, which entries it writes again.
+/// Updates only the columns that a lease, nack or promotion changes, provided that the row's keys in the
+/// expiry and message indexes are unchanged. SQLite rewrites an index entry whenever one of its columns is
+/// assigned, even to the same value.
 const UPDATE_DELIVERY: &str = "update delivery set state = ?3, retried = ?5, order_at = ?6, due_at = ?7, \
     leased_at = ?8, lease_generation = ?9, delivery_count = ?10, failure_count = ?11, lost_lease_count = ?12, \
     nonce = ?14, sent_at = ?15, entered = ?16, dead_at = ?17, dead_reason = ?18, dead_queue = ?19, \
     size_bytes = ?20, chunks = ?21, hold = ?23 \
     where sequence = ?1 and queue = ?2 and priority_descending = ?4 and expires_at = ?13 and message is ?22";
 
-/// Sets everything.
+/// Updates every column.
 const REWRITE_DELIVERY: &str = "update delivery set queue = ?2, state = ?3, priority_descending = ?4, \
     retried = ?5, order_at = ?6, due_at = ?7, leased_at = ?8, lease_generation = ?9, delivery_count = ?10, \
     failure_count = ?11, lost_lease_count = ?12, expires_at = ?13, nonce = ?14, sent_at = ?15, entered = ?16, \
@@ -275,7 +276,7 @@ fn execute_with_delivery(statement: &mut CachedStatement<'_>, row: &DeliveryRow)
     statement.raw_execute()
 }
 
-/// Binds every column of a delivery, in the order of the table.
+/// Binds every column of a delivery, in table order.
 fn bind_delivery(statement: &mut CachedStatement<'_>, first: usize, row: &DeliveryRow) -> Result<(), Error> {
     let dead_letter = row.dead_letter.as_deref();
     statement.raw_bind_parameter(first, row.sequence.0.cast_signed())?;
@@ -311,7 +312,7 @@ fn removals(changes: &[DeliveryChange]) -> impl Iterator<Item = Sequence> {
     })
 }
 
-/// Removes deliveries and messages, one pair of statements for each run of neighbours.
+/// Deletes deliveries and messages, with one pair of statements for each range of consecutive sequences.
 fn remove_runs(connection: &Connection, sorted: &[Sequence]) -> Result<bool, Error> {
     if sorted.is_empty() {
         return Ok(true);
@@ -371,7 +372,7 @@ mod tests {
     use super::*;
     use crate::migrate::Schema;
 
-    /// B-trees that a statement may write: the table and indexes.
+    /// Counts the B-trees, table and indexes, that a statement may write.
     fn written(sql: &str) -> usize {
         let connection = Connection::open_in_memory().expect("memory opens");
         Schema::Environment.migrate(&connection, None).expect("the schema is valid");

@@ -1,4 +1,4 @@
-//! The SQLite store keeps the contract.
+//! Runs the conformance suite on the SQLite store.
 
 use std::fs;
 use std::path::Path;
@@ -28,7 +28,7 @@ impl Directory {
     }
 }
 
-/// What a backup of the databases takes: not the lineage.
+/// Copies the databases as a backup would, without the lineage markers.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to.join("environments")).expect("a directory can be made");
     fs::copy(from.join("catalogue.sqlite"), to.join("catalogue.sqlite")).expect("it is copied");
@@ -64,7 +64,7 @@ impl Place for Directory {
     }
 }
 
-/// The rules that this store has nothing for.
+/// Returns the rules that need application transactions, which this store does not support.
 fn beside_the_owner() -> impl Iterator<Item = &'static str> {
     rules().filter(|rule| rule.beside).map(|rule| rule.name)
 }

@@ -1,4 +1,4 @@
-//! The data directory: bounds on the log, many environments, copies of the whole, and what is lost or taken.
+//! Tests the data directory: WAL size, many environments, copies, lost files and locking.
 
 use std::fs;
 use std::path::Path;
@@ -57,8 +57,8 @@ fn the_log_stays_bounded_while_commits_follow_each_other() {
         store.commit(&run.changes()).expect("commits work");
         written += 100 * 1_000;
         reader.read(&[]).expect("reads work");
-        // While the thread is at work the log grows, for as long as the machine keeps it waiting; without bounds it would have
-        // all that is written.
+        // The WAL grows while the checkpoint thread is busy or not scheduled. Without a bound it would hold
+        // everything that was written.
         let bytes = log_bytes(directory.path());
         assert!(bytes < 128 << 20, "the log has {bytes} bytes");
     }
@@ -110,7 +110,7 @@ fn a_database_of_another_layout_is_refused_and_says_so() {
     assert!(told.contains(&names[0]) && told.contains("layout 1") && told.contains("layout 5"), "{told}");
 }
 
-/// An environment with a delivery, a trigger and a secret, in which somebody else then runs a statement.
+/// Creates an environment with a delivery, a trigger and a secret, then runs `sql` on it outside the store.
 fn damaged_by(sql: &str) -> (tempfile::TempDir, SqliteFactory) {
     let directory = new_directory();
     let factory = open(directory.path());
@@ -326,7 +326,7 @@ fn ten_thousand_known_environments_cost_nothing_until_they_are_opened() {
         owner.send([delivery(1)]);
     }
     assert_eq!(factory.due_environments(300, 9).expect("it is read").len(), 9);
-    // Measured: under half a second. The bound only tells a search from a walk.
+    // This takes under half a second. The bound only distinguishes an index lookup from a full scan.
     assert!(start.elapsed() < Duration::from_secs(30), "{:?}", start.elapsed());
     assert_eq!(files(&directory.path().join("lineage")).len(), 256);
 }

@@ -36,14 +36,15 @@ fn new_disk() -> Disk {
     Disk::new().expect("SQLite takes a file layer")
 }
 
-/// What was answered, and what was under way when the power went.
+/// The acknowledged commits, and the commit that was in flight when the power failed.
 struct Played {
     disk: Disk,
     memory: MemoryDisk,
     under_way: Option<ChangeSet>,
 }
 
-/// Random sends, copies, changes and removals, with a segment, a run, triggers and a secret that tell the commit.
+/// Adds random sends, copies, updates and deletions, plus a segment, a run, triggers and a secret that
+/// identify the commit.
 fn fill(random: &mut SplitMix, live: &mut Vec<u64>, next: &mut u64, changes: &mut ChangeSet) {
     let before = live.clone();
     for _ in 0..random.below(12) {
@@ -88,7 +89,7 @@ fn fill(random: &mut SplitMix, live: &mut Vec<u64>, next: &mut u64, changes: &mu
     }
 }
 
-/// Commits to a disk and to memory beside it until the power goes in the middle of something.
+/// Commits to both the simulated disk and an in-memory store until the power fails during an operation.
 fn play(seed: u64, synchronous: Synchronous, disk: Disk) -> Played {
     let mut random = SplitMix(seed);
     let memory = MemoryDisk::new();
@@ -123,19 +124,19 @@ fn play(seed: u64, synchronous: Synchronous, disk: Disk) -> Played {
     Played { disk, memory, under_way }
 }
 
-/// Everything that is stored, whatever it is called.
+/// Formats everything that is stored, for comparison.
 fn everything(owner: &mut Owner) -> String {
     let scan = millpond_core::Scan::Expiry { after: None, limit: usize::MAX };
     let deliveries = owner.scan(&scan).deliveries;
     let sequences: Vec<Sequence> = deliveries.iter().map(|row| row.sequence).collect();
     let contents = owner.reader.contents(&sequences).expect("reads work");
     let Opened { commit, segments, runs, triggers, secret, .. } = &owner.opened;
-    // `Debug` of a secret tells little of it.
+    // A secret's `Debug` output is redacted.
     let secret = (&secret.current, &secret.previous, secret.since);
     format!("{commit:?} {deliveries:?} {contents:?} {segments:?} {runs:?} {triggers:?} {secret:?}")
 }
 
-/// `Err`: what is stored afterwards is neither what was answered, nor that and the commit under way.
+/// Returns `Err` unless the stored state is that of the acknowledged commits, with or without the one in flight.
 fn nothing_is_lost(played: &Played, synchronous: Synchronous) -> Result<Lineage, String> {
     let factory = played.disk.factory(settings(synchronous, 0)).map_err(|error| error.to_string())?;
     let (mut store, opened) = factory.open(ENVIRONMENT).map_err(|error| error.to_string())?;
@@ -209,7 +210,7 @@ fn open(disk: &Disk) -> (SqliteFactory, Owner) {
     (factory, owner)
 }
 
-/// Opens, commits a little, and lets the flush of commit `number` fail.
+/// Opens an environment, makes a few commits and fails the flush of the next, whose number it returns.
 fn fail_a_flush(disk: &Disk, random: &mut SplitMix) -> (SqliteFactory, Owner, CommitSequence) {
     let (factory, mut owner) = open(disk);
     for sequence in 1..=random.below(20) + 1 {
@@ -276,7 +277,7 @@ fn nobody_builds_on_an_opening_whose_flush_failed() {
         }
         disk.fail_flushes(1 + random.below(4));
         while disk.failing_flushes() > 0 {
-            // Each try meets one failing flush or more. In a new file SQLite makes up for some.
+            // Each attempt hits at least one failing flush. In a new file, SQLite tolerates some failures.
             let _: Result<_, StoreError> = factory.open(ENVIRONMENT);
         }
         let mut owner = Owner::open(&factory);
@@ -306,7 +307,8 @@ fn a_full_disk_refuses_sends_and_takes_removals_from_the_reserve() {
     owner.remove([1]);
     assert_eq!((owner.commit, owner.delivery(1)), (last + 1, None), "removals go on");
 
-    // The engine stops sending when it is told; who goes on meets the end, and nothing of that commit is there.
+    // The engine stops sending once space is low. A writer that continues fills the disk, and that commit has
+    // no effect.
     let error = loop {
         let rows: Vec<_> = (sent + 1..=sent + 100).map(delivery).collect();
         let result = owner.try_commit(|changes| rows.into_iter().for_each(|row| insert(changes, row)));

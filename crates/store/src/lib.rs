@@ -73,13 +73,13 @@ pub struct Opened {
     pub commit: CommitSequence,
     /// The environment's row; `Default` if there was none.
     pub environment: EnvironmentRow,
-    /// All queues with their counters, deleted ones that are not swept yet included.
+    /// All queues with their counters, including deleted queues that have not been swept yet.
     pub queues: Vec<(QueueRow, CountersRow)>,
-    /// All segments of all logs, in the order of their keys.
+    /// The segments of all logs, ordered by key.
     pub segments: Vec<SegmentRow>,
-    /// All runs of all cursors, in the order of their keys.
+    /// The runs of all cursors, ordered by key.
     pub runs: Vec<RunRow>,
-    /// All triggers, in the order of their ids.
+    /// All triggers, ordered by ID.
     pub triggers: Vec<TriggerRow>,
     /// The push signing secret; `Default` if it was never set.
     pub secret: SecretRow,
@@ -140,11 +140,11 @@ pub type Wake = Arc<dyn Fn(&str) + Send + Sync>;
 
 /// The exclusive write handle for one environment.
 pub trait Store: Send {
-    /// Writes all of `changes` and makes it durable.
+    /// Writes `changes` atomically and durably.
     ///
     /// # Errors
-    /// `Fenced`, `Conflict`, `Unavailable`, `Full`, `Corrupt`, `Closed`: nothing happened. `Unknown`: ask
-    /// [`Store::resolve`].
+    /// After `Fenced`, `Conflict`, `Unavailable`, `Full`, `Corrupt` or `Closed`, nothing was written. After
+    /// `Unknown`, call [`Store::resolve`].
     fn commit(&mut self, changes: &ChangeSet) -> Result<(), StoreError>;
 
     /// Returns how long the last successful commit waited for its flush, as opposed to using CPU time, or
@@ -206,7 +206,7 @@ pub trait Store: Send {
 
     /// Cancels the copy in progress, if any.
     fn end_copy(&mut self) {
-        // There is none.
+        // By default, no copy can be in progress.
     }
 
     /// Closes the store cleanly. Dropping it instead is equivalent to a crash and loses no data.

@@ -36,7 +36,7 @@ pub struct MemoryDisk {
     shared: Arc<Mutex<Contents>>,
 }
 
-/// Every row of one environment, for checks by full scan. Each list is in the order of its key.
+/// Every row of one environment, for checks by full scan. Each list is ordered by key.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct MemoryDump {
     /// The last commit.
@@ -75,7 +75,7 @@ pub struct MemoryDump {
     pub claims: Vec<(LeaseKey, Claim)>,
 }
 
-/// The disk itself.
+/// The state that the clones of a [`MemoryDisk`] share.
 #[derive(Debug, Default)]
 struct Contents {
     environments: BTreeMap<String, Known>,
@@ -83,14 +83,14 @@ struct Contents {
     /// Each environment's lineage and last commit. Excluded from copies, so that a restore can be detected.
     witnesses: BTreeMap<String, Witness>,
     next_lineage: u64,
-    /// How often a copy was put in place of the data.
+    /// The number of restores so far.
     restores: u64,
     space_low: bool,
     space_exhausted: bool,
     watcher: Watcher,
 }
 
-/// Who wants to know that external commands wait.
+/// The callback for pending external commands.
 #[derive(Clone, Default)]
 struct Watcher(Option<Wake>);
 
@@ -179,7 +179,7 @@ impl MemoryDisk {
         self.lock().space_exhausted = exhausted;
     }
 
-    /// Tells whoever watches that commands wait.
+    /// Notifies the watcher of pending external commands.
     fn wake(&self, environment: &str) {
         let wake = self.lock().watcher.0.clone();
         if let Some(wake) = wake {
@@ -193,7 +193,7 @@ impl MemoryDisk {
 }
 
 impl Contents {
-    /// Raises the epoch, settles the lineage, and says what is there.
+    /// Increments the epoch, determines the lineage and returns the stored state.
     fn open(&mut self, name: &str) -> (u64, Opened) {
         let known = self.environments.entry(name.to_owned()).or_default();
         let witness = self.witnesses.get(name);

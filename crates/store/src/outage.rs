@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-/// While it lasts it is told again this often.
+/// The interval at which an ongoing outage is logged.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
 /// The logging state of an outage. Times must come from a monotonic clock.

@@ -1,6 +1,6 @@
 //! The servers that share a store. Each environment is owned by one of them.
 
-/// One server's view of all of them. Every method answers from memory, so it can be called for each request.
+/// One server's view of all of them. Every method reads only memory, so it can be called for each request.
 pub trait Servers: Send + Sync {
     /// Returns this server's ID.
     fn own_id(&self) -> &str;

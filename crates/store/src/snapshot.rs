@@ -62,7 +62,7 @@ pub struct SnapshotHead {
     pub commit: CommitSequence,
     /// The environment's row.
     pub environment: EnvironmentRow,
-    /// How many rows there are of each kind.
+    /// The number of rows of each kind.
     pub counts: RowCounts,
 }
 
@@ -92,7 +92,7 @@ pub enum RowKind {
 }
 
 impl RowKind {
-    /// Every kind, in their order.
+    /// Every kind, in read order.
     pub const ALL: [Self; 10] = [
         Self::Queue,
         Self::Segment,

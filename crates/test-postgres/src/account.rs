@@ -1,4 +1,4 @@
-//! Who runs PostgreSQL: it refuses root.
+//! Selects the system user that runs PostgreSQL, which refuses to run as root.
 
 use std::fs;
 use std::io;
@@ -9,10 +9,10 @@ use std::process::Command;
 
 use anyhow::Context as _;
 
-/// In this order. What its package makes suits best; the other one is on every system.
+/// In order of preference: the user that PostgreSQL's package creates, then one that every system has.
 const NAMES: [&str; 2] = ["postgres", "nobody"];
 
-/// A user of the system.
+/// A system user.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Account {
     user: u32,
@@ -20,7 +20,7 @@ pub(crate) struct Account {
 }
 
 impl Account {
-    /// Whom a caller who is root lets run PostgreSQL; anybody else runs it himself.
+    /// Returns the user to switch to if the caller is root. Any other caller runs PostgreSQL as itself.
     pub(crate) fn to_run_as() -> anyhow::Result<Option<Self>> {
         if !rustix::process::geteuid().is_root() {
             return Ok(None);
@@ -38,12 +38,12 @@ impl Account {
         Some(Self { user: fields.next()?.parse().ok()?, group: fields.next()?.parse().ok()? })
     }
 
-    /// Makes a command run as this user, without further groups.
+    /// Makes a command run as this user, without supplementary groups.
     pub(crate) fn run(self, command: &mut Command) {
         command.uid(self.user).gid(self.group);
     }
 
-    /// The same for `nsenter`.
+    /// Returns the equivalent arguments for `nsenter`.
     pub(crate) fn words(&self) -> [String; 2] {
         [format!("--setuid={}", self.user), format!("--setgid={}", self.group)]
     }

@@ -1,5 +1,5 @@
-//! Namespaces of the kernel for tests: a file system of a given size, a network that can be cut. A process that does nothing
-//! holds them; they are gone with it, and it is gone with whoever made it.
+//! Linux namespaces for tests: a file system of a given size, or a network that can be partitioned. An idle
+//! process keeps each namespace alive, and exits with the process that created it.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
@@ -11,37 +11,37 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// What a process sees that nobody else does.
+/// A private mount or network namespace.
 #[derive(Debug)]
 pub struct Apart {
-    /// Ends when its stdin does.
+    /// Exits when its stdin closes.
     holder: Child,
     has_files: bool,
     has_network: bool,
 }
 
 impl Apart {
-    /// File systems of its own: a new one of so many MiB, in memory, on a directory.
+    /// Creates a mount namespace with a tmpfs of `mebibytes` MiB on a directory.
     ///
     /// # Errors
-    /// This is not root, or root may not.
+    /// The caller is not root, or lacks the capability.
     pub fn with_room(directory: &Path, mebibytes: u32) -> anyhow::Result<Self> {
         let mount = format!("mount -t tmpfs -o size={mebibytes}m,mode=0777 none '{}'", directory.display());
         Self::hold("--mount", &mount, true, false)
     }
 
-    /// A network of its own, which has nothing but 127.0.0.1.
+    /// Creates a network namespace that has only 127.0.0.1.
     ///
     /// # Errors
-    /// This is not root, or root may not.
+    /// The caller is not root, or lacks the capability.
     pub fn with_network() -> anyhow::Result<Self> {
         Self::hold("--net", "ip link set lo up", false, true)
     }
 
-    /// A cable between this network and another one, with an address at each end.
+    /// Connects two network namespaces with a veth pair, with an address at each end.
     ///
     /// # Errors
-    /// The kernel has no such cables.
+    /// The kernel does not support veth devices.
     pub fn join(&self, own: &str, other: &Self, others: &str) -> anyhow::Result<()> {
         let peer = other.holder.id().to_string();
         self.ip(&["link", "add", "cable", "type", "veth", "peer", "name", "cable", "netns", &peer])?;
@@ -52,21 +52,21 @@ impl Apart {
         Ok(())
     }
 
-    /// Pulls this end of the cable, or puts it back: what passes meanwhile is lost without a word.
+    /// Takes this end of the link down, or brings it back up. Packets are silently dropped while it is down.
     ///
     /// # Errors
-    /// There is no cable.
+    /// There is no link.
     pub fn pull(&self, is_out: bool) -> anyhow::Result<()> {
         self.ip(&["link", "set", "cable", if is_out { "down" } else { "up" }])
     }
 
-    /// A path as who is not apart finds it.
+    /// Translates a path for use outside the namespace.
     pub fn seen_from_outside(&self, path: &Path) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// What a command is run by to be within: put in front of its words.
+    /// Returns the prefix that runs a command inside the namespace.
     pub fn words(&self) -> Vec<String> {
         let of = |kind: &str, name| format!("--{kind}=/proc/{}/ns/{name}", self.holder.id());
         let mut words = vec!["nsenter".to_owned()];
@@ -75,15 +75,15 @@ impl Apart {
         words
     }
 
-    /// Works on this network. What is started there stays there, and connections that are opened do.
+    /// Runs `work` in this network namespace. Processes and connections that it creates stay there.
     ///
     /// # Errors
-    /// It has none, or it is gone.
+    /// There is no network namespace, or it no longer exists.
     pub fn within<T: Send>(&self, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
         ensure!(self.has_network, "it has no network of its own");
         let network = fs::File::open(format!("/proc/{}/ns/net", self.holder.id()));
         let network = network.context("the network is gone")?;
-        // Each thread has its network; this one goes on with its own.
+        // Network namespaces are per thread, so a new thread leaves the caller's unchanged.
         let done = std::thread::scope(|scope| {
             let moved = scope.spawn(|| {
                 move_into_link_name_space(network.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -98,7 +98,7 @@ impl Apart {
         let script = format!("{first} && echo ready && exec cat > /dev/null");
         let mut command = Command::new("unshare");
         command.args([kind, "sh", "-c", &script]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        // As the guard: who interrupts the tests at a terminal does not mean it.
+        // Like the guard, the holder must not receive a Ctrl-C meant for the tests.
         command.process_group(0);
         let holder = command.spawn().context("unshare cannot be run")?;
         let mut own = Self { holder, has_files, has_network };

@@ -9,7 +9,7 @@ use crate::account::Account;
 use crate::cluster::free_port;
 use crate::postmaster::Postmaster;
 
-/// A PgBouncer of one's own, with its stock settings besides those that are given. Dropped, it is gone.
+/// A temporary PgBouncer, with default settings except those given. Dropping it stops the process.
 #[derive(Debug)]
 pub struct Bouncer {
     process: Option<Postmaster>,
@@ -19,10 +19,10 @@ pub struct Bouncer {
 }
 
 impl Bouncer {
-    /// Starts one that leads to this port of 127.0.0.1, for the role `postgres`.
+    /// Starts a PgBouncer that forwards to this port on 127.0.0.1, for the role `postgres`.
     ///
     /// # Errors
-    /// There is no PgBouncer, or it cannot be run.
+    /// PgBouncer is missing or cannot be run.
     pub fn to(server: u16, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let (directory, account, port) = (tempfile::tempdir()?, Account::to_run_as()?, free_port()?);
         let mut text = format!(
@@ -46,7 +46,7 @@ impl Bouncer {
     /// # Errors
     /// It cannot be run.
     pub fn run(&mut self) -> anyhow::Result<()> {
-        // It ends with the thread that began it, in whatever way that ends.
+        // PgBouncer exits with the thread that started it, however that thread ends.
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "pgbouncer"]).arg(self.directory.path().join("pgbouncer.ini"));
         if let Some(account) = self.account {
@@ -61,15 +61,15 @@ impl Bouncer {
         Ok(())
     }
 
-    /// Ends it as a crash does (SIGKILL).
+    /// Simulates a crash with SIGKILL.
     ///
     /// # Errors
-    /// It does not run.
+    /// It is not running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         self.process.take().context("it does not run")?.kill()
     }
 
-    /// The URL of a database behind it.
+    /// Returns the URL of a database through the pooler.
     pub fn url(&self, database: &str) -> String {
         format!("postgres://postgres@127.0.0.1:{}/{database}", self.port)
     }

@@ -23,9 +23,9 @@ use crate::{Rows, run_apart};
 
 /// The role of all connections, which needs no password.
 const ROLE: &str = "postgres";
-/// Below what the kernel gives to connections that go out: a port that was free must be so again after a restart.
+/// Ports below the ephemeral range, so that an outgoing connection cannot take one during a restart.
 const PORTS: std::ops::Range<u32> = 20_000..30_000;
-/// Somebody else may take a port between the look and the start.
+/// Another process may take a port between the check and the start.
 const TRIES: u32 = 10;
 const TAKEN: &str = "Address already in use";
 const INITDB_OPTIONS: [&str; 8] =
@@ -33,40 +33,40 @@ const INITDB_OPTIONS: [&str; 8] =
 
 pub use recovery::{Base, Moment};
 
-/// What of a cluster has little room.
+/// The part of a cluster that is on a small file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Part {
-    /// Tables and all else that is not the log.
+    /// Everything except the write-ahead log.
     Data,
     /// The write-ahead log.
     Log,
 }
 
-/// A PostgreSQL of one's own. Dropped, it and its data are gone.
+/// A temporary PostgreSQL cluster. Dropping it stops the server and deletes its data.
 #[derive(Debug)]
 pub struct Cluster {
     postmaster: Option<Postmaster>,
-    // Behind the server, whose end it sees to.
+    // Declared after the server, which it stops.
     guard: Option<Guard>,
     installation: Installation,
     directory: PathBuf,
     data: PathBuf,
     port: u16,
     settings: Vec<(String, String)>,
-    /// It follows another one, and was not promoted yet.
+    /// Whether it replicates another cluster and has not been promoted.
     is_standby: bool,
 }
 
 impl Cluster {
-    /// Makes a cluster and starts it with PostgreSQL's own settings.
+    /// Creates a cluster and starts it with PostgreSQL's default settings.
     ///
     /// # Errors
-    /// There is no PostgreSQL, or it cannot be run; which is said.
+    /// PostgreSQL is missing or cannot be run.
     pub fn start() -> anyhow::Result<Self> {
         Self::start_with(&[])
     }
 
-    /// Makes a cluster and starts it with further settings, as in `postgresql.conf`.
+    /// Creates a cluster and starts it with extra `postgresql.conf` settings.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -77,7 +77,7 @@ impl Cluster {
         Ok(own)
     }
 
-    /// The same on a network of its own, where it also listens on the address of the cable.
+    /// Starts a cluster in a network namespace, where it also listens on the veth address.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -93,7 +93,7 @@ impl Cluster {
         Ok(own)
     }
 
-    /// The same with its data, or its log, on a file system of so many MiB; the rest is not.
+    /// Starts a cluster with only its data, or only its WAL, on a file system of `mebibytes` MiB.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -114,7 +114,7 @@ impl Cluster {
         Ok(own)
     }
 
-    /// A directory and its guard, and nothing in it.
+    /// Creates an empty directory and its guard.
     fn without_data(settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let installation = Installation::find()?;
         let directory = tempfile::Builder::new().prefix("millpond-postgres-").tempdir();
@@ -138,20 +138,20 @@ impl Cluster {
         Ok(own)
     }
 
-    /// The port of 127.0.0.1.
+    /// Returns the port on 127.0.0.1.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// The data directory.
+    /// Returns the data directory.
     pub fn data_dir(&self) -> PathBuf {
         self.data.clone()
     }
 
-    /// A file on the file system of [`Cluster::start_in_room`], as the caller finds it.
+    /// Returns the caller's path to a file on the file system of [`Cluster::start_in_room`].
     ///
     /// # Errors
-    /// It has no room of its own.
+    /// The cluster has no such file system.
     pub fn in_room(&self, name: &str) -> anyhow::Result<PathBuf> {
         let apart = self.installation.apart.as_ref().context("it has no room of its own")?;
         Ok(apart.seen_from_outside(&self.room().join(name)))
@@ -161,51 +161,51 @@ impl Cluster {
         self.directory.join("room")
     }
 
-    /// What the server has logged since the cluster was made.
+    /// Returns the server's log since the cluster was created.
     pub fn log(&self) -> String {
         let log = fs::read(self.log_file()).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
     }
 
-    /// The URL of a database; `postgres` is always there.
+    /// Returns the URL of a database. `postgres` always exists.
     pub fn url(&self, database: &str) -> String {
         format!("postgres://{ROLE}@127.0.0.1:{}/{database}", self.port)
     }
 
-    /// Makes a database; its URL.
+    /// Creates a database and returns its URL.
     ///
     /// # Errors
-    /// The server does not run, or refuses.
+    /// The server is not running, or the statement fails.
     pub fn create_database(&self, name: &str) -> anyhow::Result<String> {
         self.sql("postgres", &format!("create database {name}"))?;
         Ok(self.url(name))
     }
 
-    /// Runs statements in a database; the rows that they answer.
+    /// Runs statements in a database and returns their rows.
     ///
     /// # Errors
-    /// The server does not run, or refuses.
+    /// The server is not running, or a statement fails.
     pub fn sql(&self, database: &str, sql: &str) -> anyhow::Result<Rows> {
         run_apart(&self.url(database), sql)
     }
 
-    /// Stops the server as fast as it can be done in order.
+    /// Stops the server with a fast shutdown.
     ///
     /// # Errors
-    /// It does not run.
+    /// It is not running.
     pub fn stop(&mut self) -> anyhow::Result<()> {
         self.postmaster.take().context("it does not run")?.stop()
     }
 
-    /// Ends all of the server's processes as a crash does (SIGKILL).
+    /// Simulates a crash by sending SIGKILL to all of the server's processes.
     ///
     /// # Errors
-    /// It does not run.
+    /// It is not running.
     pub fn kill(&mut self) -> anyhow::Result<()> {
         self.postmaster.take().context("it does not run")?.kill()
     }
 
-    /// The id of the process that listens, while the server runs.
+    /// Returns the postmaster's process ID while the server is running.
     pub fn process_id(&self) -> Option<u32> {
         self.postmaster.as_ref().map(Postmaster::id)
     }
@@ -213,12 +213,12 @@ impl Cluster {
     /// Starts the server again, on the same port and data.
     ///
     /// # Errors
-    /// It runs, or cannot be run; what it says is in the error.
+    /// It is already running, or fails to start. The error includes its output.
     pub fn run(&mut self) -> anyhow::Result<()> {
         self.run_with(&[])
     }
 
-    /// With settings for this once.
+    /// Starts the server with settings for this run only.
     fn run_with(&mut self, settings: &[(&str, &str)]) -> anyhow::Result<()> {
         ensure!(self.postmaster.is_none(), "it runs already");
         let begun = self.log().len();
@@ -233,19 +233,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Copies the data, which nobody may write meanwhile, to a directory that is not there.
+    /// Copies the data directory to a new directory. Nothing may write to it meanwhile.
     ///
     /// # Errors
-    /// The server runs; or the directory cannot be made.
+    /// The server is running, or the directory cannot be created.
     pub fn copy_of_data(&self, to: &Path) -> anyhow::Result<()> {
         ensure!(self.postmaster.is_none(), "it runs: stop it first");
         copy(&self.data_dir(), to)
     }
 
-    /// Puts a copy in the place of the data, as who restores a backup does.
+    /// Replaces the data directory with a copy, like a restore from a backup.
     ///
     /// # Errors
-    /// The server runs; or the directory is no copy.
+    /// The server is running, or `from` is not a copy.
     pub fn restore_data(&mut self, from: &Path) -> anyhow::Result<()> {
         ensure!(self.postmaster.is_none(), "it runs: stop it first");
         ensure!(from.join("PG_VERSION").is_file(), "{} is no copy of data", from.display());
@@ -261,7 +261,7 @@ impl Cluster {
         let mut initdb = self.installation.command("initdb");
         initdb.current_dir(&self.directory).arg("--pgdata").arg(self.data_dir());
         initdb.args(INITDB_OPTIONS);
-        // No promise has been given yet that a loss of power could break.
+        // There is no data yet that a power failure could lose.
         initdb.args(["--no-sync"]).args(further);
         let output = initdb.output().with_context(|| format!("{initdb:?} cannot be run"))?;
         let said = String::from_utf8_lossy(&output.stderr);
@@ -280,7 +280,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The server's command line. Later settings count more than those in front.
+    /// Builds the server's command line. Later settings override earlier ones.
     fn postgres(&self) -> Command {
         let mut command = self.installation.command("postgres");
         command.current_dir(&self.directory).arg("-D").arg(self.data_dir());
@@ -302,7 +302,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        // In this order: the guard ends the server and waits for that.
+        // The guard goes first, because it stops the server and waits for the exit.
         drop(self.guard.take());
         if let Some(Err(error)) = self.postmaster.take().map(|mut postmaster| postmaster.wait()) {
             eprintln!("the end of a PostgreSQL: {error:#}");
@@ -310,7 +310,7 @@ impl Drop for Cluster {
     }
 }
 
-/// As `cp -a` does it: what belongs to the server goes on belonging to it.
+/// Copies with `cp -a`, which preserves the ownership of the server's files.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     ensure!(!to.exists(), "{} is there already", to.display());
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status().context("cp cannot be run")?;
@@ -320,7 +320,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
 
 pub(crate) fn free_port() -> anyhow::Result<u16> {
     static TRIED: AtomicU32 = AtomicU32::new(0);
-    // Processes begin at different places.
+    // Each process starts its search at a different port.
     let first = std::process::id().wrapping_mul(61);
     for _ in PORTS {
         let next = first.wrapping_add(TRIED.fetch_add(1, Ordering::Relaxed));

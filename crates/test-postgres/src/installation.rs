@@ -1,4 +1,4 @@
-//! Where PostgreSQL's programs are.
+//! Locates PostgreSQL's programs.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -17,17 +17,17 @@ pub const BIN: &str = "MILLPOND_TEST_POSTGRES_BIN";
 const DEBIAN: &str = "/usr/lib/postgresql";
 const NEEDED: [&str; 2] = ["initdb", "postgres"];
 
-/// A directory with PostgreSQL's programs, and who runs them.
+/// A directory of PostgreSQL's programs, and the user that runs them.
 #[derive(Debug)]
 pub(crate) struct Installation {
     directory: PathBuf,
     pub(crate) account: Option<Account>,
-    /// Where its programs run, if they run apart.
+    /// The namespace in which the programs run, if any.
     pub(crate) apart: Option<Arc<Apart>>,
 }
 
 impl Installation {
-    /// What [`BIN`] names; else the newest of Debian's; else what is on the path.
+    /// Looks in [`BIN`], then for Debian's newest version, then on the path.
     pub(crate) fn find() -> anyhow::Result<Self> {
         let directory = match std::env::var_os(BIN) {
             Some(named) => is_one(Path::new(&named)).ok_or_else(|| {
@@ -44,7 +44,8 @@ impl Installation {
         Ok(Self { directory, account: Account::to_run_as()?, apart: None })
     }
 
-    /// One of its programs, run by who may, and without what the caller's shell says about PostgreSQL.
+    /// Builds a command for one of the programs, with a non-root user and without the caller's PostgreSQL
+    /// variables.
     pub(crate) fn command(&self, program: &str) -> Command {
         let program = self.directory.join(program);
         let mut command = match &self.apart {
@@ -58,12 +59,12 @@ impl Installation {
         for name in inherited.filter(|name| name.as_encoded_bytes().starts_with(b"PG")) {
             command.env_remove(name);
         }
-        // Its log is read here.
+        // This crate parses the log, so it must not be localised.
         command.env("LC_ALL", "C");
         command
     }
 
-    /// Who enters has to be root still; the user is changed behind that.
+    /// Builds a command that enters the namespace as root and only then switches user.
     fn within(&self, apart: &Apart, program: &Path) -> Command {
         let mut words = apart.words().into_iter();
         let mut command = Command::new(words.next().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Which store tests run on.
+//! Selects the store that tests run on.
 
 use std::fmt;
 use std::io::Write as _;
@@ -18,10 +18,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// What `MILLPOND_TEST_STORE` says.
+    /// Reads `MILLPOND_TEST_STORE`.
     ///
     /// # Panics
-    /// It says nothing that is known.
+    /// If its value is not recognised.
     pub fn of_tests() -> Self {
         match std::env::var(STORE) {
             Ok(text) => Self::parse(&text).unwrap_or_else(|| {
@@ -32,7 +32,7 @@ impl Kind {
         }
     }
 
-    /// Whether such a store can tell how long a flush took.
+    /// Returns whether this kind of store reports flush durations.
     pub fn tells_flushes(&self) -> bool {
         match self {
             Self::Memory | Self::Postgres(_) => false,
@@ -52,11 +52,11 @@ impl Kind {
         }
     }
 
-    /// Says once a process which store its tests run on; not by a macro, whose output the test runner keeps to itself.
+    /// Prints the store once per process. Writes directly to stderr, because the test runner captures `eprintln!`.
     pub fn announce(&self) {
         static SAID: Once = Once::new();
         SAID.call_once(|| {
-            // Who has closed stderr does not want to know.
+            // A closed stderr is not an error.
             let _: std::io::Result<()> = writeln!(std::io::stderr(), "store: {self}");
         });
     }

@@ -1,16 +1,16 @@
-//! PostgreSQL for tests: a server of one's own, which can be stopped, killed and started again, and schemas that go with
-//! the test that made them. No crate of Millpond's is used; only tests use this one.
+//! PostgreSQL for tests: temporary servers that can be stopped, killed and restarted, and per-test schemas.
+//! This crate depends on no other Millpond crate, and only tests use it.
 //!
-//! - [`Cluster`]: a server process on a data directory below the temporary one, on a free port of this machine. It is gone
-//!   when it is dropped, and when the process that made it ends in whatever way.
-//! - [`Relay`]: between a server and its clients, where what passes can be lost.
+//! - [`Cluster`]: a server with a temporary data directory and a free local port. It is removed on drop, or
+//!   when the creating process exits for any reason.
+//! - [`Relay`]: a fault-injecting proxy between a server and its clients.
 //! - [`Bouncer`]: a PgBouncer in front of a server.
-//! - [`Apart`]: a file system or a network that only this cluster has.
-//! - [`Schema`]: a name that nobody else has, in a database that is there.
-//! - [`Kind`]: which store tests run on, as [`STORE`] says it.
-//! - `with-postgres COMMAND`: runs a command, the tests' own for one, with a cluster that it finds in [`STORE`].
+//! - [`Apart`]: a private file system or network for a cluster.
+//! - [`Schema`]: a uniquely named schema in an existing database.
+//! - [`Kind`]: the store that tests run on, selected by [`STORE`].
+//! - `with-postgres COMMAND`: runs a command, such as the tests, with a cluster's URL in [`STORE`].
 //!
-//! The server flushes as it does for users, unless a test says otherwise.
+//! The server flushes as in production unless a test configures otherwise.
 
 #![warn(missing_docs)]
 
@@ -33,13 +33,13 @@ pub use kind::Kind;
 pub use relay::{Loss, Relay};
 pub use schema::{Schema, unique_name};
 
-/// The variable that says which store tests run on: see `millpond-test-stores`.
+/// The variable that selects the store for tests. See `millpond-test-stores`.
 pub const STORE: &str = "MILLPOND_TEST_STORE";
 
-/// Rows of a query, each with its columns as PostgreSQL writes them; `None` is null.
+/// The rows of a query, with columns in PostgreSQL's text format. `None` is null.
 pub type Rows = Vec<Vec<Option<String>>>;
 
-/// Runs statements at a URL; the rows that they answer.
+/// Runs statements at a URL and returns their rows.
 fn run(url: &str, sql: &str) -> anyhow::Result<Rows> {
     use postgres::{Client, NoTls, SimpleQueryMessage};
     let answers = Client::connect(url, NoTls)?.simple_query(sql)?;
@@ -50,7 +50,7 @@ fn run(url: &str, sql: &str) -> anyhow::Result<Rows> {
     Ok(rows.map(|row| (0..row.len()).map(|column| row.get(column).map(str::to_owned)).collect()).collect())
 }
 
-/// The same in a thread of its own: the client has a runtime, which cannot be entered from within another.
+/// Like `run`, on a new thread, because the client's runtime cannot be entered from inside another.
 fn run_apart(url: &str, sql: &str) -> anyhow::Result<Rows> {
     std::thread::scope(|scope| {
         let ran = scope.spawn(|| run(url, sql)).join();

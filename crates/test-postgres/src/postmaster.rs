@@ -1,5 +1,5 @@
-//! A server process. Nothing here sleeps: what it writes to its log says that it is ready, and the end of the log's pipe
-//! that the last of its processes is gone.
+//! A PostgreSQL server process. Its log shows when it is ready, and EOF on the log's pipe shows that its last
+//! process has exited.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -12,12 +12,12 @@ use std::thread::JoinHandle;
 use anyhow::{Context as _, bail};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
-/// What it says once it takes connections.
+/// The log message of a server that accepts connections.
 pub(crate) const READY: &str = "database system is ready to accept connections";
-/// What a standby says once it takes those that only read.
+/// The log message of a standby that accepts read-only connections.
 pub(crate) const READY_TO_READ: &str = "database system is ready to accept read-only connections";
 
-/// A running server: the process that listens, and the children that it has.
+/// A running server: the postmaster and its children.
 #[derive(Debug)]
 pub(crate) struct Postmaster {
     process: Child,
@@ -25,12 +25,12 @@ pub(crate) struct Postmaster {
 }
 
 impl Postmaster {
-    /// Starts the server and waits until it says that it is ready; its log is appended to a file.
+    /// Starts the server and waits until it logs `phrase`. Its log is appended to a file.
     pub(crate) fn start(command: &mut Command, log: &Path, phrase: &str) -> anyhow::Result<Self> {
         let file =
             File::options().create(true).append(true).open(log).context("the log cannot be written")?;
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
-        // An interrupt at a terminal is for the tests; the guard ends the server then.
+        // Ctrl-C should reach only the tests. The guard then stops the server.
         command.process_group(0);
         let mut process = command.spawn().with_context(|| format!("{command:?} cannot be run"))?;
         let lines = process.stderr.take().context("stderr is a pipe")?;
@@ -38,7 +38,7 @@ impl Postmaster {
         let phrase = phrase.to_owned();
         let log = std::thread::spawn(move || keep(lines, file, &phrase, &ready));
         let mut own = Self { process, log: Some(log) };
-        // Without a sender left the log has ended, and so has the server.
+        // A closed channel means that the log has ended, so the server has exited.
         if until_ready.recv().is_err() {
             own.wait()?;
             bail!("the server has ended before it was ready");
@@ -46,34 +46,34 @@ impl Postmaster {
         Ok(own)
     }
 
-    /// Its process id.
+    /// Returns the process ID.
     pub(crate) fn id(&self) -> u32 {
         self.process.id()
     }
 
-    /// Stops it as fast as it can be done in order: connections are cut, what is under way is rolled back.
+    /// Performs a fast shutdown, which closes connections and rolls back open transactions.
     pub(crate) fn stop(mut self) -> anyhow::Result<()> {
         kill_process(Pid::from_child(&self.process), Signal::INT).context("it cannot be stopped")?;
         self.wait()
     }
 
-    /// SIGKILL for all of its processes, and waits for their end.
+    /// Sends SIGKILL to all of the server's processes and waits for them to exit.
     pub(crate) fn kill(mut self) -> anyhow::Result<()> {
         let own = Pid::from_child(&self.process);
-        // First of all it must not have further children, nor tell those that it has. It may be in the middle of a fork: a child
-        // that is overlooked would wait for ever for what the others held.
+        // Freeze the postmaster first, so that it neither forks nor signals its children. It may be in the
+        // middle of a fork, and a missed child would wait forever for locks that the others held.
         kill_process(own, Signal::STOP).context("it cannot be stopped")?;
         let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(own), stopped).context("it cannot be waited for")?;
         for child in children(self.process.id())? {
-            // One that has just ended is as good.
+            // The child may have exited already.
             let _: Result<(), rustix::io::Errno> = kill_process(child, Signal::KILL);
         }
         kill_process(own, Signal::KILL).context("it cannot be killed")?;
         self.wait()
     }
 
-    /// Waits for the end of all of its processes.
+    /// Waits until all of the server's processes have exited.
     pub(crate) fn wait(&mut self) -> anyhow::Result<()> {
         self.process.wait().context("it cannot be waited for")?;
         match self.log.take().map(JoinHandle::join) {
@@ -84,25 +84,25 @@ impl Postmaster {
     }
 }
 
-/// Writes down what the server says, and tells when it is ready, once.
+/// Copies the server's log to a file, and signals when the server is ready.
 fn keep(lines: ChildStderr, mut file: File, phrase: &str, ready: &Sender<()>) -> io::Result<()> {
     for line in BufReader::new(lines).split(b'\n') {
         let line = line?;
         file.write_all(&[&line, b"\n".as_slice()].concat())?;
         if line.ends_with(phrase.as_bytes()) {
-            // Nobody waits the second time: a server starts again by itself after one of its processes crashed.
+            // The phrase recurs when PostgreSQL restarts after a child crashes, and nothing is waiting then.
             let _: Result<(), mpsc::SendError<()>> = ready.send(());
         }
     }
     Ok(())
 }
 
-/// The processes whose parent is this one.
+/// Lists the children of a process.
 fn children(parent: u32) -> anyhow::Result<Vec<Pid>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc").context("/proc cannot be read")?.flatten() {
         let Some(id) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        // The name in front of the fields may hold anything.
+        // The process name before the fields may contain any character.
         let stat = fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
         let of = stat.rsplit(')').next().and_then(|fields| fields.split_ascii_whitespace().nth(1));
         if of.and_then(|of| of.parse().ok()) == Some(parent) {

@@ -1,5 +1,6 @@
-//! A relay between clients and a PostgreSQL: it can be led to another server, cut, lose all that passes without a word, or
-//! lose single messages of the protocol. What it reads are the protocol's frames, so connections through it are not encrypted.
+//! A fault-injecting proxy for PostgreSQL. It can switch to another server, close connections, silently drop
+//! all traffic, or drop single protocol messages. It parses the protocol, so connections through it must be
+//! unencrypted.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
@@ -9,18 +10,18 @@ use std::thread::JoinHandle;
 
 use anyhow::Context as _;
 
-/// Single messages that a relay loses.
+/// The protocol messages that a relay drops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Loss {
     /// None.
     Nothing,
-    /// Notifications: they come from the server, and never arrive.
+    /// All notifications from the server.
     Notifications,
-    /// The answer to the next `commit` that ends a transaction which may write; the connection ends with it.
+    /// The response to the next `commit` of a read-write transaction. The connection is then closed.
     NextCommitted,
 }
 
-/// A port of 127.0.0.1 whose connections go on to a server. Dropped, all of them end.
+/// A port on 127.0.0.1 that forwards connections to a server. Dropping it closes them all.
 #[derive(Debug)]
 pub struct Relay {
     shared: Arc<Shared>,
@@ -40,17 +41,17 @@ struct Shared {
     open: Mutex<Vec<TcpStream>>,
 }
 
-/// One connection, which both of its directions know.
+/// State shared by both directions of a connection.
 #[derive(Debug)]
 struct Link {
     shared: Arc<Shared>,
-    /// Something was lost without a word: nothing passes any more.
+    /// Whether data was silently dropped, after which nothing is forwarded.
     is_dead: AtomicBool,
-    /// The transaction that was begun last may write.
+    /// Whether the latest transaction is read-write.
     may_write: AtomicBool,
 }
 
-/// Where bytes come from.
+/// The side that sent some bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum From {
     Client,
@@ -58,10 +59,10 @@ enum From {
 }
 
 impl Relay {
-    /// A relay to this port of 127.0.0.1.
+    /// Starts a relay to this port on 127.0.0.1.
     ///
     /// # Errors
-    /// No port can be listened on.
+    /// No port can be bound.
     pub fn to(port: u16) -> anyhow::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no port is free")?;
         let own = listener.local_addr()?.port();
@@ -82,46 +83,46 @@ impl Relay {
         Ok(Self { shared, port: own, accepting: Some(accepting) })
     }
 
-    /// Its own port.
+    /// Returns the relay's own port.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// The URL of a database behind it.
+    /// Returns the URL of a database through the relay.
     pub fn url(&self, database: &str) -> String {
         format!("postgres://postgres@127.0.0.1:{}/{database}?sslmode=disable", self.port)
     }
 
-    /// New connections go to this port from now on.
+    /// Forwards new connections to this port.
     pub fn lead_to(&self, port: u16) {
         self.shared.target.store(port, Ordering::SeqCst);
     }
 
-    /// Ends all connections.
+    /// Closes all connections.
     pub fn cut(&self) {
         for stream in self.shared.lock_open().drain(..) {
-            // It may be over already.
+            // It may be closed already.
             let _: io::Result<()> = stream.shutdown(Shutdown::Both);
         }
     }
 
-    /// Whether all that passes is lost without a word, as where a cable is pulled: no connection ends. One that has lost
-    /// anything stays silent for ever.
+    /// Starts or stops silently dropping all traffic, like an unplugged cable. No connection is closed, and
+    /// one that has lost data stays silent forever.
     pub fn vanish(&self, vanishes: bool) {
         self.shared.vanishes.store(vanishes, Ordering::SeqCst);
     }
 
-    /// How many connections have lost something so.
+    /// Returns the number of connections that have silently lost data.
     pub fn vanished(&self) -> u64 {
         self.shared.vanished.load(Ordering::SeqCst)
     }
 
-    /// Loses these messages from now on.
+    /// Drops these messages from now on.
     pub fn lose(&self, loss: Loss) {
         *self.shared.loss.lock().unwrap_or_else(PoisonError::into_inner) = loss;
     }
 
-    /// How many messages were lost by themselves ([`Relay::lose`]).
+    /// Returns the number of messages dropped because of [`Relay::lose`].
     pub fn lost(&self) -> u64 {
         self.shared.lost.load(Ordering::SeqCst)
     }
@@ -135,7 +136,7 @@ impl Relay {
 impl Drop for Relay {
     fn drop(&mut self) {
         self.shared.ended.store(true, Ordering::SeqCst);
-        // It waits for a connection: here is one.
+        // Wakes the thread that is blocked in `accept`.
         let _: io::Result<TcpStream> = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
         if self.accepting.take().is_some_and(|accepting| accepting.join().is_err()) {
             eprintln!("a relay has panicked");
@@ -155,7 +156,7 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
         if shared.ended.load(Ordering::SeqCst) {
             return;
         }
-        // One that cannot be led on ends, as where nobody listens.
+        // If the server is unreachable, the client's connection is closed.
         let _: io::Result<()> = lead_on(client, shared);
     }
 }
@@ -180,9 +181,9 @@ fn lead_on(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
 }
 
 impl Link {
-    /// Passes on until one side ends; then the other one ends as well.
+    /// Forwards until one side closes, then closes the other.
     fn pass(&self, mut from: TcpStream, mut to: TcpStream, side: From) {
-        // Either way it is over.
+        // The connection ends whether or not this fails.
         let _: io::Result<()> = self.pass_on(&mut from, &mut to, side);
         if !self.is_dead.load(Ordering::SeqCst) {
             let _: [io::Result<()>; 2] = [from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both)];
@@ -191,7 +192,7 @@ impl Link {
 
     fn pass_on(&self, from: &mut TcpStream, to: &mut TcpStream, side: From) -> io::Result<()> {
         let (mut held, mut buffer) = (Vec::new(), vec![0; 1 << 16]);
-        // What a client says first has no letter in front.
+        // A client's startup message has no type byte.
         let mut has_letter = side == From::Server;
         loop {
             let count = from.read(&mut buffer)?;
@@ -220,7 +221,7 @@ impl Link {
         }
     }
 
-    /// As what a message is lost. There is one commit that is.
+    /// Returns the loss that applies to a message. Only one commit response is dropped.
     fn loss_of(&self, message: &[u8], side: From) -> Loss {
         if side == From::Client {
             if message.starts_with(b"Q") && message.get(5..10) == Some(b"begin") {
@@ -254,7 +255,7 @@ impl Link {
     }
 }
 
-/// The length of the first message, if all of it is there.
+/// Returns the length of the first message, if it is complete.
 fn frame(held: &[u8], has_letter: bool) -> Option<usize> {
     let skipped = usize::from(has_letter);
     let length: [u8; 4] = held.get(skipped..skipped + 4)?.try_into().ok()?;

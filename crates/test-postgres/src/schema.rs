@@ -1,11 +1,11 @@
-//! Schemas that nobody else has.
+//! Uniquely named schemas.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::{Rows, run_apart};
 
-/// A schema of a database: its name, and that it is dropped with this. Whoever uses it makes it.
+/// The name of a schema, which is dropped with this value. The caller creates the schema.
 #[derive(Debug)]
 pub struct Schema {
     url: String,
@@ -13,25 +13,25 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// A schema with a name of its own.
+    /// Chooses a unique schema name in a database.
     pub fn of(url: &str) -> Self {
         Self { url: url.to_owned(), name: unique_name() }
     }
 
-    /// The URL of the database.
+    /// Returns the URL of the database.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// The schema's name.
+    /// Returns the schema's name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Runs statements that find this schema's tables without its name; the rows that they answer.
+    /// Runs statements with this schema on the search path, and returns their rows.
     ///
     /// # Errors
-    /// The database is not reached, or refuses.
+    /// The database is unreachable, or a statement fails.
     pub fn sql(&self, sql: &str) -> anyhow::Result<Rows> {
         run_apart(&self.url, &format!("set search_path to {}; {sql}", self.name))
     }
@@ -39,7 +39,7 @@ impl Schema {
 
 impl Drop for Schema {
     fn drop(&mut self) {
-        // Somebody may hold locks for ever, and a test has to end.
+        // Another session may hold locks forever, and the test must still finish.
         let drop = format!("set lock_timeout to '10s'; drop schema if exists {} cascade", self.name);
         if let Err(error) = run_apart(&self.url, &drop) {
             eprintln!("the schema {} cannot be dropped: {error:#}", self.name);
@@ -47,7 +47,7 @@ impl Drop for Schema {
     }
 }
 
-/// A name for a schema or a database that no other test uses, in this process or another, now or later.
+/// Returns a schema or database name that is unique across tests, processes and runs.
 pub fn unique_name() -> String {
     static COUNT: AtomicU32 = AtomicU32::new(0);
     let count = COUNT.fetch_add(1, Ordering::Relaxed);

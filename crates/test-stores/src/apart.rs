@@ -1,7 +1,7 @@
-//! Calls of a store from tests, which may be tasks.
+//! Calls a blocking store from tests, which may be async.
 
-/// Does this in a thread of its own. Stores block, and some have a runtime for that, which cannot be entered from within
-/// another; the engine calls them from threads, where tests may stand in a runtime.
+/// Runs `act` on a new thread. Stores block, and some use a runtime that cannot be entered from inside
+/// another. The engine calls them from plain threads, but a test may be inside a runtime.
 pub(crate) fn apart<T: Send>(act: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| match scope.spawn(act).join() {
         Ok(done) => done,

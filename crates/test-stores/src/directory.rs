@@ -1,5 +1,5 @@
-//! Directories that do not stay. An engine that nobody shuts down holds its store until the process ends, and then nothing is
-//! dropped any more: so each process first takes away what those before it have left.
+//! Temporary directories. An engine that is never shut down holds its store until the process exits, when
+//! destructors no longer run. Each process therefore first removes the directories that earlier ones left.
 
 use std::fs;
 use std::path::Path;
@@ -8,10 +8,10 @@ use std::sync::Once;
 
 use tempfile::TempDir;
 
-/// Followed by the id of the process and a `-`.
+/// Followed by the process ID and a `-`.
 const PREFIX: &str = "millpond-test-";
 
-/// A directory of its own for one store.
+/// Creates a directory for one store.
 pub(crate) fn new() -> TempDir {
     static SWEPT: Once = Once::new();
     SWEPT.call_once(|| sweep(&std::env::temp_dir()));
@@ -19,14 +19,14 @@ pub(crate) fn new() -> TempDir {
     tempfile::Builder::new().prefix(&prefix).tempdir().expect("a directory can be made")
 }
 
-/// Removes the directories of processes that have ended.
+/// Removes the directories of processes that have exited.
 fn sweep(parent: &Path) {
     for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
         let name = entry.file_name();
         let of =
             name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.split_once('-')?.0.parse::<u32>().ok());
         if of.is_some_and(|process| !Path::new(&format!("/proc/{process}")).exists()) {
-            // Another process may be about it too.
+            // Another process may be removing it too.
             let _: std::io::Result<()> = fs::remove_dir_all(entry.path());
         }
     }

@@ -1,15 +1,15 @@
-//! The store that tests run on: the one in memory, or what `MILLPOND_TEST_STORE` says.
+//! The store that tests run on: in memory, unless `MILLPOND_TEST_STORE` selects another.
 //!
 //! | `MILLPOND_TEST_STORE` | each store is |
 //! | --- | --- |
 //! | not set, `memory:` | in memory |
-//! | `sqlite:` | a data directory of its own below the temporary one |
-//! | `postgres://…` | a schema of its own in that database; `with-postgres` gives one |
+//! | `sqlite:` | its own temporary data directory |
+//! | `postgres://…` | its own schema in that database; `with-postgres` provides one |
 //!
-//! [`new_store`] is all that a test needs. What it makes goes with the last handle to it;
-//! what a process leaves behind that ends before, as a directory the next test takes away, and as a schema with its database. A test that wants to see what is
-//! stored asks [`TestStore::stored`], which reads it by the store's own reader. A wrong value is a panic: no test may run
-//! on another store than was asked for.
+//! A test needs only [`new_store`]. The store is deleted when its last handle is dropped. If the process
+//! exits first, the next test removes a leftover directory, and a leftover schema is removed with its
+//! database. [`TestStore::stored`] reads the stored rows through the store's own reader. An invalid value
+//! panics, so that tests never run on the wrong store.
 
 #![warn(missing_docs)]
 
@@ -30,17 +30,17 @@ use apart::apart;
 use storage::TempStorage;
 use watch::{Watch, WatchedStore};
 
-/// A store that is empty, of the kind that tests run on.
+/// Creates an empty store of the kind that tests run on.
 ///
 /// # Panics
-/// It cannot be made.
+/// If it cannot be created.
 pub fn new_store() -> TestStore {
     let kind = Kind::of_tests();
     kind.announce();
     TestStore { storage: Arc::new(apart(|| TempStorage::new(kind))), watch: Arc::default() }
 }
 
-/// A store of a test. Clones are the same store, whose rows go with the last of them.
+/// A test's store. Clones share it, and dropping the last one deletes its rows.
 #[derive(Clone)]
 pub struct TestStore {
     storage: Arc<TempStorage>,
@@ -48,11 +48,11 @@ pub struct TestStore {
 }
 
 impl TestStore {
-    /// Rows of an environment as the store's own reader finds them: all that commits have left there since this store was
-    /// made, and nothing that they have removed.
+    /// Reads an environment's current rows through the store's own reader. Covers every commit since this
+    /// store was created.
     ///
     /// # Panics
-    /// The environment was never opened; or it cannot be read.
+    /// If the environment was never opened, or cannot be read.
     pub fn stored(&self, environment: &str) -> Stored {
         apart(|| self.watch.stored(environment))
     }

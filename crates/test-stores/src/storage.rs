@@ -10,12 +10,12 @@ use millpond_test_postgres::{Kind, Schema};
 use crate::apart::apart;
 use crate::directory;
 
-/// A server's reserve would be written for each test.
+/// Smaller than a server's disk reserve, which every test would otherwise have to write.
 const RESERVE_BYTES: u64 = 1 << 20;
 
 /// A factory and the directory or schema that it uses.
 pub(crate) struct TempStorage {
-    // Until it is dropped; in this order, in which they go.
+    // `Some` until dropped. The factory is dropped before its directory or schema.
     parts: Option<(Box<dyn StoreFactory>, Box<dyn Any + Send + Sync>)>,
 }
 

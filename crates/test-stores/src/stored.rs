@@ -1,9 +1,10 @@
-//! What an environment has stored.
+//! The stored rows of an environment.
 
 use millpond_core::id::Sequence;
 use millpond_core::row::{DeliveryRow, UploadRow};
 
-/// Rows of one environment, each list in the order of its key. They are not of one moment if commits go on meanwhile.
+/// The rows of one environment, each list in key order. This is not a consistent snapshot if commits run
+/// concurrently.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Stored {
     /// Deliveries of queues.

@@ -1,5 +1,5 @@
-//! Notes which keys commits write, so that a test can have those rows read back. No store can list its chunks, since nothing
-//! but a test asks for that.
+//! Records the keys that commits write, so that a test can read those rows back. Stores cannot list their
+//! chunks, because only tests would need that.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,10 +13,10 @@ use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader,
 
 use crate::stored::Stored;
 
-/// Rows of one page of a scan.
+/// Rows per page of a scan.
 const PAGE: usize = 1_000;
 
-/// What is noted of each environment.
+/// The recorded keys of each environment.
 #[derive(Default)]
 pub(crate) struct Watch {
     environments: Mutex<HashMap<String, Noted>>,
@@ -24,14 +24,14 @@ pub(crate) struct Watch {
 
 #[derive(Default)]
 struct Noted {
-    /// Of the last opening; it may outlive its store.
+    /// The reader from the latest opening. It may outlive its store.
     reader: Option<Box<dyn StoreReader>>,
     deliveries: BTreeSet<Sequence>,
     chunks: BTreeSet<(Sequence, u32)>,
 }
 
 impl Noted {
-    /// Takes in what a commit has written, or perhaps has: what is not there is not found.
+    /// Records the keys of a commit, even one that may have failed. Reading back skips missing rows.
     fn note(&mut self, changes: &ChangeSet) {
         let inserted = changes.deliveries.iter().filter_map(|change| match change {
             DeliveryChange::Insert(row) => Some(row.sequence),
@@ -59,7 +59,7 @@ impl Noted {
                 gone.push((*sequence, *number));
             }
         }
-        // They never come back, and a test that waits looks often.
+        // Deleted chunks never return. Forgetting them keeps frequent polls cheap.
         self.chunks.retain(|chunk| !gone.contains(chunk));
         let chunks = self.chunks.iter().copied().collect();
         Ok(Stored { deliveries, chunks, uploads: uploads(reader.as_mut())? })
@@ -94,7 +94,7 @@ impl Watch {
     }
 }
 
-/// A store whose commits are noted.
+/// A store whose commits are recorded.
 pub(crate) struct WatchedStore {
     store: Box<dyn Store>,
     watch: Arc<Watch>,

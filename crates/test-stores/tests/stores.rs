@@ -1,4 +1,4 @@
-//! What tests of other crates rely on, on the store that they run on.
+//! The behaviour of the test store that other crates' tests rely on.
 
 use std::sync::Arc;
 

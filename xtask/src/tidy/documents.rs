@@ -1,4 +1,4 @@
-//! Documents: one title each, and links that lead somewhere.
+//! Checks that each document has one title and no broken links.
 
 use std::path::Path;
 
@@ -31,7 +31,7 @@ pub(super) fn check(root: &Path, file: &SourceFile, findings: &mut Vec<Finding>)
     }
 }
 
-/// Targets of the inline links of a line.
+/// Returns the targets of a line's inline links.
 fn links(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| rest.split(')').next())
 }

@@ -1,12 +1,12 @@
-//! Rust files: a header, a bounded size, bounded functions, no bare notes to self, no sleeping tests.
+//! Checks Rust files for a header, file and function length, bare to-do notes, and sleeps in tests.
 
 use super::{Finding, SourceFile};
 
-/// Lines of a file before its inline tests.
+/// The maximum lines of a file, excluding its inline tests.
 const FILE_LINES_MAX: usize = 800;
-/// Lines of a function.
+/// The maximum lines of a function.
 const FUNCTION_LINES_MAX: usize = 70;
-/// Files that are tables by nature.
+/// Files that are exempt from the length limit because they are tables.
 const LONG_BY_NATURE: [&str; 0] = [];
 
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
@@ -39,7 +39,7 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     }
 }
 
-/// Functions with their first line and length. A function ends at the first closing brace in its own column.
+/// Lists functions with their first line and length. A function ends at the first closing brace in its own column.
 fn functions(text: &str) -> Vec<(usize, String, usize)> {
     let mut found = Vec::new();
     let mut open: Option<(usize, usize, String)> = None;
@@ -47,7 +47,7 @@ fn functions(text: &str) -> Vec<(usize, String, usize)> {
         let column = line.len() - line.trim_start().len();
         let starts = ["fn ", "pub fn ", "pub(crate) fn ", "pub(super) fn ", "async fn ", "pub async fn "];
         let begins = starts.iter().any(|start| line.trim_start().starts_with(start));
-        // What a trait only declares has no end.
+        // A trait method without a body has no closing brace.
         if open.is_none() && begins && !line.ends_with(';') {
             let name = line.trim().split('(').next().unwrap_or_default().to_owned();
             open = Some((index, column, name));

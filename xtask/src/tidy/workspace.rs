@@ -2,7 +2,7 @@
 
 use super::{Finding, SourceFile};
 
-/// Which of our crates each crate may name under `[dependencies]`. A new entry is a change of architecture.
+/// The workspace crates that each crate may list under `[dependencies]`. A new entry is an architectural change.
 const ALLOWED: [(&str, &[&str]); 22] = [
     ("api", &[]),
     ("bench", &["client", "core", "engine", "load", "store", "store-sqlite"]),
@@ -50,7 +50,7 @@ pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
         else {
             continue;
         };
-        // Below a crate there are projects of others: a workspace of their own.
+        // A manifest nested inside a crate belongs to a separate workspace.
         if name.contains('/') {
             continue;
         }
@@ -67,7 +67,7 @@ pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Our crates in the section `[dependencies]`.
+/// Returns the workspace crates in the `[dependencies]` section.
 fn our_dependencies(manifest: &str) -> Vec<&str> {
     let section = manifest.split("\n[").find(|section| section.starts_with("dependencies]"));
     let lines = section.unwrap_or_default().lines();

@@ -11,11 +11,11 @@ use crate::limits::{
 use crate::reader::Node;
 use crate::time;
 
-/// The core attributes but `specversion`, in the order in which they are kept. The first three are required.
+/// The core attributes except `specversion`, in storage order. The first three are required.
 const CORE: [&str; 7] = ["id", "source", "type", "subject", "time", "datacontenttype", "dataschema"];
 const REQUIRED: usize = 3;
 
-/// The attributes of one event while it is being read.
+/// A builder for the attributes of one event.
 #[derive(Default)]
 pub(crate) struct Attributes {
     core: [Option<String>; CORE.len()],
@@ -52,7 +52,7 @@ impl Attributes {
         self.core[5].as_deref()
     }
 
-    /// The event, or the CloudEvents name of a required attribute that is missing.
+    /// Returns the event, or the CloudEvents name of a missing required attribute.
     pub(crate) fn finish(self, data: Option<EventData>) -> Result<Event, &'static str> {
         if let Some(at) = self.core[..REQUIRED].iter().position(Option::is_none) {
             return Err(CORE[at]);
@@ -63,7 +63,7 @@ impl Attributes {
     }
 }
 
-/// Whether CloudEvents gives this name a meaning, so that no extension may have it.
+/// Returns whether CloudEvents defines this name, so that no extension may use it.
 pub(crate) fn is_reserved(name: &str) -> bool {
     CORE.contains(&name) || matches!(name, "data" | "specversion")
 }
@@ -99,7 +99,7 @@ fn check_core(name: &str, text: &str) -> Result<(), Fault> {
     }
 }
 
-/// A media type that can stand in a header, which is where binary mode puts it.
+/// Checks that a media type is valid in a header, where binary mode puts it.
 fn check_content_type(text: &str) -> Result<(), Fault> {
     let (kind, subtype) = text.split_once('/').unwrap_or_default();
     let printable = text.bytes().all(|byte| (0x20..0x7f).contains(&byte));
@@ -109,7 +109,7 @@ fn check_content_type(text: &str) -> Result<(), Fault> {
     Err(Fault::new("a media type like application/json"))
 }
 
-/// CloudEvents strings have no control characters and no code points that are no characters.
+/// Checks a CloudEvents string, which must have no control characters or Unicode noncharacters.
 fn check_text(text: &str, bytes_max: usize) -> Result<(), Fault> {
     if text.len() > bytes_max {
         return Err(Fault::beyond(bytes_max, format!("a string of at most {bytes_max} bytes")));
@@ -121,7 +121,7 @@ fn check_text(text: &str, bytes_max: usize) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Reads a JSON value as an attribute's.
+/// Parses a JSON value as an attribute value.
 pub(crate) fn read_value(node: &Node<'_, '_>) -> Result<AttributeValue, InputError> {
     match node.text() {
         "true" => Ok(AttributeValue::Boolean(true)),

@@ -8,10 +8,10 @@ use crate::limits::EVENTS_PER_CALL_MAX;
 use crate::reader::Node;
 use crate::writer;
 
-/// The content type of this form.
+/// The content type of this format.
 pub const MEDIA_TYPE: &str = "application/cloudevents-batch+json";
 
-/// An event with the attributes that are added to it on its way out.
+/// An event with extra attributes to add in a response.
 pub type WithExtra<'a> = (&'a Event, Vec<(&'a str, AttributeValue)>);
 
 /// Reads up to 100 events from a body.

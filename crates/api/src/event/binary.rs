@@ -7,15 +7,15 @@ use super::{AttributeValue, Attributes, Event, EventData};
 use crate::input_error::{Fault, InputError};
 use crate::limits::BINARY_BODY_BYTES_MAX;
 
-/// What every header of an attribute starts with, in any case.
+/// The case-insensitive prefix of attribute headers.
 pub const HEADER_PREFIX: &str = "ce-";
 
-/// Whether this header makes a request a binary event.
+/// Returns whether this header marks a request as a binary-mode event.
 pub fn is_marker(header: &str) -> bool {
     header.eq_ignore_ascii_case("ce-specversion") || header.eq_ignore_ascii_case("ce-id")
 }
 
-/// Reads one event. Headers other than `ce-` ones may be among `headers`; they are passed over.
+/// Parses one event. Headers without the `ce-` prefix are ignored.
 pub fn parse<'h>(
     headers: impl IntoIterator<Item = (&'h str, &'h [u8])>,
     content_type: Option<&[u8]>,
@@ -29,7 +29,7 @@ pub fn parse<'h>(
     Ok(event)
 }
 
-/// Reads the attributes alone, for a body that is not at hand; [`EventData::from_body`] does the rest.
+/// Parses only the attributes, for a body that has not been read yet. See [`EventData::from_body`] for the payload.
 pub fn parse_attributes<'h>(
     headers: impl IntoIterator<Item = (&'h str, &'h [u8])>,
     content_type: Option<&[u8]>,
@@ -66,9 +66,9 @@ pub fn parse_attributes<'h>(
 /// An event ready to be sent in binary mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rendered<'a> {
-    /// `ce-` headers, values encoded.
+    /// The `ce-` headers, with encoded values.
     pub headers: Vec<(String, String)>,
-    /// The content type. JSON data has one even if the event does not say.
+    /// The content type. A JSON payload has one even if the event does not specify it.
     pub content_type: Option<&'a str>,
     /// The body.
     pub body: &'a [u8],
@@ -102,7 +102,7 @@ fn decode(value: &[u8]) -> Result<String, Fault> {
         .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect()))
 }
 
-/// Takes `"…"` off a value, and the backslashes off what they escape.
+/// Removes the quotes around a value and resolves its backslash escapes.
 fn unquote(value: &[u8]) -> Vec<u8> {
     let [b'"', inner @ .., b'"'] = value else { return value.to_vec() };
     let mut out = Vec::with_capacity(inner.len());

@@ -1,4 +1,4 @@
-//! The payload of an event: which kind it is, and which member of the JSON forms carries it.
+//! An event's payload: its kind, and the member that carries it in the JSON formats.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,31 +9,32 @@ use crate::input_error::{Fault, InputError};
 use crate::reader::Node;
 use crate::writer;
 
-/// How the bytes are to be understood, and so where they stand in JSON.
+/// The kind of a payload, which determines how it is represented in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DataKind {
-    /// Valid JSON text: stands in `data` as it is.
+    /// Valid JSON text, embedded verbatim in `data`.
     Json,
-    /// UTF-8 text: stands in `data` as a string.
+    /// UTF-8 text, written as a string in `data`.
     Text,
-    /// Anything: stands in `data_base64`.
+    /// Arbitrary bytes, written in `data_base64`.
     Binary,
 }
 
 /// A payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventData {
-    /// What the bytes are. Whoever says [`DataKind::Json`] has checked that they are JSON that clients can parse.
+    /// The kind. Code that sets [`DataKind::Json`] must have checked that clients can parse the bytes.
     pub kind: DataKind,
     /// The bytes, exactly as sent.
     pub bytes: Vec<u8>,
 }
 
 impl EventData {
-    /// The payload of binary mode: bytes and their content type.
+    /// Builds a binary-mode payload from a body and its content type.
     ///
-    /// JSON that isn't valid or that ordinary parsers refuse, text that isn't UTF-8 and bytes without a content type are binary, so that they
-    /// come back as they were. An empty body is no payload, as HTTP can't tell the two apart.
+    /// Invalid or non-portable JSON, text that is not UTF-8, and bytes without a content type are treated as
+    /// binary, so that they are returned unchanged. An empty body means no payload, because HTTP cannot
+    /// distinguish the two.
     pub fn from_body(content_type: Option<&str>, bytes: Vec<u8>) -> Option<EventData> {
         if bytes.is_empty() {
             return None;
@@ -46,11 +47,11 @@ impl EventData {
         Some(EventData { kind, bytes })
     }
 
-    /// The payload from the members `data` and `data_base64` of a JSON form, at most one of which is given.
+    /// Builds a payload from the `data` and `data_base64` members of a JSON format. At most one may be present.
     ///
-    /// A string under a content type that isn't JSON is text; any other value is JSON and not decoded, so a
-    /// string that looks like JSON stays a string. A null `data_base64` is an absent one; a null `data` is
-    /// JSON. JSON that ordinary parsers refuse is refused.
+    /// A string with a non-JSON content type is text. Any other value is JSON and is not decoded, so a string
+    /// that looks like JSON stays a string. A null `data_base64` counts as absent, while a null `data` is
+    /// JSON. JSON that common parsers reject is rejected.
     pub(crate) fn from_members(
         data: Option<Node<'_, '_>>,
         data_base64: Option<Node<'_, '_>>,
@@ -77,8 +78,8 @@ impl EventData {
 
     /// Appends `"data":…` or `"data_base64":…` to an object.
     ///
-    /// Kinds that a reader would take for another one under this content type (JSON text under `text/plain`
-    /// that is a string, say) go as base64: bytes matter more than looks.
+    /// If a reader would infer the wrong kind from the content type, as for a JSON string with `text/plain`,
+    /// the payload is written as base64. Preserving the bytes matters more than readability.
     pub(crate) fn push_member(&self, out: &mut String, content_type: Option<&str>) {
         let json = content_type.is_none_or(is_json);
         let text = std::str::from_utf8(&self.bytes).ok();
@@ -98,19 +99,19 @@ impl EventData {
     }
 }
 
-/// Whether a body is JSON that every ordinary parser takes.
+/// Returns whether a body is JSON that all common parsers accept.
 fn is_portable_json(bytes: &[u8]) -> bool {
     serde_json::from_slice::<&RawValue>(bytes).is_ok_and(|raw| portable::check(raw.get()).is_ok())
 }
 
-/// Whether a media type declares JSON: subtype `json`, or one that ends with `+json`.
+/// Returns whether a media type declares JSON: its subtype is `json` or ends with `+json`.
 pub(crate) fn is_json(media_type: &str) -> bool {
     let essence = media_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
     let subtype = essence.split_once('/').map_or("", |(_, subtype)| subtype);
     subtype == "json" || subtype.ends_with("+json")
 }
 
-/// Whether a media type declares text whose bytes, if they are UTF-8, may be shown as such.
+/// Returns whether a media type declares text that can be shown as a string if it is valid UTF-8.
 fn is_utf8_text(media_type: &str) -> bool {
     let lower = media_type.to_ascii_lowercase();
     let mut parts = lower.split(';').map(str::trim);

@@ -42,7 +42,7 @@ fn is_of_number(byte: u8) -> bool {
     byte.is_ascii_digit() || b"+-.eE".contains(&byte)
 }
 
-/// Where the string ends that begins at `at`, behind its first quote. Refuses halves of surrogate pairs.
+/// Returns the end of the string whose contents start at `at`, after the opening quote. Rejects lone surrogates.
 fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Fault> {
     while let Some(plain) = bytes.get(at..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) {
         at += plain;
@@ -59,7 +59,7 @@ fn end_of_string(bytes: &[u8], mut at: usize) -> Result<usize, Fault> {
     Ok(bytes.len())
 }
 
-/// The code unit of `\uXXXX`, if that is what stands here.
+/// Returns the code unit of the `\uXXXX` escape at `at`, if there is one.
 fn escaped_unit(bytes: &[u8], at: usize) -> Option<u16> {
     let digits = bytes.get(at..at + 6)?.strip_prefix(b"\\u")?;
     u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()

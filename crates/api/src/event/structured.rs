@@ -8,11 +8,11 @@ use crate::limits::EXTENSIONS_MAX;
 use crate::reader::Node;
 use crate::writer;
 
-/// The content type of this form.
+/// The content type of this format.
 pub const MEDIA_TYPE: &str = "application/cloudevents+json";
 
-/// Names beside the extensions: seven core attributes, `specversion`, `data`, `data_base64`. Null members are
-/// allowed in addition, within reason.
+/// The maximum members of an event: the extensions, seven core attributes, `specversion`, `data` and
+/// `data_base64`, plus an allowance for null members.
 const NAMES_MAX: usize = EXTENSIONS_MAX + 10 + EXTENSIONS_MAX;
 
 /// Reads one event from a body.
@@ -20,7 +20,7 @@ pub fn parse(body: &[u8]) -> Result<Event, InputError> {
     parse_node(&Node::root(body)?)
 }
 
-/// Reads one event that stands inside something else.
+/// Parses one event that is nested in a larger document.
 pub(crate) fn parse_node(node: &Node<'_, '_>) -> Result<Event, InputError> {
     super::check_size(node)?;
     let mut object = node.map(NAMES_MAX)?;
@@ -49,7 +49,7 @@ pub fn render(event: &Event) -> String {
     out
 }
 
-/// Appends one event, with `extra` attributes that stand in for the event's own of the same name.
+/// Appends one event. The `extra` attributes override the event's own of the same name.
 pub fn render_into(out: &mut String, event: &Event, extra: &[(&str, AttributeValue)]) {
     out.push_str(r#"{"specversion":"1.0""#);
     for (name, value) in &event.attributes {

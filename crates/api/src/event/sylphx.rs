@@ -10,7 +10,7 @@ use crate::limits::EXTENSIONS_MAX;
 use crate::reader::Node;
 use crate::writer;
 
-/// Our names of the core attributes and CloudEvents' own, in the order in which they are written.
+/// The native and CloudEvents names of the core attributes, in output order.
 const NAMES: [(&str, &str); 7] = [
     ("id", "id"),
     ("source", "source"),
@@ -40,7 +40,7 @@ pub fn parse(body: &[u8]) -> Result<Event, InputError> {
     parse_node(&Node::root(body)?)
 }
 
-/// Reads one event that stands inside something else.
+/// Parses one event that is nested in a larger document.
 pub(crate) fn parse_node(node: &Node<'_, '_>) -> Result<Event, InputError> {
     super::check_size(node)?;
     let mut object = node.object(FIELDS)?;
@@ -56,7 +56,7 @@ pub(crate) fn parse_node(node: &Node<'_, '_>) -> Result<Event, InputError> {
     }
     let (data, data_base64) = (object.take_nullable("data"), object.take("data_base64"));
     let data = EventData::from_members(data, data_base64, attributes.content_type())?;
-    // The three required attributes have the same name in both forms.
+    // The three required attributes have the same names in both formats.
     attributes.finish(data).map_err(|name| InputError::missing(node.path_of(name)))
 }
 
@@ -86,7 +86,7 @@ pub fn render_into(out: &mut String, event: &Event) {
     render_with_data_url_into(out, event, None);
 }
 
-/// Appends one event; `data_url` stands for data that is elsewhere.
+/// Appends one event, with `data_url` in place of a payload that is not inline.
 pub fn render_with_data_url_into(out: &mut String, event: &Event, data_url: Option<&str>) {
     out.push('{');
     push_fields(out, event, "id", data_url);

@@ -6,10 +6,10 @@ use super::{EnvironmentName, QueueName, check_id, check_job_queue_id};
 use crate::input_error::{Fault, InputError};
 use crate::limits::TOPIC_ID_BYTES_MAX;
 
-/// What [`check_topic_id`] takes, as a pattern, lengths aside.
+/// The pattern of [`check_topic_id`], without the length.
 pub const TOPIC_ID_PATTERN: &str = "^[A-Za-z0-9_-]+$";
 
-/// Checks the id of a topic, a group or a partition: 1 to 255 letters, digits, `_` and `-`. Upper and lower case differ.
+/// Checks the ID of a topic, group or partition: 1 to 255 letters, digits, `_` and `-`. IDs are case-sensitive.
 pub fn check_topic_id(id: &str) -> Result<(), Fault> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if (1..=TOPIC_ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(legal) {
@@ -23,21 +23,21 @@ pub fn check_topic_id(id: &str) -> Result<(), Fault> {
     })
 }
 
-/// What a name names.
+/// The kind of resource that a name refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
-    /// A reader's place in a topic.
+    /// A consumer group of a topic.
     Group,
-    /// A part of a topic's messages.
+    /// A separate log within a topic.
     Partition,
-    /// Each message is for one consumer.
+    /// A queue, which delivers each message to one consumer.
     Queue,
-    /// Each message is for every group.
+    /// A topic, which delivers each message to every group.
     Topic,
 }
 
 impl Kind {
-    /// The word for one of them.
+    /// Returns the singular noun.
     pub fn noun(self) -> &'static str {
         match self {
             Self::Group => "group",
@@ -47,7 +47,7 @@ impl Kind {
         }
     }
 
-    /// The word for many of them: their part of a path, and the name of their list.
+    /// Returns the plural noun, which is the path segment and the field name in a list response.
     pub fn collection(self) -> &'static str {
         match self {
             Self::Group => "groups",
@@ -57,7 +57,7 @@ impl Kind {
         }
     }
 
-    /// The query parameter with the id of one that is made.
+    /// Returns the query parameter that holds the ID in a create request.
     pub fn id_parameter(self) -> &'static str {
         match self {
             Self::Group => "group_id",
@@ -67,7 +67,7 @@ impl Kind {
         }
     }
 
-    /// Whether something is an id of one.
+    /// Checks an ID for this kind of resource.
     pub fn check_id(self, id: &str) -> Result<(), Fault> {
         match self {
             Self::Queue => check_id(id),
@@ -92,19 +92,19 @@ impl Kind {
     }
 }
 
-/// The whole name of a queue, a topic, or a topic's group or partition.
+/// The full name of a queue, topic, group or partition.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ResourceName {
     environment: EnvironmentName,
     kind: Kind,
-    /// The topic that a group or partition belongs to; of others none.
+    /// The parent topic of a group or partition; otherwise `None`.
     topic: Option<String>,
     id: String,
 }
 
 impl ResourceName {
-    /// The name from environment and path: `queues/{queue}`, `topics/{topic}`, `topics/{topic}/groups/{group}`,
-    /// `topics/{topic}/partitions/{partition}`.
+    /// Builds a name from an environment and a path: `queues/{queue}`, `topics/{topic}`,
+    /// `topics/{topic}/groups/{group}` or `topics/{topic}/partitions/{partition}`.
     pub fn new(environment: EnvironmentName, path: &str) -> Result<Self, InputError> {
         let parts: Vec<_> = path.splitn(5, '/').collect();
         let (kind, topic, id) = match parts[..] {
@@ -124,9 +124,9 @@ impl ResourceName {
         Ok(Self { environment, kind, topic: topic.map(str::to_owned), id: id.to_owned() })
     }
 
-    /// Reads the whole name of one of this kind, as it stands in `field`.
+    /// Parses the full name of a resource of this kind, reporting an error under `field`.
     pub fn parse(kind: Kind, field: &str, text: &str) -> Result<Self, InputError> {
-        // Behind the six segments of the environment.
+        // Split after the environment's six segments.
         let split = text.match_indices('/').nth(5).map(|(at, _)| (&text[..at], &text[at + 1..]));
         let Some((environment, path)) = split else { return Err(Fault::new(kind.form()).at(field, text)) };
         let environment = EnvironmentName::parse(field, environment)?;
@@ -136,17 +136,17 @@ impl ResourceName {
         }
     }
 
-    /// The environment that holds it.
+    /// Returns the resource's environment.
     pub fn environment(&self) -> &EnvironmentName {
         &self.environment
     }
 
-    /// What it names.
+    /// Returns the kind of resource.
     pub fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Its own id, the last part of the name.
+    /// Returns the ID, which is the name's last segment.
     pub fn id(&self) -> &str {
         &self.id
     }
@@ -170,17 +170,17 @@ impl From<QueueName> for ResourceName {
     }
 }
 
-/// A topic named by another call: its whole name, or its id alone for one in the same environment.
+/// A reference to a topic: its full name, or just its ID within the same environment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TopicReference {
-    /// The whole name.
+    /// The full name.
     Name(ResourceName),
     /// The id.
     Id(String),
 }
 
 impl TopicReference {
-    /// Reads a name or an id, as it stands in `field`.
+    /// Parses a full name or an ID, reporting an error under `field`.
     pub fn parse(field: &str, text: &str) -> Result<Self, InputError> {
         if text.contains('/') {
             return ResourceName::parse(Kind::Topic, field, text).map(Self::Name);

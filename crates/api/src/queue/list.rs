@@ -8,25 +8,26 @@ use crate::name::Kind;
 use crate::page;
 use crate::writer;
 
-/// Names of the parameters.
+/// The query parameters.
 pub const LIST_PARAMETERS: &[&str] = &["filter", "order_by", "page_size", "page_token"];
 
-/// What a list of queues asks for.
+/// A request to list queues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListQueuesRequest {
     /// At most this many queues; there may be fewer on a page that is not the last.
     pub page_size: u32,
-    /// The id that the page before ended with.
+    /// The last ID of the previous page.
     pub after: Option<String>,
-    /// Which queues.
+    /// The filter.
     pub filter: QueueFilter,
-    /// From the last name to the first.
+    /// Whether to sort by name in descending order.
     pub descending: bool,
     scope: [String; 3],
 }
 
 impl ListQueuesRequest {
-    /// Reads the parameters of a list of what is of this kind in `parent`, an environment or a topic by its whole name.
+    /// Parses the query parameters for listing resources of this kind. `parent` is the full name of an
+    /// environment or a topic.
     pub fn parse<'q>(
         kind: Kind,
         parent: &str,
@@ -51,7 +52,7 @@ impl ListQueuesRequest {
         Ok(request)
     }
 
-    /// The token for the page behind the queue with this id.
+    /// Returns the token for the page after the queue with this ID.
     pub fn token_after(&self, id: &str) -> String {
         page::token(&self.scope(), id)
     }
@@ -61,7 +62,7 @@ impl ListQueuesRequest {
     }
 }
 
-/// Whether an `order_by` is descending.
+/// Parses `order_by`, and returns whether it is descending.
 fn read_order(text: &str) -> Result<bool, InputError> {
     let mut words = text.split_ascii_whitespace();
     match (words.next(), words.next(), words.next()) {
@@ -71,7 +72,7 @@ fn read_order(text: &str) -> Result<bool, InputError> {
     }
 }
 
-/// The answer. An empty token says that there are no more.
+/// Renders the response. An empty token marks the last page.
 pub fn render_queues(kind: Kind, queues: &[Queue], next_page_token: &str) -> String {
     let mut out = String::from("{");
     writer::push_name(&mut out, kind.collection());

@@ -1,4 +1,4 @@
-//! Reading a queue's body, for create and update.
+//! Parsing of queue create and update requests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) const SPEC_NAMES: &[&str] = &[
     "lost_lease",
     "order",
 ];
-/// Of them those that a group has: what concerns leases.
+/// The fields of a group's `spec`, which concern leases.
 const GROUP_SPEC_NAMES: &[&str] = &[
     "visibility_timeout",
     "max_deliveries",
@@ -54,10 +54,10 @@ const GROUP_SPEC_NAMES: &[&str] = &[
     "lost_lease",
     "order",
 ];
-/// And those of a topic: what concerns messages as they are sent.
+/// The fields of a topic's `spec`, which apply when messages are sent.
 const TOPIC_SPEC_NAMES: &[&str] = &["retention", "delay"];
 
-/// Fields of the `spec` of this kind.
+/// Returns the `spec` fields for this kind of resource.
 pub(crate) fn spec_names(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::Queue => SPEC_NAMES,
@@ -71,50 +71,50 @@ pub(crate) const BACKOFF_NAMES: &[&str] = &["initial", "factor", "max", "jitter_
 /// Fields of `spec.lost_lease`.
 pub(crate) const LOST_LEASE_NAMES: &[&str] = &["spends_attempt", "in_a_row_max", "backs_off"];
 
-/// Words of `at_limit`.
+/// The values of `at_limit`.
 pub(crate) const AT_LIMIT: [(&str, AtLimit); 2] =
     [("dead_letter_set", AtLimit::DeadLetterSet), ("drop", AtLimit::Drop)];
-/// Words of `limit_counts`.
+/// The values of `limit_counts`.
 pub(crate) const LIMIT_COUNTS: [(&str, LimitCounts); 2] =
     [("deliveries", LimitCounts::Deliveries), ("failures", LimitCounts::Failures)];
-/// Words of `order`.
+/// The values of `order`.
 pub(crate) const QUEUE_ORDER: [(&str, QueueOrder); 2] =
     [("sent", QueueOrder::Sent), ("visible", QueueOrder::Visible)];
 
-/// Words of `start`.
+/// The values of `start`.
 pub(crate) const STARTS: [(&str, Start); 2] = [("earliest", Start::Earliest), ("latest", Start::Latest)];
 
-/// Where a new group begins.
+/// A new group's initial position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Start {
-    /// At the oldest message that is there.
+    /// At the oldest stored message.
     #[default]
     Earliest,
-    /// Behind all messages that are visible by now.
+    /// After all currently visible messages.
     Latest,
 }
 
-/// What a client gave for a queue.
+/// The body of a create or update request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueBody {
-    /// The name, which must be the one in the path where both are given.
+    /// The name, which must match the path if both are given.
     pub name: Option<ResourceName>,
-    /// The state of the resource that the client has in mind.
+    /// The etag that the client expects the resource to have.
     pub etag: Option<String>,
-    /// For people.
+    /// A human-readable name.
     pub display_name: Option<String>,
-    /// For selecting.
+    /// Key-value pairs that list filters can select on.
     pub labels: Option<BTreeMap<String, String>>,
-    /// For tools to leave notes.
+    /// Free-form key-value pairs for tools.
     pub annotations: Option<BTreeMap<String, String>>,
     /// Settings.
     pub spec: QueueSpec,
-    /// Where it begins if it is made now; only of groups.
+    /// A group's initial position, if the request creates it.
     pub start: Option<Start>,
 }
 
 impl QueueBody {
-    /// Reads a body of this kind. No body at all gives nothing, which makes one with all defaults.
+    /// Parses a body for this kind of resource. An empty body sets nothing, so a create uses all defaults.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<QueueBody, InputError> {
         QueueBody::read(kind, &Node::optional_root(body)?)
     }
@@ -222,7 +222,7 @@ fn read_backoff(node: &Node<'_, '_>) -> Result<Backoff, InputError> {
     Ok(Backoff { initial, factor, max, jitter_min, jitter_max })
 }
 
-/// Two ends of a range in one body must be in order. Against a default the server checks.
+/// Checks that a range's bounds are in order if the body has both. The server checks a bound against a default.
 fn at_least<T: PartialOrd>(
     node: &Node<'_, '_>,
     value: T,

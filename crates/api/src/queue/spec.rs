@@ -17,7 +17,7 @@ pub struct QueueSpec {
     /// How long a lease lasts, 1s to 12h.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_duration")]
     pub visibility_timeout: Option<Duration>,
-    /// Deliveries, or failures, after which a message is dead: 1 to 100.
+    /// The deliveries, or failures, after which a message is dead-lettered: 1 to 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u32>,
     /// Where dead messages go instead of the queue's own dead-letter set.
@@ -26,74 +26,75 @@ pub struct QueueSpec {
     /// How long a message is kept from when it was sent, 60s to 14d.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_duration")]
     pub retention: Option<Duration>,
-    /// What becomes of a message at its limit.
+    /// The action when a message reaches `max_deliveries`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub at_limit: Option<AtLimit>,
-    /// How long a failed message waits.
+    /// The delay before a failed message is retried.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backoff: Option<Backoff>,
-    /// Messages leased at once, exactly; beyond it they wait. For work that must not run too often at once.
+    /// The exact limit on messages leased at once; the rest wait. Use it to cap the concurrency of the work.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrency_max: Option<u32>,
     /// Delay of messages that are sent without one, up to 12h.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_duration")]
     pub delay: Option<Duration>,
-    /// How long settled messages can be looked up. Zero removes them as they are settled.
+    /// How long finished messages can be looked up. Zero removes them immediately.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_duration")]
     pub finished_retention: Option<Duration>,
-    /// Whether messages never delivered go before retried ones.
+    /// Whether first deliveries take precedence over retries.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fresh_first: Option<bool>,
-    /// Messages leased at once before leases answer empty. A guard on memory, far above `concurrency_max`.
+    /// The number of outstanding leases at which lease requests return empty. It protects memory, and is far
+    /// above `concurrency_max`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leased_max: Option<u32>,
     /// What `max_deliveries` counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit_counts: Option<LimitCounts>,
-    /// What a lease that ran out means.
+    /// The handling of lost leases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost_lease: Option<LostLease>,
-    /// Which of two ready messages goes first.
+    /// The delivery order of ready messages.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub order: Option<QueueOrder>,
 }
 
-/// What a lease that ran out means.
+/// The handling of a lease that expires without an ack or a nack.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LostLease {
-    /// Whether it spends an attempt like a failure does.
+    /// Whether it uses an attempt, as a failure does.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub spends_attempt: Option<bool>,
-    /// Lost leases in a row that end a message even so. Zero is no limit.
+    /// The consecutive lost leases after which a message is dead regardless of its attempts. Zero means no limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub in_a_row_max: Option<u32>,
-    /// Whether the message waits by the backoff before it is ready again.
+    /// Whether the backoff applies before the message is ready again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backs_off: Option<bool>,
 }
 
-/// How long a failed message waits: initial × factor^(failures − 1), at most `max`, times a random factor
-/// from `jitter_min` to `jitter_max`.
+/// The delay before a failed message is retried: initial × factor^(failures − 1), capped at `max`, times a
+/// random factor from `jitter_min` to `jitter_max`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Backoff {
-    /// The wait after the first failure.
+    /// The delay after the first failure.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_duration")]
     pub initial: Option<Duration>,
-    /// What each further failure multiplies it by, at least 1.
+    /// The multiplier for each further failure, at least 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub factor: Option<Thousandths>,
-    /// The longest wait.
+    /// The maximum delay.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_duration")]
     pub max: Option<Duration>,
-    /// The least random factor.
+    /// The minimum jitter factor.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter_min: Option<Thousandths>,
-    /// The greatest random factor, at least `jitter_min`.
+    /// The maximum jitter factor, at least `jitter_min`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jitter_max: Option<Thousandths>,
 }
 
-/// A number with three decimals, kept exactly: `1.5` is 1500. Floats would differ between machines.
+/// A fixed-point number with three decimals: `1.5` is 1500. Floats would differ between machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Thousandths(pub u32);
 
@@ -106,11 +107,11 @@ impl Serialize for Thousandths {
     }
 }
 
-/// What becomes of a message at its limit.
+/// The action when a message reaches `max_deliveries`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AtLimit {
-    /// It goes to the queue's own dead-letter set, or to the dead-letter queue where one is named.
+    /// It moves to the dead-letter queue if one is configured, and otherwise to the queue's dead-letter set.
     DeadLetterSet,
     /// It is removed.
     Drop,
@@ -122,17 +123,17 @@ pub enum AtLimit {
 pub enum LimitCounts {
     /// Leases granted.
     Deliveries,
-    /// Attempts spent.
+    /// Attempts used.
     Failures,
 }
 
-/// Which of two ready messages goes first.
+/// The delivery order of ready messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum QueueOrder {
-    /// The one sent first, so a retried message keeps its place.
+    /// By send time, so a retried message keeps its position.
     Sent,
-    /// The one that became visible first.
+    /// By the time at which they became visible.
     Visible,
 }
 

@@ -5,22 +5,22 @@ use serde::{Serialize, Serializer};
 use super::{as_string, as_time};
 use crate::time;
 
-/// State and counts of a queue. The counts are exact and include the caller's own writes. What a topic, a group or a partition does
-/// not have is left out.
+/// A queue's state and counts. The counts are exact and include the caller's own writes. Fields that do not
+/// apply to a topic, group or partition are omitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct QueueStatus {
-    /// The generation of the spec that is in force.
+    /// The generation of the spec that is in effect.
     #[serde(serialize_with = "as_string")]
     pub observed_generation: u64,
     /// Conditions, by type.
     pub conditions: Vec<Condition>,
-    /// Messages that could be leased now; of a topic or partition, those that are visible.
+    /// Messages available to lease. For a topic or partition, the visible messages.
     #[serde(serialize_with = "as_string")]
     pub ready_count: u64,
-    /// Messages under a lease.
+    /// Leased messages.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_optional_count")]
     pub leased_count: Option<u64>,
-    /// Messages hidden until a time.
+    /// Messages whose delay has not ended.
     #[serde(serialize_with = "as_string")]
     pub delayed_count: u64,
     /// Messages out of attempts.
@@ -29,10 +29,10 @@ pub struct QueueStatus {
     /// Settled messages that are still kept.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_optional_count")]
     pub finished_count: Option<u64>,
-    /// Whether leases are held back on request.
+    /// Whether delivery is paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
-    /// Why nothing is being handed out, if so.
+    /// The reason that no messages are being delivered, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<Why>,
 }
@@ -45,9 +45,9 @@ pub struct Condition {
     pub kind: String,
     /// Whether it holds.
     pub status: ConditionStatus,
-    /// One word for programs.
+    /// A machine-readable reason.
     pub reason: String,
-    /// One sentence for people.
+    /// A human-readable explanation.
     pub message: String,
     /// When the status last changed, in Unix milliseconds.
     #[serde(serialize_with = "as_time")]
@@ -57,25 +57,25 @@ pub struct Condition {
 /// Whether a condition holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub enum ConditionStatus {
-    /// It does not.
+    /// The condition does not hold.
     False,
-    /// It does.
+    /// The condition holds.
     True,
-    /// Nobody has looked yet.
+    /// The condition has not been evaluated yet.
     Unknown,
 }
 
-/// Why nothing is being handed out.
+/// The reason that no messages are being delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Why {
-    /// One word for programs, such as `empty`, `paused`, `all_delayed`, `leased_limit`.
+    /// A machine-readable reason, such as `empty`, `paused`, `all_delayed` or `leased_limit`.
     pub reason: String,
-    /// One sentence for people.
+    /// A human-readable explanation.
     pub detail: String,
-    /// Since when, in Unix milliseconds.
+    /// When the reason began to apply, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_optional_time")]
     pub since: Option<i64>,
-    /// Until when, in Unix milliseconds, where that is known.
+    /// When it will stop applying, in Unix milliseconds, if known.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_optional_time")]
     pub until: Option<i64>,
 }

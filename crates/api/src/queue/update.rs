@@ -14,18 +14,18 @@ use crate::reader::Node;
 
 const FIELD: &str = "update_mask";
 
-/// What becomes of a setting.
+/// How an update affects a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Naming {
-    /// It is not named and stays.
+    /// The setting is unchanged.
     Kept,
-    /// What is given of it replaces what there is.
+    /// The given members are merged into the current value.
     Parts,
-    /// It is replaced; what is not given gets its default.
+    /// The setting is replaced, and omitted members take their defaults.
     Whole,
 }
 
-/// What an update names.
+/// The fields that an update changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UpdateMask {
     spec: BTreeMap<&'static str, Naming>,
@@ -37,17 +37,17 @@ pub struct UpdateMask {
     pub labels: bool,
 }
 
-/// A change of a queue, or a queue to be made.
+/// A request to update or create a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueUpdate {
-    /// What is given.
+    /// The request body.
     pub body: QueueBody,
-    /// What of it counts.
+    /// The fields of the body to apply.
     pub mask: UpdateMask,
 }
 
 impl QueueUpdate {
-    /// Reads a body, and the `update_mask` of the query if there is one.
+    /// Parses a body and its optional `update_mask`.
     pub fn parse(kind: Kind, body: &[u8], mask: Option<&str>) -> Result<QueueUpdate, InputError> {
         let root = Node::optional_root(body)?;
         let body = QueueBody::read(kind, &root)?;
@@ -60,7 +60,8 @@ impl QueueUpdate {
 }
 
 impl UpdateMask {
-    /// Reads `spec`, `spec.FIELD`, `meta.annotations`, `meta.display_name`, `meta.labels`, joined by commas.
+    /// Parses a comma-separated list of `spec`, `spec.FIELD`, `meta.annotations`, `meta.display_name` and
+    /// `meta.labels`.
     pub fn parse(kind: Kind, text: &str) -> Result<UpdateMask, InputError> {
         let mut mask = UpdateMask::default();
         for (at, path) in text.split(',').enumerate() {
@@ -74,13 +75,13 @@ impl UpdateMask {
         Ok(mask)
     }
 
-    /// What becomes of this field of `spec`.
+    /// Returns how the update affects this field of `spec`.
     pub fn of(&self, field: &str) -> Naming {
         debug_assert!(SPEC_NAMES.contains(&field), "{field} is not a field of spec");
         self.spec.get(field).copied().unwrap_or(Naming::Kept)
     }
 
-    /// Names a path; none if there is no such path.
+    /// Adds a path to the mask. Returns `None` if it is unknown.
     fn name(&mut self, kind: Kind, path: &str) -> Option<()> {
         let names = spec_names(kind);
         match path {
@@ -97,7 +98,7 @@ impl UpdateMask {
         Some(())
     }
 
-    /// What a body names. It has been read before, so that every name in it is known.
+    /// Derives a mask from the fields in a body. The body has already been validated, so all its fields are known.
     fn of_body(kind: Kind, root: &Node<'_, '_>) -> Result<UpdateMask, InputError> {
         let mut mask = UpdateMask::default();
         for (member, node) in root.map(usize::MAX)?.rest() {
@@ -111,7 +112,7 @@ impl UpdateMask {
                         let naming = if value.is_null() { Naming::Whole } else { Naming::Parts };
                         mask.spec.insert(*name, naming);
                     }
-                    // What the server sets, and the etag, are not among the paths.
+                    // Output-only fields and the etag are not paths.
                     None => drop(mask.name(kind, &format!("{member}.{field}"))),
                 }
             }

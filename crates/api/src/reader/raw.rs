@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 
 type Fields<'a> = Vec<(Cow<'a, str>, &'a RawValue)>;
 
-/// The first `kept_max` fields of an object, and how many it has.
+/// Returns an object's first `kept_max` fields and its total number of fields.
 pub(super) fn fields<'a>(
     raw: &'a RawValue,
     kept_max: usize,
@@ -19,12 +19,12 @@ pub(super) fn fields<'a>(
     serde_json::Deserializer::from_str(raw.get()).deserialize_map(FieldsVisitor { kept_max })
 }
 
-/// The first `kept_max` items of an array, and how many it has.
+/// Returns an array's first `kept_max` items and its length.
 pub(super) fn items(raw: &RawValue, kept_max: usize) -> Result<(Vec<&RawValue>, usize), serde_json::Error> {
     serde_json::Deserializer::from_str(raw.get()).deserialize_seq(ItemsVisitor { kept_max })
 }
 
-/// A string, decoded; none if an escape in it stands for no character.
+/// Decodes a string. Returns `None` if an escape is not a valid character.
 pub(super) fn string(raw: &RawValue) -> Option<Cow<'_, str>> {
     let inner = raw.get().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
     if let Some(plain) = inner.filter(|inner| memchr::memchr(b'\\', inner.as_bytes()).is_none()) {
@@ -33,7 +33,7 @@ pub(super) fn string(raw: &RawValue) -> Option<Cow<'_, str>> {
     serde_json::from_str::<Text<'_>>(raw.get()).ok().map(|text| text.0)
 }
 
-/// A non-negative JSON number with up to three decimals and no exponent, in thousandths.
+/// Parses a non-negative JSON number with up to three decimals and no exponent, in thousandths.
 pub(super) fn thousandths(text: &str) -> Option<u32> {
     let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
     let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
@@ -99,7 +99,7 @@ fn counted<T>(kept: Vec<T>, more: usize) -> (Vec<T>, usize) {
     (kept, count)
 }
 
-/// A string that borrows where it has no escapes.
+/// A string that is borrowed unless it has escapes.
 struct Text<'a>(Cow<'a, str>);
 
 impl<'de> Deserialize<'de> for Text<'de> {

@@ -1,4 +1,4 @@
-//! The reader alone: paths, kinds, bounds.
+//! Unit tests of the reader's paths, types and limits.
 
 use super::*;
 

@@ -130,7 +130,7 @@ impl Leases {
         self.kind == Kind::Topic
     }
 
-    /// The group, which every call on a topic names.
+    /// Returns the `group` field, which every request on a topic has.
     fn group(&self) -> Option<(&'static str, Value)> {
         self.is_of_groups().then(|| ("group", about(topic_id(), "The id of the group.")))
     }
@@ -232,7 +232,7 @@ impl Leases {
     }
 }
 
-/// One send of a settle call: to a queue or to a topic.
+/// Describes one send of a settle request, to a queue or a topic.
 fn send_entry() -> Value {
     let queue = json!({ "type": "string", "pattern": name::QUEUE_REFERENCE_PATTERN });
     let topic = json!({ "type": "string", "pattern": name::TOPIC_REFERENCE_PATTERN });
@@ -316,7 +316,7 @@ fn redrive_input() -> Value {
     by_time_or_id(input(REDRIVE_NAMES, Vec::new(), fields))
 }
 
-/// Not both of times and ids.
+/// Makes the time range and the message IDs mutually exclusive.
 fn by_time_or_id(mut schema: Value) -> Value {
     let given =
         |name: &str, kind: &str| json!({ "required": [name], "properties": { name: { "type": kind } } });

@@ -9,7 +9,7 @@ use crate::limits::{
     EXTENSIONS_MAX, JSON_DEPTH_MAX,
 };
 
-/// Characters that CloudEvents strings do not have.
+/// A pattern that excludes the characters forbidden in CloudEvents strings.
 const NO_CONTROLS: &str = "^[^\\u0000-\\u001f\\u007f-\\u009f\\ufdd0-\\ufdef\\ufffe\\uffff]*$";
 const MEDIA_TYPE: &str = "^[!-.0-~][ -.0-~]*/[ -~]*[!-~]$";
 const BASE64: &str = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$";
@@ -34,7 +34,7 @@ fn attribute(bytes_max: usize) -> Value {
     schema
 }
 
-/// Whether a value may be an extension's.
+/// Describes the value of an extension attribute.
 fn extension_value() -> Value {
     json!({
         "type": ["string", "integer", "boolean"],
@@ -45,7 +45,7 @@ fn extension_value() -> Value {
     })
 }
 
-/// The core attributes, by CloudEvents' names: those that must be there, and the others.
+/// Returns the required and the optional core attributes, by their CloudEvents names.
 fn attributes() -> (Fields, Fields) {
     let plain = || attribute(ATTRIBUTE_VALUE_BYTES_MAX);
     let media_type =
@@ -64,7 +64,7 @@ fn attributes() -> (Fields, Fields) {
     (must, may)
 }
 
-/// The payload: at most one of two fields.
+/// Returns the two payload fields, of which at most one may be present.
 fn data() -> Fields {
     let any = format!(
         "Any JSON value, nested up to {JSON_DEPTH_MAX} levels. With a non-JSON media type, a \
@@ -77,7 +77,7 @@ fn data() -> Fields {
     ]
 }
 
-/// Not both of `data` and `data_base64`.
+/// Makes `data` and `data_base64` mutually exclusive.
 fn exclude_both(mut schema: Value) -> Value {
     schema["not"] = json!({
         "required": ["data", "data_base64"],
@@ -135,7 +135,7 @@ fn cloud_event(is_input: bool) -> Value {
         (answer_with(must, may), extension_value())
     };
     schema["additionalProperties"] = json!(false);
-    // A pattern concerns properties with a schema of their own too, so it has to leave them out.
+    // A pattern also applies to properties that have their own schema, so it must exclude them.
     let others = known.join("|");
     let pattern = format!("^(?!({others})$)[a-z0-9]{{1,{ATTRIBUTE_NAME_BYTES_MAX}}}$");
     schema["patternProperties"] = Value::Object(Map::from_iter([(pattern, value)]));

@@ -6,7 +6,7 @@ use super::queues::next_page_token;
 use super::{about, answer, answer_with, component, count, integer, list, time, words};
 use crate::limits::{DEAD_LETTERS_PAGE_MAX, PEEK_MESSAGES_MAX};
 
-/// Why a message ended without being done.
+/// The reasons for dead-lettering a message.
 const DEATHS: [&str; 6] =
     ["attempts_spent", "cancelled", "deduplicated", "leases_lost", "queue_deleted", "refused"];
 
@@ -35,7 +35,7 @@ pub(super) fn all() -> Vec<(&'static str, Value)> {
     ]
 }
 
-/// `homes` are the fields that name where the message is.
+/// Describes a message. `homes` are the fields that name the resource holding it.
 fn message(homes: &[&'static str]) -> Value {
     let number = || json!({ "type": "integer", "minimum": 0 });
     let string = || json!({ "type": "string" });

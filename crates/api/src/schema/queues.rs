@@ -45,7 +45,7 @@ pub(super) fn queue_reference() -> Value {
     json!({ "type": "string", "pattern": name::QUEUE_REFERENCE_PATTERN })
 }
 
-/// Whatever a client may send back of what it has read; passed over.
+/// Describes an output-only field, which a client may send back and the server ignores.
 pub(super) fn read_only() -> Value {
     json!({ "description": "Output only. Ignored in requests." })
 }
@@ -83,7 +83,7 @@ fn queue_list() -> Value {
     answer(vec![("queues", list(component("Queue"), 0..=most)), ("next_page_token", next_page_token())])
 }
 
-/// Leads to the next page.
+/// Describes the token of the next page.
 pub(super) fn next_page_token() -> Value {
     about(json!({ "type": "string" }), "The token for the next page. Empty on the last page.")
 }
@@ -97,7 +97,7 @@ fn strings(entries_max: usize, value_bytes_max: usize) -> Value {
     })
 }
 
-/// What a client sets of `meta`.
+/// Returns the client-settable fields of `meta`.
 fn own_meta() -> Fields {
     vec![
         ("display_name", about(text(0..=DISPLAY_NAME_BYTES_MAX), "A human-readable name.")),
@@ -139,7 +139,7 @@ fn thousandths(least: u32, most: u32) -> Value {
     json!({ "type": "number", "minimum": least, "maximum": most, "description": decimals })
 }
 
-/// How the parts of `spec` that are objects are written.
+/// A function that builds the schema of an object nested in `spec`.
 pub(super) type Part = fn(&[&str], Fields) -> Value;
 
 pub(super) fn answered(_: &[&str], fields: Fields) -> Value {

@@ -54,7 +54,7 @@ fn whole_name() -> Value {
     about(string(), "The full resource name.")
 }
 
-/// Those that must be given.
+/// Returns the required fields.
 fn addresses() -> Fields {
     let topic = json!({
         "type": "string",

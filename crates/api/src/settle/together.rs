@@ -15,7 +15,7 @@ use crate::reader::{Node, Object};
 use crate::send::{DELAY, SendOptions, push_sent};
 use crate::writer;
 
-/// Fields of the call.
+/// Fields of the request.
 pub(crate) const SETTLE: Names = Names {
     of_queue: &["acks", "nacks", "extends", "sends", "require"],
     of_topic: &["acks", "nacks", "extends", "sends", "require", "group"],
@@ -34,54 +34,54 @@ pub(crate) const EXTEND_ENTRY: Names = Names {
 pub(crate) const SEND_ENTRY_NAMES: &[&str] =
     &["queue", "topic", "partition", "events", "delay", "priority", "ttl"];
 
-/// What `:settle` asks for.
+/// A `:settle` request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SettleRequest {
     /// The id of the group, on a topic.
     pub group: Option<String>,
-    /// Leases whose work is done.
+    /// The leases to ack.
     pub acks: Vec<LeaseId>,
-    /// Leases whose work failed, and how long their messages stay hidden. None is the queue's backoff.
+    /// The leases to nack, each with its retry delay. `None` uses the queue's backoff.
     pub nacks: Vec<(LeaseId, Option<Duration>)>,
     /// The errors of those nacks that have one.
     pub errors: Vec<(LeaseId, String)>,
-    /// Leases that go on, and how long from now. None is the queue's own timeout.
+    /// The leases to extend, each with its new duration from now. `None` uses the queue's visibility timeout.
     pub extends: Vec<(LeaseId, Option<Duration>)>,
-    /// What is sent in the same commit.
+    /// The sends to apply in the same commit.
     pub sends: Vec<SettleSend>,
-    /// Whether one stale lease refuses all, also without sends.
+    /// Whether one stale lease fails the whole request, even without sends.
     pub require_all: bool,
 }
 
-/// One send of a settle call.
+/// One send of a settle request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SettleSend {
-    /// Where to.
+    /// The destination.
     pub to: SendTo,
-    /// The events, in the order in which their ids are answered.
+    /// The events. The response lists their IDs in the same order.
     pub events: Vec<Event>,
     /// The options for every event.
     pub options: SendOptions,
 }
 
-/// Where a send of a settle call goes.
+/// The destination of a send in a settle request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendTo {
-    /// To the queue or topic of the call.
+    /// The request's own queue or topic.
     Own,
-    /// To a queue.
+    /// A queue.
     Queue(QueueReference),
-    /// To a topic; none is the topic of the call.
+    /// A topic.
     Topic {
-        /// Which.
+        /// The topic. `None` means the request's own.
         topic: Option<TopicReference>,
-        /// The id of a partition of it, made by the call if there is none.
+        /// The ID of one of its partitions, which the request creates if it does not exist.
         partition: Option<String>,
     },
 }
 
 impl SettleRequest {
-    /// Reads a body of a call on a queue or a topic.
+    /// Parses a request on a queue or topic.
     pub fn parse(kind: Kind, body: &[u8]) -> Result<SettleRequest, InputError> {
         let root = Node::root(body)?;
         let mut object = root.object(SETTLE.of(kind))?;
@@ -108,14 +108,14 @@ impl SettleRequest {
         Ok(SettleRequest { group, acks, nacks, errors, extends, sends, require_all: require.is_some() })
     }
 
-    /// The leases in the order in which stale ones are answered: acks, nacks, extensions.
+    /// Returns the leases in the order in which the response lists stale ones: acks, nacks, extensions.
     pub fn leases(&self) -> impl Iterator<Item = &LeaseId> {
         let others = self.nacks.iter().chain(&self.extends).map(|(lease, _)| lease);
         self.acks.iter().chain(others)
     }
 }
 
-/// Reads a list of leases, of which there may be `left` more in this call.
+/// Reads a list of leases. `left` is how many more the request may contain.
 fn read_entries<T>(
     object: &mut Object<'_, '_>,
     name: &'static str,
@@ -178,7 +178,7 @@ fn read_to(kind: Kind, entry: &mut Object<'_, '_>) -> Result<SendTo, InputError>
     })
 }
 
-/// The answer: the leases that were no longer held, and the message ids of each send.
+/// Renders the response: the stale leases, and the message IDs of each send.
 pub fn render_settled(stale: &[LeaseId], sends: &[Vec<String>]) -> String {
     let mut out = String::from("{");
     push_stale(&mut out, stale);

@@ -5,39 +5,39 @@ use base64::engine::general_purpose::STANDARD;
 
 use crate::{time, writer};
 
-/// The content type of all but messages.
+/// The content type of all responses except messages.
 pub const JSON: &str = "application/json";
-/// The content type of messages as lines.
+/// The content type of messages as NDJSON.
 pub const LINES: &str = "application/x-ndjson";
 
-/// A lease was changed.
+/// The response to a successful lease change.
 pub const CHANGED: &str = r#"{"success":true}"#;
 
-/// Nobody has the message by this handle any more: it was given back, or it was only looked at.
+/// The handle holds no lease: the message was released or acked, or was only peeked.
 pub const NOT_IN_FLIGHT: &str = "Message is not currently in-flight";
-/// The lease ran out.
+/// The lease has expired.
 pub const LEASE_EXPIRED: &str = "Message lease has expired";
-/// Somebody of the group works on the message that was asked for by its id.
+/// The message requested by ID is leased to another consumer in the group.
 pub const LOCKED: &str = "Message is locked by another consumer";
-/// Somebody else has the message by now.
+/// Another consumer now holds the message.
 pub const NOT_THE_HOLDER: &str = "Receipt handle does not match current lease holder";
-/// There is no such message, or it is another's.
+/// The message does not exist, or is not visible to this caller.
 pub const NOT_FOUND: &str = "Message not found";
 /// The id is that of a duplicate.
 pub const DUPLICATE: &str = "This messageId was a duplicate - use originalMessageId instead";
-/// A lease was to outlive its message.
+/// The lease would outlast the message's expiry.
 pub const BEYOND_EXPIRY: &str = "Visibility timeout cannot extend beyond message expiration";
 
-/// What an error says beside its text.
+/// The value of an extra field in an error body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Detail {
     /// A number.
     Number(u64),
-    /// A text.
+    /// A string.
     Text(String),
 }
 
-/// An error's body.
+/// Renders an error body.
 pub fn render_error(text: &str, details: &[(&str, Detail)]) -> String {
     let mut out = String::from("{");
     writer::push_text_field(&mut out, "error", text);
@@ -54,7 +54,7 @@ pub fn render_error(text: &str, details: &[(&str, Detail)]) -> String {
     out
 }
 
-/// The body of a send.
+/// Renders the response to a send.
 pub fn render_sent(message_id: &str) -> String {
     let mut out = String::from("{");
     writer::push_text_field(&mut out, "messageId", message_id);
@@ -62,26 +62,26 @@ pub fn render_sent(message_id: &str) -> String {
     out
 }
 
-/// What became of one message of a batch.
+/// The result for one message of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchResult {
-    /// It is stored.
+    /// The message was stored.
     Sent {
         /// Its id.
         message_id: String,
     },
-    /// It is not.
+    /// The message was not stored.
     Failed {
-        /// The status that a send of it alone would have got.
+        /// The HTTP status that sending it alone would have returned.
         status: u16,
-        /// Why.
+        /// The error message.
         error: String,
-        /// It may go well later.
+        /// Whether a retry may succeed.
         retryable: bool,
     },
 }
 
-/// The body of a batch: results in the order of its parts.
+/// Renders the response to a batch, with results in the order of its parts.
 pub fn render_results(results: &[BatchResult]) -> String {
     let mut out = String::from(r#"{"results":"#);
     writer::push_list(&mut out, results, |out, result| {
@@ -106,24 +106,24 @@ pub fn render_results(results: &[BatchResult]) -> String {
     out
 }
 
-/// A message that is handed out, but for its payload.
+/// A delivered message, without its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivered<'a> {
     /// Its id.
     pub message_id: &'a str,
-    /// Names the lease.
+    /// The handle that identifies the lease.
     pub receipt_handle: &'a str,
     /// Leases granted so far, this one included.
     pub delivery_count: u64,
     /// When it was sent, in Unix milliseconds.
     pub sent_at: i64,
-    /// When its life ends, likewise.
+    /// When it expires, in Unix milliseconds.
     pub expires_at: i64,
     /// The content type that it was sent with.
     pub content_type: &'a str,
 }
 
-/// A line up to its payload, which follows in standard base64; [`LINE_END`] comes behind it.
+/// Appends a line up to its payload. The payload follows in standard base64, and then [`LINE_END`].
 pub fn push_line_head(out: &mut String, message: &Delivered<'_>) {
     out.push('{');
     writer::push_text_field(out, "messageId", message.message_id);
@@ -137,20 +137,20 @@ pub fn push_line_head(out: &mut String, message: &Delivered<'_>) {
     out.push('"');
 }
 
-/// A payload on its way into a line: standard base64 of what comes piece by piece.
+/// A streaming standard base64 encoder for a line's payload.
 #[derive(Clone, Debug, Default)]
 pub struct PayloadEncoder {
-    /// What is not a whole group of three bytes yet.
+    /// Buffered bytes that do not yet fill a group of three.
     rest: Vec<u8>,
 }
 
 impl PayloadEncoder {
-    /// The text of so many bytes has this many.
+    /// Returns the encoded length of a payload of `bytes` bytes.
     pub fn encoded_bytes(bytes: u64) -> u64 {
         bytes.div_ceil(3).saturating_mul(4)
     }
 
-    /// The text of the next bytes, but for the last ones or two, which wait for what follows.
+    /// Encodes the next bytes, buffering up to two until more arrive.
     pub fn push(&mut self, bytes: &[u8]) -> String {
         let mut text = String::with_capacity((self.rest.len() + bytes.len()).div_ceil(3) * 4);
         let missing = (3 - self.rest.len() % 3) % 3;
@@ -166,13 +166,13 @@ impl PayloadEncoder {
         text
     }
 
-    /// The text of what is left.
+    /// Encodes the buffered bytes.
     pub fn finish(&mut self) -> String {
         STANDARD.encode(std::mem::take(&mut self.rest))
     }
 }
 
-/// What follows the payload of a line.
+/// The suffix after a line's payload.
 pub const LINE_END: &str = "\"}\n";
 
 #[cfg(test)]

@@ -10,28 +10,28 @@ use crate::limits::{
     VERCEL_CACHE_TTL_MIN,
 };
 
-/// Whether what is answered may be used; Vercel's client for Node takes a value without it for none.
+/// The header that marks a value as usable. Vercel's Node client treats a response without it as a miss.
 pub const STATE: &str = "x-vercel-cache-state";
-/// The one state there is.
+/// The only state that is returned.
 pub const FRESH: &str = "fresh";
 
-/// The query parameter of a removal that names tags.
+/// The query parameter that lists the tags to invalidate.
 pub const TAGS: &str = "tags";
 
 const CACHE_TAGS: &str = "X-Vercel-Cache-Tags";
 const REVALIDATE: &str = "X-Vercel-Revalidate";
 
-/// What is said of a value that is to be kept.
+/// The options for storing a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CacheOptions {
-    /// By any of them it can be removed.
+    /// The tags, any of which can invalidate it.
     pub tags: Vec<String>,
-    /// How long it lives; `None`: until it has to go.
+    /// The time to live. With `None`, the value stays until it is evicted.
     pub time_to_live: Option<Duration>,
 }
 
 impl CacheOptions {
-    /// Reads the headers of a call that keeps a value.
+    /// Parses the headers of a request that stores a value.
     pub fn read<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Self, InputError> {
         let range = VERCEL_CACHE_TTL_MIN.as_secs()..=VERCEL_CACHE_TTL_MAX.as_secs();
         let time_to_live = number(&header, REVALIDATE, range)?.map(Duration::from_secs);
@@ -43,7 +43,7 @@ impl CacheOptions {
     }
 }
 
-/// The key that a segment of a path is.
+/// Decodes a key from a path segment.
 pub fn key(segment: &str) -> Result<String, InputError> {
     let key = decoded("key", segment)?;
     if key.len() > VERCEL_CACHE_KEY_BYTES_MAX {
@@ -53,7 +53,7 @@ pub fn key(segment: &str) -> Result<String, InputError> {
     Ok(key)
 }
 
-/// Tags with commas between; spaces around them, and empty ones, do not count.
+/// Parses comma-separated tags, ignoring surrounding spaces and empty entries.
 pub fn tags(field: &str, text: &str) -> Result<Vec<String>, InputError> {
     let tags: Vec<_> = text.split(',').map(str::trim).filter(|tag| !tag.is_empty()).collect();
     if tags.len() > VERCEL_CACHE_TAGS_MAX {

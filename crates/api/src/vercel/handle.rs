@@ -6,21 +6,21 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-/// What a message id begins with; its 26 further characters are what handles carry.
+/// The prefix of a message ID. A handle carries the 26 characters after it.
 const MESSAGE_PREFIX: &str = "msg_";
 const MESSAGE_CHARS: usize = 26;
-/// What the id of a duplicate begins with.
+/// The prefix of a duplicate's ID.
 const DUPLICATE_PREFIX: &str = "dup_";
 const DUPLICATE_DIGITS: usize = 16;
-/// Tag of the group, delivery, generation.
+/// The encoded size of the group tag, delivery and generation.
 const LEASE_BYTES: usize = 4 + 6 + 8;
 
-/// A lease, as its holder gets it.
+/// The identity of a lease, as given to its holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReceiptHandle {
     /// The message's id.
     pub message_id: String,
-    /// Of the group that it was leased to: [`group_tag`] or [`push_tag`].
+    /// The tag of the group that holds the lease: [`group_tag`] or [`push_tag`].
     pub group_tag: u32,
     /// The delivery. Below 2^48.
     pub delivery: u64,
@@ -29,7 +29,7 @@ pub struct ReceiptHandle {
 }
 
 impl ReceiptHandle {
-    /// The handle as text. The message id has to be one.
+    /// Encodes the handle. The message ID must be valid.
     pub fn render(&self) -> String {
         let mut lease = [0; LEASE_BYTES];
         lease[..4].copy_from_slice(&self.group_tag.to_be_bytes());
@@ -40,7 +40,7 @@ impl ReceiptHandle {
         text
     }
 
-    /// Reads a handle. What is none says nothing about why.
+    /// Parses a handle. Returns `None`, without a reason, if it is invalid.
     pub fn parse(text: &str) -> Option<Self> {
         let (message, lease) = text.split_at_checked(MESSAGE_CHARS)?;
         let lease: [u8; LEASE_BYTES] = URL_SAFE_NO_PAD.decode(lease).ok()?.try_into().ok()?;
@@ -55,8 +55,8 @@ impl ReceiptHandle {
     }
 }
 
-/// Tells groups apart in a handle (FNV-1a). Two names with one tag do no harm: a lease of the other is then one that is not
-/// known.
+/// Returns the tag (FNV-1a) that identifies a group in a handle. A collision is harmless: the other group's
+/// lease is then simply unknown.
 pub fn group_tag(group: &str) -> u32 {
     group.bytes().fold(0x811c_9dc5, |tag: u32, byte| (tag ^ u32::from(byte)).wrapping_mul(0x0100_0193))
 }
@@ -67,14 +67,14 @@ pub fn push_tag(group: &str) -> u32 {
     !group_tag(group)
 }
 
-/// The id of a message that was not stored because its key was known: it names the one that was, and is the only one with
-/// this `salt`.
+/// Returns the ID for a send that was deduplicated by its idempotency key. It encodes the original's ID, and
+/// `salt` makes it unique.
 pub fn duplicate_id(original: &str, salt: u64) -> String {
     let original = original.strip_prefix(MESSAGE_PREFIX).unwrap_or_default();
     format!("{DUPLICATE_PREFIX}{original}_{salt:0DUPLICATE_DIGITS$x}")
 }
 
-/// The id of the message that was stored, if this is the id of a duplicate.
+/// Returns the original message's ID, if this is the ID of a duplicate.
 pub fn original_of(id: &str) -> Option<String> {
     let (original, salt) = id.strip_prefix(DUPLICATE_PREFIX)?.split_at_checked(MESSAGE_CHARS)?;
     let salt = salt.strip_prefix('_')?;

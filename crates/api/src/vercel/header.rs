@@ -59,12 +59,12 @@ impl<'h> SendHeaders<'h> {
     }
 }
 
-/// Characters of a header's value, which is UTF-8 or, as HTTP had it once, one byte a character.
+/// Counts the characters of a header value, as UTF-8 or otherwise as ISO-8859-1.
 fn characters(value: &[u8]) -> usize {
     std::str::from_utf8(value).map_or(value.len(), |text| text.chars().count())
 }
 
-/// What messages are answered in.
+/// The response format for messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnswerForm {
     /// `application/x-ndjson`.
@@ -73,27 +73,27 @@ pub enum AnswerForm {
     Parts,
 }
 
-/// Where a group begins that is made by being read.
+/// The initial position of a group that is created by its first receive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CursorFallback {
     /// At the oldest message.
     Earliest,
-    /// Behind all that is there.
+    /// After all existing messages.
     Latest,
 }
 
-/// What a receive asks for.
+/// The options of a receive request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReceiveOptions {
-    /// In what the messages are wanted.
+    /// The response format.
     pub form: AnswerForm,
     /// At most this many.
     pub max_messages: u32,
-    /// How long they are leased; `None`: they are only looked at.
+    /// The lease duration. `None` peeks without leasing.
     pub visibility: Option<Duration>,
-    /// Nothing if the group has this many in flight.
+    /// The limit on the group's messages in flight. At the limit, nothing is leased.
     pub max_concurrency: Option<u32>,
-    /// Where the group begins if it is new.
+    /// The group's initial position, if it is new.
     pub cursor_fallback: CursorFallback,
 }
 
@@ -114,7 +114,7 @@ impl ReceiveOptions {
         Ok(Self { max_messages: max_messages.unwrap_or(one.max_messages), cursor_fallback, ..one })
     }
 
-    /// Reads the headers of a receive by id, which is of one message and says nothing about where to begin.
+    /// Parses the headers of a receive by ID, which has no message count or initial position.
     pub fn read_by_id<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Self, InputError> {
         let form = answer_form(header("accept"))?;
         let visibility = number(&header, VISIBILITY, 0..=VERCEL_VISIBILITY_MAX.as_secs())?;
@@ -130,7 +130,7 @@ impl ReceiveOptions {
     }
 }
 
-/// The deployment that a call is about.
+/// Returns the deployment that a request names.
 pub fn deployment<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Option<&'h str>, InputError> {
     let Some(value) = header("vqs-deployment-id") else { return Ok(None) };
     let text = std::str::from_utf8(value).unwrap_or_default();
@@ -143,13 +143,13 @@ pub fn is_handoff<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<bool,
     Ok(number(header, HANDOFF, 0..=1)? == Some(1))
 }
 
-/// When the client asked, by its own clock, in Unix milliseconds. What is no time says nothing.
+/// Returns the request time by the client's clock, in Unix milliseconds. An invalid time is ignored.
 pub fn client_time<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Option<i64> {
     let text = std::str::from_utf8(header("vqs-client-ts")?).ok()?;
     time::parse(text.trim()).ok()
 }
 
-/// The form to answer in: parts if both are accepted. A client that takes anything must say what it can read.
+/// Selects the response format, preferring multipart. A wildcard is not enough: the client must name a format.
 fn answer_form(accept: Option<&[u8]>) -> Result<AnswerForm, InputError> {
     let text = String::from_utf8_lossy(accept.unwrap_or_default());
     let accepts = |wanted: &str| {
@@ -169,10 +169,10 @@ fn answer_form(accept: Option<&[u8]>) -> Result<AnswerForm, InputError> {
     }
 }
 
-/// The highest number for which there is no higher one that a double can't tell from it.
+/// The largest integer that a double distinguishes from its successor.
 const NUMBER_MAX: u64 = (1 << 53) - 1;
 
-/// A whole number in a header, within its bounds.
+/// Parses an integer header and checks its range.
 pub(super) fn number<'h>(
     header: impl Fn(&str) -> Option<&'h [u8]>,
     name: &str,
@@ -195,10 +195,10 @@ pub(super) fn number<'h>(
     }
 }
 
-/// A decimal number, with a point or an exponent if it likes: `1e1` and `5.` are whole too, and clients may write them.
+/// Parses a decimal number with an optional point or exponent, because clients may write integers as `1e1` or `5.`.
 fn decimal(text: &str) -> Option<f64> {
     let text = text.trim();
-    // Rust takes words besides.
+    // Rust's parser also accepts `inf` and `NaN`.
     let spelled = text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
     spelled.then(|| text.parse().ok()).flatten()
 }

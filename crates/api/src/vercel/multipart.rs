@@ -12,11 +12,11 @@ use crate::{ErrorCode, time};
 
 /// The media type.
 pub const MEDIA_TYPE: &str = "multipart/mixed";
-/// Characters of a boundary (RFC 2046).
+/// The maximum length of a boundary (RFC 2046).
 const BOUNDARY_CHARS_MAX: usize = 70;
 const CONTENT_TYPE: &str = "Content-Type";
 
-/// Names and values, as they came but for blanks around them.
+/// Header names and values, with surrounding whitespace trimmed.
 pub type Headers<'b> = Vec<(&'b str, &'b [u8])>;
 
 /// One part of a batch.
@@ -29,13 +29,13 @@ pub struct Part<'b> {
 }
 
 impl<'b> Part<'b> {
-    /// The first header with this name, in any case.
+    /// Returns the first header with this name, ignoring case.
     pub fn header(&self, name: &str) -> Option<&'b [u8]> {
         self.headers.iter().find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, value)| *value)
     }
 }
 
-/// The boundary that a content type names.
+/// Returns the boundary parameter of a content type.
 pub fn boundary_of(content_type: &str) -> Result<String, InputError> {
     let refuse = |expected: &str| Err(Fault::new(expected).at(CONTENT_TYPE, content_type));
     let (essence, parameters) = content_type.split_once(';').unwrap_or((content_type, ""));
@@ -53,7 +53,7 @@ pub fn boundary_of(content_type: &str) -> Result<String, InputError> {
     refuse("a boundary of 1 to 70 valid characters")
 }
 
-/// Takes a body apart: 1 to 100 parts, in order. What stands before the first delimiter and behind the last is passed over.
+/// Splits a body into 1 to 100 parts, in order. The preamble and epilogue are ignored.
 pub fn parse<'b>(body: &'b [u8], boundary: &str) -> Result<Vec<Part<'b>>, InputError> {
     let delimiters = Delimiters::of(body, boundary);
     let mut parts = Vec::new();
@@ -86,10 +86,10 @@ fn malformed(reason: &str) -> InputError {
     }
 }
 
-/// Where a line of delimiters ends, and whether it is the last.
+/// The end offset of a delimiter line, and whether it is the closing delimiter.
 type Delimiter = (usize, bool);
 
-/// Finds delimiters. Each is a line of its own; the line break before it belongs to it.
+/// A delimiter finder. Each delimiter is on its own line and includes the preceding line break.
 struct Delimiters<'b> {
     body: &'b [u8],
     dashes: String,
@@ -106,8 +106,8 @@ impl<'b> Delimiters<'b> {
         self.at_line(0).or_else(|| self.search(0).map(|(_, delimiter)| delimiter))
     }
 
-    /// The first behind `from`, and where what stands before it ends. A payload that has no byte may lack the line break that
-    /// would part it from its delimiter.
+    /// Returns the end of the preceding payload and the first delimiter after `from`. An empty payload may
+    /// omit the line break before its delimiter.
     fn behind(&self, from: usize) -> Option<(usize, Delimiter)> {
         match self.at_line(from) {
             Some(delimiter) => Some((from, delimiter)),
@@ -121,7 +121,7 @@ impl<'b> Delimiters<'b> {
         found.find_map(|at| Some((from + at, self.at_line(from + at + 2)?)))
     }
 
-    /// The delimiter whose line begins here, if that is one.
+    /// Returns the delimiter whose line starts at `at`, if there is one.
     fn at_line(&self, at: usize) -> Option<Delimiter> {
         let rest = self.body.get(at..)?.strip_prefix(self.dashes.as_bytes())?;
         if rest.starts_with(b"--") {
@@ -133,7 +133,7 @@ impl<'b> Delimiters<'b> {
     }
 }
 
-/// The headers that begin here, and where the payload begins.
+/// Parses the headers that start at `from`, and returns them with the payload's offset.
 fn read_headers(body: &[u8], from: usize) -> Result<(Headers<'_>, usize), InputError> {
     let limit = from.saturating_add(VERCEL_PART_HEADER_BYTES_MAX).min(body.len());
     let mut headers = Vec::new();
@@ -161,7 +161,7 @@ fn read_headers(body: &[u8], from: usize) -> Result<(Headers<'_>, usize), InputE
     }
 }
 
-/// A part up to its payload; [`PART_END`] comes behind that.
+/// Appends a part up to its payload. [`PART_END`] follows the payload.
 pub fn push_part_head(out: &mut Vec<u8>, boundary: &str, message: &Delivered<'_>) {
     for text in ["--", boundary, "\r\n"] {
         out.extend_from_slice(text.as_bytes());
@@ -180,10 +180,10 @@ pub fn push_part_head(out: &mut Vec<u8>, boundary: &str, message: &Delivered<'_>
     out.extend_from_slice(b"\r\n");
 }
 
-/// What follows the payload of a part.
+/// The suffix after a part's payload.
 pub const PART_END: &[u8] = b"\r\n";
 
-/// The end of the whole.
+/// Appends the closing delimiter.
 pub fn push_end(out: &mut Vec<u8>, boundary: &str) {
     for text in ["--", boundary, "--"] {
         out.extend_from_slice(text.as_bytes());

@@ -18,14 +18,14 @@ pub struct VercelPath<'p> {
     pub rest: &'p str,
 }
 
-/// What a path names, decoded.
+/// The decoded parameters of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
     /// The topic's name.
     pub topic: String,
-    /// The consumer group's name; empty where there is none.
+    /// The consumer group's name, or empty if the path has none.
     pub group: String,
-    /// A message id or a receipt handle, whatever it may be; empty where there is none.
+    /// An unvalidated message ID or receipt handle, or empty if the path has none.
     pub id: String,
 }
 
@@ -36,7 +36,7 @@ impl<'p> VercelPath<'p> {
         Some(Self { prefix, rest: rest.strip_prefix("/api/v3/")? })
     }
 
-    /// The region that the prefix names: its last two segments are `r` and the region.
+    /// Returns the region, if the prefix ends with `/r/REGION`.
     pub fn region(&self) -> Option<&'p str> {
         let (before, region) = self.prefix.rsplit_once('/')?;
         before.ends_with("/r").then_some(region)
@@ -56,13 +56,13 @@ impl Names {
     }
 }
 
-/// A segment, its percent-encoding undone.
+/// Percent-decodes a segment.
 pub(super) fn decoded(field: &str, segment: &str) -> Result<String, InputError> {
     String::from_utf8(percent_decode(segment.as_bytes()))
         .map_err(|_| Fault::new("percent-encoded utf-8").at(field, segment))
 }
 
-/// Whether something can be the name of a topic, a consumer group or a deployment.
+/// Checks the name of a topic, consumer group or deployment.
 pub(super) fn check_name(field: &str, name: &str) -> Result<(), InputError> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
     if (1..=VERCEL_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(legal) {

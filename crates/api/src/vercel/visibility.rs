@@ -9,7 +9,7 @@ use crate::limits::VERCEL_VISIBILITY_MAX;
 
 const FIELD: &str = "visibilityTimeoutSeconds";
 
-/// Reads the body. Other fields are passed over, as clients may come to have more.
+/// Parses the body. Unknown fields are ignored, because newer clients may send more.
 pub fn parse(body: &[u8]) -> Result<Duration, InputError> {
     let body: Value = serde_json::from_slice(body).map_err(InputError::malformed)?;
     let value = body.get(FIELD).ok_or_else(|| InputError::missing(FIELD.to_owned()))?;

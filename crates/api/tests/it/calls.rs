@@ -1,4 +1,4 @@
-//! Bodies and answers of the verbs, each bound at its limit and one past it.
+//! Requests and responses of the custom verbs, with each limit tested at its value and one past it.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use millpond_api::settle::{
 use millpond_api::{AttributeValue, DataKind, ErrorCode, Event, InputError, limits};
 use serde_json::{Value, json};
 
-/// Each body, and what becomes of it: `ok`, or a part of the sentence that refuses it.
+/// Checks each body against its expected result: `ok`, or a substring of the error.
 fn check<T: Debug>(parse: impl Fn(&[u8]) -> Result<T, InputError>, cases: &[(&str, &str)]) {
     for (body, expected) in cases {
         match parse(body.as_bytes()) {

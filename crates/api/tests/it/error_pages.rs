@@ -1,4 +1,4 @@
-//! Each error code has its page, each page its code, and what the page says is what the code does.
+//! Error codes and their documentation pages correspond one to one, and each page matches its code's behaviour.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

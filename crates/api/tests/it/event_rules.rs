@@ -5,12 +5,12 @@ use millpond_api::send::{SendForm, SendRequest};
 use millpond_api::{AttributeValue, DataKind, ErrorCode, Event, InputError, limits};
 use serde_json::{Value, json};
 
-/// A valid event in the standard form, with these members put in; null takes one out.
+/// Returns a valid CloudEvents event with these members set. Null removes a member.
 fn standard(changes: Value) -> String {
     changed(json!({"specversion": "1.0", "id": "1", "source": "/s", "type": "t"}), changes)
 }
 
-/// A valid event in our form, with these members put in; null takes one out.
+/// Returns a valid native event with these members set. Null removes a member.
 fn native(changes: Value) -> String {
     changed(json!({"id": "1", "source": "/s", "type": "t"}), changes)
 }
@@ -35,7 +35,7 @@ fn native_error(changes: Value) -> InputError {
     sylphx::parse(text.as_bytes()).expect_err(&text)
 }
 
-/// Checks code, field and sentence of a refusal.
+/// Checks an error's code, field and detail.
 fn check(error: InputError, code: ErrorCode, field: &str, detail: &str) {
     assert_eq!((error.code, error.field.as_deref(), error.detail.as_str()), (code, Some(field), detail));
 }
@@ -236,7 +236,7 @@ fn data_is_given_once_and_base64_is_standard() {
     assert_eq!(sylphx::parse(lone).expect_err("lone surrogate").field.as_deref(), Some("data"));
 }
 
-/// JSON that is valid, but that ordinary parsers do not take.
+/// Returns valid JSON that common parsers reject.
 fn not_portable() -> [String; 3] {
     [
         format!("{}{}", "[".repeat(5_000), "]".repeat(5_000)),

@@ -1,4 +1,4 @@
-//! Any event, through each form and through the store, comes back the same.
+//! Any event round-trips through each format and through storage.
 
 use millpond_api::event::{batch, binary, structured, sylphx};
 use millpond_api::{AttributeValue, DataKind, Event, EventData};
@@ -39,14 +39,14 @@ fn json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// JSON text in both common spellings.
+/// Generates JSON text, both compact and pretty-printed.
 fn json_text() -> impl Strategy<Value = String> {
     (json(), any::<bool>()).prop_map(|(value, pretty)| {
         if pretty { serde_json::to_string_pretty(&value).expect("valid") } else { value.to_string() }
     })
 }
 
-/// A content type and data that can stand under it.
+/// Generates a content type and a payload that is valid for it.
 fn data() -> impl Strategy<Value = (Option<&'static str>, Option<EventData>)> {
     let of = |kind: DataKind| move |bytes: Vec<u8>| Some(EventData { kind, bytes });
     let any_type = prop_oneof![
@@ -83,8 +83,8 @@ fn event() -> impl Strategy<Value = Event> {
     })
 }
 
-/// What binary mode keeps: values as strings, a content type for JSON, no empty data, and the kind that
-/// follows from content type and bytes.
+/// Returns the event as binary mode preserves it: string values, a content type for JSON, no empty payload,
+/// and the kind inferred from the content type and bytes.
 fn through_headers(event: &Event) -> Event {
     let mut attributes: Vec<_> = event.attributes.clone();
     let json = event.data.as_ref().is_some_and(|data| data.kind == DataKind::Json);

@@ -1,7 +1,7 @@
-//! Whatever bytes come in, every parser answers; what it accepts, it can write and read again.
+//! No input makes a parser panic, and accepted input round-trips.
 //!
-//! The same entry points have libFuzzer targets under `fuzz/`; here they get a little of both noise and
-//! damaged valid input, on every run.
+//! The same entry points have libFuzzer targets under `fuzz/`. These tests give them a little random and
+//! mutated input on every run.
 
 use millpond_api::dead_letters::{ListDeadLettersRequest, RedriveRequest, ReplayRequest};
 use millpond_api::deployment::DeploymentBody;
@@ -40,7 +40,7 @@ const VALID: &[&str] = &[
     r#"{"grace":"86400s"}"#,
 ];
 
-/// Every parser of a body; the answers do not matter, only that there are some.
+/// Runs every body parser. The results do not matter, only that each returns.
 fn parse_everything(bytes: &[u8]) {
     for form in [SendForm::Batch, SendForm::Binary, SendForm::Native, SendForm::Structured] {
         if let Ok(request) = SendRequest::parse(form, bytes) {
@@ -89,7 +89,7 @@ fn parse_of_kind(kind: Kind, bytes: &[u8]) {
     assert_eq!(update.map(|update| update.body), QueueBody::parse(kind, bytes));
 }
 
-/// Every parser of Vercel's wire.
+/// Runs every parser of the Vercel API.
 fn parse_vercel(bytes: &[u8]) {
     if let Ok(parts) = multipart::parse(bytes, "b") {
         assert!((1..=limits::VERCEL_BATCH_MESSAGES_MAX).contains(&parts.len()));

@@ -1,4 +1,4 @@
-//! What a client sends and gets, through the public API of the crate.
+//! Tests of requests and responses through the crate's public API.
 
 mod calls;
 mod error_pages;

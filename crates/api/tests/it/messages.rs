@@ -134,7 +134,7 @@ fn a_list_of_dead_letters_has_a_span_and_pages() {
     let some = list(&times).expect("valid");
     assert_eq!(some.died, TimeSpan { start: Some(1_000), end: Some(2_000) });
     let token = some.token_after("17-4");
-    // The same moment in another notation is the same list.
+    // The same instant in another notation identifies the same list.
     let next = [times[0], ("end_time", "1970-01-01T00:00:02Z"), ("page_token", token.as_str())];
     assert_eq!(list(&next).map(|list| list.after), Ok(Some("17-4".to_owned())));
     for parameters in [vec![("page_token", token.as_str())], vec![times[0], ("page_token", token.as_str())]] {

@@ -1,4 +1,4 @@
-//! The queue resource: what is taken, what is refused, what is answered.
+//! The queue resource: valid requests, invalid requests and responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,7 +77,7 @@ fn every_setting_is_read() {
     assert_eq!(queue.name.map(|name| name.id().to_owned()).as_deref(), Some("d"));
 }
 
-/// Sets `spec.<path>` to the value: `true` if that is taken. A refusal must name the path.
+/// Sets `spec.<path>` to the value, and returns whether it is accepted. An error must name the path.
 fn takes(path: &str, value: Value) -> bool {
     let (parent, field) = path.split_once('.').map_or((None, path), |(parent, field)| (Some(parent), field));
     let inner = json!({field: value});

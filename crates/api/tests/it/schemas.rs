@@ -1,4 +1,4 @@
-//! The schemas of what is sent say what the parsers do: what fits a schema is taken, what breaks it in one place is refused.
+//! Request schemas agree with the parsers: a conforming body is accepted, and any single violation is rejected.
 
 use millpond_api::InputError;
 use millpond_api::access::KeyRequest;
@@ -22,7 +22,7 @@ use serde_json::{Map, Value, json};
 
 type Parse = fn(&[u8]) -> Result<(), InputError>;
 
-/// Every schema of a body, and what reads it.
+/// Every request schema, with its parser.
 const BODIES: [(&str, Parse); 28] = [
     ("AckInput", |body| AckRequest::parse(Kind::Queue, body).map(drop)),
     ("CloudEventBatchInput", |body| batch::parse(body).map(drop)),
@@ -67,7 +67,7 @@ fn bodies() -> impl Iterator<Item = (&'static str, Parser)> {
     BODIES.into_iter().map(|(name, parse)| (name, Box::new(parse) as Parser)).chain(tables)
 }
 
-/// The schema with every reference in it followed.
+/// Returns the schema with all references resolved.
 fn resolve(schema: &Value, components: &Map<String, Value>) -> Value {
     match schema {
         Value::Object(members) => {
@@ -91,12 +91,12 @@ fn has_type(schema: &Value, wanted: &str) -> bool {
     }
 }
 
-/// A schema's first alternative, which is the one that is not null.
+/// Returns a schema's first alternative, which is the non-null one.
 fn bare(schema: &Value) -> &Value {
     schema.get("anyOf").map_or(schema, |alternatives| &alternatives[0])
 }
 
-/// A string that fits a pattern of ours.
+/// Returns a string that matches the schema's pattern.
 fn string(schema: &Value) -> Value {
     if let Some(word) = schema.get("const").or_else(|| schema.get("enum").map(|words| &words[0])) {
         return word.clone();
@@ -131,7 +131,7 @@ fn string(schema: &Value) -> Value {
     json!(found.unwrap_or_else(|| panic!("no sample for {pattern}")).1)
 }
 
-/// A value that fits a schema: with all properties, or with those that must be there.
+/// Returns a value that conforms to a schema, with all properties or only the required ones.
 fn sample(schema: &Value, whole: bool) -> Value {
     let schema = bare(schema);
     if has_type(schema, "object") {
@@ -154,7 +154,7 @@ fn sample(schema: &Value, whole: bool) -> Value {
     if has_type(schema, "boolean") { json!(true) } else { json!({ "any": [1, "x"] }) }
 }
 
-/// Values that break a schema in one way each.
+/// Returns values that each violate a schema in one way.
 fn broken(schema: &Value) -> Vec<Value> {
     let takes_null = schema.get("anyOf").is_some();
     let schema = bare(schema);
@@ -208,7 +208,7 @@ fn broken(schema: &Value) -> Vec<Value> {
     values
 }
 
-/// Calls `visit` with each place in a schema and what leads there in its sample.
+/// Calls `visit` with each subschema and its path in the sample.
 fn places(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
     visit(path, schema);
     let schema = bare(schema);
@@ -220,8 +220,8 @@ fn places(schema: &Value, path: &str, visit: &mut impl FnMut(&str, &Value)) {
     }
 }
 
-/// What a schema cannot say or excludes: two ends of a span are in order, and no ids are beside them; what is sent to a topic is
-/// not sent to a queue.
+/// Applies the cross-field rules that a sample does not follow: a time range is ordered and excludes message
+/// IDs, and a send goes to a topic or a queue but not both.
 fn make_consistent(body: &mut Value) {
     if body.get("scopes").is_some() {
         body["expire_time"] = Value::Null;
@@ -246,7 +246,7 @@ fn takes(parse: &Parser, body: &Value) -> bool {
 fn every_body_has_its_schema() {
     let components = components();
     let bodies: Vec<_> = bodies().map(|(name, _)| name).collect();
-    // Those that only stand inside others, and what has no body of its own.
+    // Schemas that are only nested in others, or have no request body of their own.
     let inside = [
         "EventInput",
         "GroupLeaseIdInput",
@@ -293,7 +293,7 @@ fn what_breaks_a_schema_is_refused() {
         make_consistent(&mut body);
         assert!(takes(&parse, &body), "{name}: {body}");
         places(&schema, "", &mut |path, place| {
-            // One of two properties that exclude each other is not in the sample.
+            // Of two mutually exclusive properties, one is missing from the sample.
             let Some(there) = body.pointer(path).cloned() else { return };
             let set = |value: Value| {
                 let mut body = body.clone();

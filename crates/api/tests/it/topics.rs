@@ -1,4 +1,4 @@
-//! What calls on topics and groups say beside those on queues.
+//! The fields that requests on topics and groups add to those on queues.
 
 use millpond_api::lease::{GroupLease, LeaseRequest, LeasedMessage, render_leased, render_leased_batch};
 use millpond_api::message::{MessageState, PeekRequest};

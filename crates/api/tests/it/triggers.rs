@@ -1,4 +1,4 @@
-//! Triggers, deployments and the signing secret: what is taken, what is refused, what is answered.
+//! Triggers, deployments and the signing secret: valid requests, invalid requests and responses.
 
 use std::time::Duration;
 

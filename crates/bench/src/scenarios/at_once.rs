@@ -1,4 +1,4 @@
-//! A million messages that become visible, or expire, at one instant, beside callers who want nothing of them.
+//! Measures how a million messages that become visible or expire simultaneously affect callers of another queue.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -12,10 +12,10 @@ use crate::Options;
 use crate::load::{Reached, SendOptions, Target, closed_loop, fill};
 
 const CALLERS: usize = 16;
-/// The shortest a message may live.
+/// The minimum TTL of a message.
 const LIFE_MIN: Duration = Duration::from_secs(60);
 
-/// What happens to all of them at once.
+/// The event that happens to all messages simultaneously.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum AtOnce {
     Mature,
@@ -37,7 +37,7 @@ pub(super) async fn run(path: &Path, options: &Options, what: AtOnce) -> anyhow:
     target.create("many", QueueSpec::default()).await?;
     let scale = options.scale.unwrap_or(1_000_000);
     let begun = Instant::now();
-    // All are due at the same time, however long the filling takes.
+    // All messages are due at the same time, however long the fill takes.
     let mut due_in = Duration::from_secs(30.max(scale / 20_000));
     if what == AtOnce::Expire {
         due_in += LIFE_MIN;
@@ -67,7 +67,7 @@ pub(super) async fn run(path: &Path, options: &Options, what: AtOnce) -> anyhow:
     }))
 }
 
-/// Callers of a queue of their own.
+/// Runs the concurrent load on a separate queue.
 pub(super) async fn others(target: &Target, warm_up: Duration, measure: Duration) -> anyhow::Result<Reached> {
     let caller = target.clone();
     closed_loop(target, CALLERS, warm_up, measure, move |_, _| {

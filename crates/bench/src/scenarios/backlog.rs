@@ -1,5 +1,5 @@
-//! A long backlog: filled and half drained by one process, which is then killed; opened and measured by another, so that
-//! its memory is that of a server that never saw the filling.
+//! A large backlog. One process fills it, drains half and is killed. Another reopens and measures it, so that
+//! the memory figure excludes the fill.
 
 use std::path::Path;
 use std::process::{Command as Process, Stdio};
@@ -14,12 +14,12 @@ use super::{figures, times};
 use crate::Options;
 use crate::load::{Reached, SendOptions, Target, closed_loop, fill};
 
-/// Set for the process that fills; it ends by a kill.
+/// The variable that marks the filler process.
 const FILLER: &str = "MILLPOND_BENCH_FILL";
 const SMALL_BACKLOG: u64 = 10_000;
 const TURNS: u32 = 15;
 
-/// `name`: the scenario's, to run it again in the process that fills. `leased`: so many messages are leased when that ends.
+/// Runs the scenario. The filler process runs it again by `name`, and is killed with `leased` messages leased.
 pub(super) async fn run(path: &Path, options: &Options, name: &str, leased: u64) -> anyhow::Result<Value> {
     let scale = options.scale.unwrap_or(10_000_000);
     if let Ok(directory) = std::env::var(FILLER) {
@@ -52,7 +52,7 @@ pub(super) async fn run(path: &Path, options: &Options, name: &str, leased: u64)
     Ok(result)
 }
 
-/// Measures the large backlog in turns with a small one, so that a change in the machine's speed affects both.
+/// Alternates between the large backlog and a small one, so that a change in the machine's speed affects both.
 async fn compare(large: &Target, options: &Options) -> anyhow::Result<Value> {
     let directory = tempfile::Builder::new().prefix("millpond-bench-").tempdir_in(&options.directory)?;
     let small = Target::open(directory.path(), options.data_bytes).await?;
@@ -84,7 +84,7 @@ async fn lifecycles(target: &Target, warm_up: Duration, measure: Duration) -> an
 
 async fn fill_and_drain(path: &Path, options: &Options, scale: u64, leased: u64) -> anyhow::Result<()> {
     let target = Target::open(path, options.data_bytes).await?;
-    // Above the default, at which nothing more would be handed out.
+    // The default limit would stop further leases.
     let spec = QueueSpec { leased_max: 200_000, ..QueueSpec::default() };
     target.create("bench", spec).await?;
     fill(&target, "bench", scale, &SendOptions::default()).await?;
@@ -112,7 +112,7 @@ async fn fill_and_drain(path: &Path, options: &Options, scale: u64, leased: u64)
         filled_kib,
         Processes::Own.peak_memory_kib()
     );
-    // The process ends as a crash would end it.
+    // Simulates a crash.
     let me = std::process::id().to_string();
     Process::new("kill").args(["-9", &me]).status()?;
     std::future::pending().await

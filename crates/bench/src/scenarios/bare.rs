@@ -1,5 +1,5 @@
-//! How much of what the store could do is left: the changes of a lifecycle run, recorded, and written again to a new
-//! database by a loop that does nothing else.
+//! Measures the engine's overhead over the bare store: records the changes of a lifecycle run, and replays
+//! them into a new database in a tight loop.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -18,7 +18,7 @@ use crate::load::{ENVIRONMENT, Target, closed_loop};
 
 type Record = Arc<Mutex<Vec<ChangeSet>>>;
 
-/// Messages that are recorded; enough for a few seconds of the loop.
+/// The number of messages to record, enough for a few seconds of replay.
 const MESSAGES_RECORDED: usize = 400_000;
 
 struct Recording {
@@ -80,7 +80,7 @@ impl StoreFactory for Recording {
     }
 }
 
-/// Records a run, then writes it bare.
+/// Records a run, then replays it directly into the store.
 pub(super) async fn run(path: &Path, options: &Options, in_flight: usize) -> anyhow::Result<Value> {
     let record = Record::default();
     let factory = SqliteFactory::open(&path.join("engine"), SqliteSettings::default())?;
@@ -119,7 +119,7 @@ pub(super) async fn run(path: &Path, options: &Options, in_flight: usize) -> any
     }))
 }
 
-/// Messages whose whole life is in the record.
+/// Counts the messages whose whole lifecycle was recorded.
 fn acked(record: &[ChangeSet]) -> u64 {
     let counters = record.iter().rev().find_map(|changes| changes.counters.first());
     counters.map_or(0, |counters| counters.total_acked)

@@ -1,4 +1,4 @@
-//! What it costs to be there: many queues, many waiting calls, many environments.
+//! Measures the idle cost of many queues, long polls and environments.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::times;
 use crate::Options;
 use crate::load::Target;
 
-/// Processor time over the measured time, in percent of a core.
+/// Returns the CPU use over `time`, as a percentage of one core.
 async fn idle_percent(time: Duration) -> f64 {
     let (begun, cpu) = (Instant::now(), Processes::Own.cpu_micros());
     tokio::time::sleep(time).await;
@@ -94,8 +94,7 @@ pub(super) async fn environments(path: &Path, options: &Options) -> anyhow::Resu
     }))
 }
 
-/// Opens a directory that was served by this process until just now: the engine's threads end by themselves, and until
-/// then it is taken.
+/// Reopens a directory that this process has just served. It stays locked until the engine's threads have exited.
 async fn reopen(path: &Path) -> Result<SqliteFactory, StoreError> {
     let give_up = Instant::now() + Duration::from_secs(10);
     loop {

@@ -1,4 +1,4 @@
-//! Bodies of 100 MiB, one after the other, beside callers who send small ones.
+//! Sends 100 MiB payloads in sequence while other callers send small ones.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(super) async fn run(path: &Path, options: &Options) -> anyhow::Result<Value>
     }))
 }
 
-/// Sends bodies, and acks each before the next, so that chunks come and go.
+/// Sends large payloads and acks each before the next, so that chunks are both written and deleted.
 async fn send_and_ack(target: Target, over: Arc<AtomicBool>, bodies: Arc<AtomicU64>) -> anyhow::Result<()> {
     let chunk: Arc<[u8]> = (0..CHUNK_BYTES).map(|at| (at % 251) as u8).collect();
     let data = Data::Chunked { bytes: DATA_BYTES_MAX };

@@ -14,21 +14,21 @@ use crate::Options;
 use crate::load::{SendOptions, Target, closed_loop};
 
 const TOPIC: &str = "topics/bench";
-/// Messages of a call, and calls at once, of the scenarios that count to a million.
+/// Messages per call in the million-message scenarios.
 const BATCH: usize = 100;
-/// After so many messages the cost of an ack and the memory are noted.
+/// The number of equal parts of a run. Ack cost and memory are sampled per part.
 const PARTS: u64 = 10;
 
 /// Which messages a group of [`steady`] does not ack.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stays {
-    /// The first, which is leased for the whole time.
+    /// The first, which stays leased throughout.
     First,
-    /// One in a hundred fails each time that it is delivered.
+    /// One in a hundred, which fails on every delivery.
     OneInHundred,
 }
 
-/// Single sends to a topic with so many groups, each of which has read from it. 64 in flight.
+/// Measures single sends, 64 in flight, to a topic with `groups` groups that have each read from it.
 pub(super) async fn publish(path: &Path, options: &Options, groups: usize) -> anyhow::Result<Value> {
     let target = Target::open(path, options.data_bytes).await?;
     target.create(TOPIC, QueueSpec::topic()).await?;
@@ -53,8 +53,8 @@ fn group(number: usize) -> String {
     format!("{TOPIC}/groups/g{number}")
 }
 
-/// One group takes a million messages, a hundred a call, and acks all but those that stay: what an ack costs and what memory there
-/// is, at the beginning and at the end. Scale: messages.
+/// Has one group lease a million messages in batches of 100 and ack all except `stays`. Reports ack cost and
+/// memory at the start and at the end. Scale: messages.
 pub(super) async fn steady(path: &Path, options: &Options, stays: Stays) -> anyhow::Result<Value> {
     let scale = options.scale.unwrap_or(1_000_000);
     let target = Target::open(path, options.data_bytes).await?;
@@ -85,7 +85,8 @@ pub(super) async fn steady(path: &Path, options: &Options, stays: Stays) -> anyh
     Ok(meter.value())
 }
 
-/// Messages of two deployments in turn; one group reads one of them, another both. Scale: messages.
+/// Interleaves the messages of two deployments. One group reads one deployment, and another reads both.
+/// Scale: messages.
 pub(super) async fn deployments(path: &Path, options: &Options) -> anyhow::Result<Value> {
     let scale = options.scale.unwrap_or(1_000_000);
     let target = Target::open(path, options.data_bytes).await?;
@@ -102,7 +103,7 @@ pub(super) async fn deployments(path: &Path, options: &Options) -> anyhow::Resul
     for number in 0..PARTS {
         meter.begin();
         for _ in 0..part / (2 * BATCH as u64) {
-            // Ten of each in turn.
+            // Alternates between the deployments every ten messages.
             for _ in 0..BATCH / 10 {
                 target.send(&partition("one"), 10, SendOptions::default()).await?;
                 target.send(&partition("two"), 10, SendOptions::default()).await?;

@@ -1,4 +1,4 @@
-//! The checker has to find each kind of breach in a journal that is broken on purpose, and nothing in a good one.
+//! The checker finds each kind of violation in a deliberately broken journal, and none in a valid one.
 
 use super::*;
 use crate::client::Lease;
@@ -9,7 +9,7 @@ fn lease(generation: u64) -> Lease {
     Lease { message_id: "m1".to_owned(), generation }
 }
 
-/// One record every 10 ms.
+/// Checks a journal with one record every 10 ms.
 fn check_all(whats: &[What]) -> (Totals, Vec<Breach>) {
     let at = |index: usize| Duration::from_millis(10) * u32::try_from(index).expect("few") + SECOND;
     let records = whats.iter().enumerate().map(|(index, what)| Record { at: at(index), what: what.clone() });

@@ -1,5 +1,5 @@
-//! A backup taken under full load ends, opens, and holds everything that was answered before it began; what is leased after a
-//! restore is above what a lost future may have given.
+//! A backup under full load finishes, opens and contains every send acknowledged before it began. After a
+//! restore, lease generations exceed any that were granted after the backup.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,13 +16,13 @@ use serde_json::{Value, json};
 const QUEUE: &str = "work";
 const LONG: u64 = 3_600;
 const SENDERS: u64 = 8;
-/// Messages that are there before the backup begins, some 40 MB.
+/// The number of messages stored before the backup begins, about 40 MB.
 const BEFORE: u64 = 10_000;
 const BATCH: u64 = 100;
-/// Messages of each sender at most, so that a backup that does not end fills no disk.
+/// The maximum messages per sender, so that a backup that never finishes cannot fill the disk.
 const MOST: u64 = 20_000;
 
-/// Runs a command that has to succeed, and reads what it prints.
+/// Runs a command that must succeed, and parses its output.
 fn millpond(arguments: &[&str]) -> Value {
     let output = Command::new(binary::millpond()).args(arguments).arg("--json").output().expect("it runs");
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -33,7 +33,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("utf-8")
 }
 
-/// Sends batches until it is told to stop, or so many.
+/// Sends batches until `over` is set or `most` is reached.
 fn send(mut client: Client, from: u64, most: u64, over: &AtomicBool, sent: &AtomicU64) {
     let filler = "x".repeat(4_000);
     let mut next = from;
@@ -45,7 +45,7 @@ fn send(mut client: Client, from: u64, most: u64, over: &AtomicBool, sent: &Atom
     }
 }
 
-/// Takes all that is there and returns the ids of the events.
+/// Leases every message and returns the event IDs.
 fn drain(client: &mut Client) -> Vec<u64> {
     let mut ids = Vec::new();
     loop {
@@ -79,7 +79,7 @@ fn a_backup_under_full_load_ends_and_holds_what_was_answered_before() {
             std::thread::spawn(move || send(client, sender << 32, MOST, &over, &sent))
         })
         .collect();
-    // Full load: every sender has been answered.
+    // Waits until the load is at full strength.
     eventually("every sender has had a response", || sent.load(Ordering::Acquire) >= 2 * SENDERS * BATCH);
     let url = format!("http://{}", server.address());
     let made = millpond(&["backup", "--server", &url]);
@@ -114,7 +114,7 @@ fn a_lease_after_a_restore_is_above_the_time_that_is_told() {
     let lost = server.client().lease_one(QUEUE, LONG, 5).expect("a message is ready");
     server.stop();
 
-    // A clock that stood a day ahead may have given anything up to then.
+    // A server whose clock was a day ahead may have granted generations up to that time.
     let ahead = SystemTime::now() + Duration::from_secs(86_400);
     let seconds = ahead.duration_since(UNIX_EPOCH).expect("it is later").as_secs();
     let after = date(seconds);
@@ -123,7 +123,7 @@ fn a_lease_after_a_restore_is_above_the_time_that_is_told() {
     let server = Launch::of(&data).start();
     let mut client = server.client();
     let next = client.lease_one(QUEUE, LONG, 5).expect("the message is ready again");
-    // Eighths of a second since 2020, times 2^20 (decision 0007).
+    // Generations rise with the clock: eighths of a second since 2020, times 2^20.
     let floor = ((seconds - 1_577_836_800) * 8) << 20;
     assert!(next.lease.generation > floor, "{next:?} is not above {floor}");
     assert!(next.lease.generation > lost.lease.generation);
@@ -133,7 +133,7 @@ fn a_lease_after_a_restore_is_above_the_time_that_is_told() {
     assert_eq!(client.ack(QUEUE, &[next.lease]).expect("an answer"), []);
 }
 
-/// A time as `--after` takes it, by the system's `date`.
+/// Formats a time for `--after`, using the system's `date`.
 fn date(seconds: u64) -> String {
     let output =
         Command::new("date").args(["-u", "-d", &format!("@{seconds}"), "+%Y-%m-%dT%H:%M:%SZ"]).output();

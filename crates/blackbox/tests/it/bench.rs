@@ -1,4 +1,4 @@
-//! `millpond bench`: a short run of each scenario works and leaves nothing behind. What it reaches is judged elsewhere.
+//! A short run of each `millpond bench` scenario works and cleans up. These tests do not check performance.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -1,5 +1,5 @@
-//! A full disk: sends are refused with `storage_full`, reads, acks and deletions work all the same, and sends resume once
-//! those have made room.
+//! On a full disk, sends fail with `storage_full` while reads, acks and deletions still work. Sends resume
+//! once space has been freed.
 //!
 //! The server gets a small file system of its own: a tmpfs in a private mount namespace that ends with the test. Its
 //! files are reached through `/proc/PID/root`.
@@ -15,7 +15,7 @@ use millpond_test_wait::eventually;
 use serde_json::{Value, json};
 
 const QUEUE: &str = "work";
-/// What the server keeps free (64 MiB), its reserve (32 MiB), and 64 MiB for what is sent and for the log.
+/// The server's minimum free space (64 MiB), its reserve (32 MiB), and 64 MiB for messages and the WAL.
 const FILE_SYSTEM_MIB: usize = 160;
 const EVENT_BYTES: usize = 100_000;
 const EVENTS_PER_CALL: usize = 10;
@@ -31,7 +31,7 @@ fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
     let sent = fill(&mut client);
     assert!(sent > 20, "only {sent} calls were taken");
 
-    // The rest of the file system goes to someone else, to the last byte.
+    // Another file takes every remaining byte.
     let junk = volume.path("junk");
     fill_up(&junk);
     refused(&mut client);
@@ -41,7 +41,7 @@ fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
     assert_eq!(nacked, []);
     refused(&mut client);
 
-    // Emptied with the disk still full: that takes room in the log, and the reserve is there for it.
+    // Draining on a full disk needs WAL space, which the reserve provides.
     let left = drain(&mut client);
     assert_eq!(left + 15, sent * EVENTS_PER_CALL, "nothing is lost");
     std::fs::remove_file(junk).expect("it is removed");
@@ -51,7 +51,7 @@ fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
             Err(error) => assert_eq!(error.code(), "storage_full", "{error:?}"),
         }
         assert!(second < PATIENCE_SECONDS, "an empty queue takes no sends");
-        // Answered after a second, the queue being empty.
+        // The queue is empty, so this waits for a second.
         client.lease(QUEUE, 1, 1).expect("an answer");
     }
     assert_eq!(drain(&mut client), EVENTS_PER_CALL);
@@ -159,7 +159,7 @@ impl Volume {
         Launch::on_files(&self.directory.path().join("data")).run_by(&words).start()
     }
 
-    /// Returns the path of a file on it, as the test sees it.
+    /// Returns the path through which the test can reach a file on the volume.
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from(format!("/proc/{}/root{}/{name}", self.keeper.id(), self.directory.path().display()))
     }
@@ -191,7 +191,7 @@ fn send(client: &mut Client) -> Result<Vec<String>, CallError> {
     client.send(QUEUE, &events, None)
 }
 
-/// Sends until that is refused; returns how many calls were taken.
+/// Sends until a request is rejected, and returns the number accepted.
 fn fill(client: &mut Client) -> usize {
     for calls in 0..FILE_SYSTEM_MIB {
         if let Err(error) = send(client) {
@@ -228,7 +228,7 @@ fn ack(client: &mut Client, leases: &[Lease]) {
     assert_eq!(client.ack(QUEUE, leases).expect("an ack is taken"), []);
 }
 
-/// Leases and acks all there is; returns how much that was.
+/// Leases and acks every message, and returns their number.
 fn drain(client: &mut Client) -> usize {
     let mut count = 0;
     loop {

@@ -13,10 +13,10 @@ use serde_json::Value;
 
 /// The server's address in documents.
 const DOCUMENTED: &str = "http://127.0.0.1:8400";
-/// Curl as people have it answers 0 to a refusal; this one does not.
+/// A curl wrapper that fails on HTTP errors, for which plain curl exits with 0.
 const STRICT_CURL: &str = "#!/bin/sh\nexec CURL --fail-with-body --show-error --max-time 60 \"$@\"\n";
 
-/// A group's lease in documents: that of the lease before it.
+/// The placeholder for a group's lease. It is replaced by the most recent lease.
 const GROUP_LEASE: &str = r#"{"message_id": "msg_…", "lease_generation": "…", "delivery": "…"}"#;
 
 #[test]
@@ -82,7 +82,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The commands of all `sh` blocks in which curl is called.
+/// Returns the commands of every `sh` block that calls curl.
 fn commands(document: &str) -> Vec<String> {
     let mut commands = Vec::new();
     for block in document.split("```sh\n").skip(1) {
@@ -97,14 +97,14 @@ fn commands(document: &str) -> Vec<String> {
     commands
 }
 
-/// Runs lines against a server of its own.
+/// A shell that runs documented commands against its own server.
 struct Shell {
     directory: tempfile::TempDir,
     server: Server,
     client: Client,
     /// Assignments that later lines build on.
     variables: String,
-    /// What was leased last.
+    /// The most recent lease.
     lease: Value,
 }
 
@@ -130,7 +130,7 @@ impl Shell {
             .expect("sh can be run")
     }
 
-    /// Runs one line of a document, which has to succeed.
+    /// Runs one documented command, which must succeed.
     fn run(&mut self, document: &str, line: &str) {
         let line = line.replace(DOCUMENTED, &format!("http://{}", self.server.address()));
         if !line.contains("curl ") {
@@ -153,7 +153,8 @@ impl Shell {
         }
     }
 
-    /// Puts in a message where a line names one: a leased one where it names its lease, one that waits otherwise.
+    /// Replaces a message placeholder with a real message: a leased one if the line names a lease, otherwise
+    /// a ready one.
     fn fill_in(&mut self, line: &str) -> String {
         if !line.contains("msg_…") {
             return line.to_owned();
@@ -163,7 +164,7 @@ impl Shell {
         }
         let named = line.split("$Q/").nth(1).and_then(|rest| rest.split([':', '/', '"']).next());
         let queue = named.unwrap_or_else(|| panic!("no queue in {line}")).to_owned();
-        // What earlier lines left would be leased first.
+        // Messages left by earlier commands would be leased first.
         let purge = format!("/v1/queues/{queue}:purge");
         self.client.call("POST", &purge, &[], None).expect("it is purged");
         let sent = self.client.send(&queue, &[event("1", "documented")], None).expect("it is sent");

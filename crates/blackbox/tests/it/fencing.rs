@@ -1,7 +1,7 @@
-//! Leases are fenced over the real binary and real files: who holds one that is over can neither ack, nack nor extend,
+//! Lease fencing, with the real binary and real files: a stale lease cannot be acked, nacked or extended,
 //! whatever happened to the server in between.
 //!
-//! Time passes by the server's own clock: a message that becomes visible again, or one sent with a delay, is waited for.
+//! Tests wait on the server's own clock, by long-polling for a redelivered or delayed message.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,7 +15,7 @@ const QUEUE: &str = "work";
 const LONG: u64 = 3_600;
 const LEASED: Counts = Counts { ready: 0, leased: 1, delayed: 0, dead: 0 };
 
-/// What may happen to a server while a lease is held.
+/// A disruption of the server while a lease is held.
 type Between = fn(&Launch, Server) -> Server;
 
 const NOTHING: Between = |_, server| server;
@@ -50,7 +50,7 @@ fn a_lease_is_stale_once_another_one_has_begun() {
         let first = take(&mut server.client(), 1);
         let server = between(&launch, server);
         let mut client = server.client();
-        // Answered as soon as the first lease is over.
+        // Returns as soon as the first lease expires.
         let second = client.lease_one(QUEUE, LONG, 10).expect("it comes back");
         assert!(second.lease.generation > first.lease.generation);
         assert_stale(&mut client, &first.lease);
@@ -104,7 +104,7 @@ fn a_moved_directory_keeps_leases_if_it_is_said_to_be_the_same() {
         let first = if assumed { launch.clone().argument("--assume-restart") } else { launch.clone() };
         let server = first.start();
         let mut client = server.client();
-        // Leases of a copy end in the first step after the start.
+        // A restored copy's leases are revoked in the first step after startup.
         let wait = if assumed { 0 } else { 5 };
         assert_eq!(client.lease_one(QUEUE, LONG, wait).is_none(), assumed);
         let server = RESTART(&launch, server);
@@ -118,12 +118,12 @@ fn a_moved_directory_keeps_leases_if_it_is_said_to_be_the_same() {
     }
 }
 
-/// A server with one message in one queue.
+/// Starts a server with one message in one queue.
 fn with_a_message() -> (tempfile::TempDir, Launch, Server) {
     with_a_message_on(Launch::of)
 }
 
-/// The same, launched in this way on the directory `data`.
+/// Like `with_a_message`, with a custom launch on the directory `data`.
 fn with_a_message_on(launch: fn(&Path) -> Launch) -> (tempfile::TempDir, Launch, Server) {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let launch = launch(&directory.path().join("data"));
@@ -145,13 +145,13 @@ fn assert_stale(client: &mut Client, lease: &Lease) {
     assert_eq!(client.ack(QUEUE, leases).expect("an answer"), leases, "ack");
 }
 
-/// Acks it, which leaves the queue empty.
+/// Asserts that acking the lease succeeds and empties the queue.
 fn assert_good(client: &mut Client, lease: &Lease) {
     assert_eq!(client.ack(QUEUE, std::slice::from_ref(lease)).expect("an answer"), []);
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts::default());
 }
 
-/// As `cp -a` does it.
+/// Copies with `cp -a`.
 fn copy(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp can be run");
     assert!(status.success());

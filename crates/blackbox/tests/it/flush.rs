@@ -1,6 +1,6 @@
-//! Writes are flushed first. A killed process loses nothing that the kernel has, so only the system calls show whether
-//! an answer waits for the disk: between the arrival of a request that changes something and its answer a flush of the
-//! log has to begin and end.
+//! Writes are flushed before they are acknowledged. Killing a process loses nothing in the page cache, so
+//! only a system call trace can show this: a WAL flush must begin and end between each write request and its
+//! response.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use millpond_blackbox::trace::{self, Step};
 use serde_json::{Value, json};
 
 const QUEUE: &str = "work";
-/// Carries a name by which a request is found in the trace.
+/// The header that identifies a request in the trace.
 const MARK: &str = "x-mark";
 const ROUNDS: usize = 10;
 const SENDERS: usize = 4;
@@ -73,7 +73,7 @@ fn leases(lease: &Lease) -> Value {
     json!({"leases": [{"message_id": lease.message_id, "lease_generation": generation}]})
 }
 
-/// The marks of all requests; each ends in a dot, so that none is the begin of another.
+/// Returns the marks of all requests. Each ends in a dot, so that none is a prefix of another.
 fn marks() -> Vec<String> {
     let rounds =
         (0..ROUNDS).flat_map(|round| ["send", "lease", "ack"].map(|verb| format!("{verb}-{round}.")));
@@ -82,13 +82,13 @@ fn marks() -> Vec<String> {
     rounds.chain(beside).collect()
 }
 
-/// The requests that were answered without a flush of the log in between.
+/// Returns the requests that were acknowledged without a WAL flush.
 fn unflushed<'a>(steps: &[Step], marks: &'a [String]) -> Vec<&'a str> {
     let is_unflushed = |mark: &&String| !has_flush(until_answer(steps, mark));
     marks.iter().filter(is_unflushed).map(String::as_str).collect()
 }
 
-/// What happened between the arrival of a request and its answer.
+/// Returns the steps between a request's arrival and its response.
 fn until_answer<'a>(steps: &'a [Step], mark: &str) -> &'a [Step] {
     let arrives = |step: &Step| step.received() && step.arguments.contains(&format!("{MARK}: {mark}"));
     let arrival = steps.iter().position(arrives).unwrap_or_else(|| panic!("{mark} is not in the trace"));
@@ -101,7 +101,7 @@ fn until_answer<'a>(steps: &'a [Step], mark: &str) -> &'a [Step] {
     &after[..answer]
 }
 
-/// Whether a flush begins and ends within these steps.
+/// Returns whether a flush begins and ends within these steps.
 fn has_flush(steps: &[Step]) -> bool {
     steps.iter().enumerate().any(|(begin, first)| {
         let ends = |step: &Step| step.thread == first.thread && step.result == Some(0) && step.flushes_log();

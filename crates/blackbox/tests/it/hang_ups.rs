@@ -1,12 +1,12 @@
-//! Leases granted to nobody: long polls hang up at random while messages arrive. Every delivery that a message has
-//! spent belongs to an answer that a client has in full; whatever was granted to a poll that was gone is undone.
+//! Long polls disconnect at random while messages arrive. Every counted delivery must correspond to a
+//! complete response, and a lease granted to a disconnected poll must be undone.
 //!
-//! A client that only stops sending still receives, so it knows for each of its polls whether the whole answer was
-//! written, and its count must be the server's to the last one. One that closes its end does not know; there the count
-//! may be off by answers that were under way, and no message may end as a dead letter.
+//! A client that half-closes can still read, so it knows whether each response was written in full, and its
+//! count must equal the server's exactly. A client that closes its socket cannot know. Its count may differ
+//! by the responses in flight, but no message may become a dead letter.
 //!
-//! Answers are read in any order, so they are put in the order of their generations at the end: a grant that was undone
-//! gives its number of the delivery count to the next one.
+//! Responses are read in any order and sorted by lease generation at the end. The delivery count of an undone
+//! lease is reused by the next lease.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,20 +18,20 @@ use serde_json::json;
 
 const QUEUE: &str = "work";
 const POLLS: u64 = 10_000;
-/// Waiting at once.
+/// The number of concurrent long polls.
 const WAITING: usize = 300;
 const MAX_DELIVERIES: u64 = 5;
-/// So often may the clients of a run give one message back.
+/// The maximum nacks per message in a run.
 const GIVEN_BACK_MAX: u64 = 4;
-/// Of all polls that close, so many may have had an answer under way.
+/// The maximum number of closed polls that may have had a response in flight.
 const UNDER_WAY_MAX: u64 = 30;
-/// More than the kernel takes for a client that does not read, in events of the greatest size.
+/// Enough maximum-size events to overflow the socket buffers of a client that does not read.
 const LARGE_EVENTS: usize = 30;
 const LARGE_EVENT_BYTES: usize = 250_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum HangUp {
-    /// Stops sending, and takes what comes.
+    /// Half-closes the socket and reads any response.
     StopSending,
     /// Closes the socket.
     Close,
@@ -60,7 +60,7 @@ fn an_answer_that_was_cut_off_in_the_middle_spends_nothing() {
     for number in 0..LARGE_EVENTS {
         client.send(QUEUE, &[event(&number.to_string(), &data)], None).expect("it is sent");
     }
-    // Once more than there are deliveries to spend.
+    // One more than the delivery limit.
     for _ in 0..=MAX_DELIVERIES {
         let poll = ask(&server, LARGE_EVENTS);
         poll.wait_for_answer().expect("it begins");
@@ -74,18 +74,18 @@ fn an_answer_that_was_cut_off_in_the_middle_spends_nothing() {
     }
 }
 
-/// What a run amounted to.
+/// The totals of a run.
 #[derive(Default, Debug)]
 struct Outcome {
     sent: u64,
-    /// Messages in answers, each time.
+    /// Messages received, including redeliveries.
     answered: u64,
     hung_up: u64,
-    /// Polls that had an answer although they hung up.
+    /// Polls that received a response despite disconnecting.
     answered_late: u64,
-    /// Deliveries that the server counts and no answer explains.
+    /// Deliveries that the server counted but no client received.
     unexplained: u64,
-    /// Deliveries that are in a whole answer and that the server took back.
+    /// Deliveries that a client received in full but the server undid.
     undone: u64,
 }
 
@@ -95,7 +95,7 @@ fn run(how: HangUp) -> Outcome {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let server = Launch::of(directory.path()).start();
     let mut client = server.client();
-    // What was under way when a socket closed may all be about one message.
+    // Every response that was in flight when a socket closed could be for the same message.
     let max_deliveries = GIVEN_BACK_MAX + 1 + if how == HangUp::Close { UNDER_WAY_MAX } else { 0 };
     let spec = json!({"visibility_timeout": "5s", "max_deliveries": max_deliveries});
     client.create_queue(QUEUE, spec).expect("the queue is made");
@@ -130,15 +130,15 @@ struct Crowd<'a> {
     client: Client,
     random: Random,
     sender: Connection,
-    /// In the order in which they began to wait.
+    /// The waiting polls, oldest first.
     polls: Vec<Connection>,
-    /// Generation and delivery count of each answer that a message was in.
+    /// The generation and delivery count of each received delivery, by message.
     seen: HashMap<String, BTreeMap<u64, u64>>,
     outcome: Outcome,
 }
 
 impl Crowd<'_> {
-    /// One more poll; perhaps a message; perhaps one or two polls that hang up.
+    /// Starts another poll, and at random sends a message and disconnects one or two polls.
     fn step(&mut self, number: u64) {
         self.polls.push(ask(self.server, 2));
         if self.random.chance(25) {
@@ -159,7 +159,7 @@ impl Crowd<'_> {
         }
     }
 
-    /// Sends a message. The first poll in line is about to get it, and hangs up half the time.
+    /// Sends a message. The oldest poll, which is about to receive it, disconnects half the time.
     fn send(&mut self, id: &str) {
         let body = json!({"events": [event(id, id)]}).to_string();
         let headers = [("content-type", "application/json")];
@@ -189,7 +189,7 @@ impl Crowd<'_> {
         }
     }
 
-    /// Counts what an answer holds. Half of those that hung up give it back, so that it is delivered again.
+    /// Counts the messages in a response. Half of the disconnected polls nack theirs, to cause redeliveries.
     fn take(&mut self, response: &Response, stays: bool) {
         let body = serde_json::from_slice(&response.body).expect("JSON");
         assert_eq!(response.status, 200, "{body}");
@@ -200,7 +200,7 @@ impl Crowd<'_> {
             let give_back = !stays && !often && self.random.chance(50);
             if give_back { &mut nacked } else { &mut acked }.push(delivery.lease);
         }
-        // A stale one comes back, and is counted then.
+        // A message with a stale lease is redelivered and counted then.
         if !acked.is_empty() {
             self.client.ack(QUEUE, &acked).expect("an answer");
         }
@@ -216,7 +216,7 @@ impl Crowd<'_> {
         assert_eq!(before, None, "{delivery:?} was granted twice");
     }
 
-    /// All that are left hang up; what is left in the queue is taken.
+    /// Disconnects the remaining polls and drains the queue.
     fn drain(&mut self) {
         for poll in std::mem::take(&mut self.polls) {
             self.hang_up(poll);
@@ -244,7 +244,7 @@ impl Crowd<'_> {
     }
 }
 
-/// A connection on which a lease call waits.
+/// Opens a connection with a waiting long poll.
 fn ask(server: &Server, max_messages: usize) -> Connection {
     let mut poll = Connection::open(server.address()).expect("it connects");
     let headers = [("content-type", "application/json")];

@@ -1,7 +1,7 @@
-//! Nothing is lost when `millpond work` is killed: at moments chosen by what its commands have written into a journal, again
-//! and again, until a last worker drains the queue.
+//! No message is lost when `millpond work` is killed repeatedly, at points chosen from the journal that its
+//! commands write. A final worker drains the queue.
 //!
-//! `MILLPOND_KILLS` sets how often (20), `MILLPOND_SEED` chooses the moments.
+//! `MILLPOND_KILLS` sets the number of kills (default 20), and `MILLPOND_SEED` chooses when they happen.
 
 use std::collections::{HashMap, HashSet};
 use std::fs::File;
@@ -41,7 +41,7 @@ fn every_message_is_worked_on_however_often_the_worker_is_killed() {
     let mut journal = Journal::new(directory.path());
     for _ in 0..kills {
         let mut worker = journal.work(&server, &[]);
-        // From the first command's first line on, and far into the run.
+        // The kill comes anywhere from the first command's first line to well into the run.
         journal.wait_for(1 + random.below(2 * MESSAGES_PER_KILL - 1));
         worker.kill().expect("it can be killed");
         let status = worker.wait().expect("it can be waited for");
@@ -64,7 +64,7 @@ fn every_message_is_worked_on_however_often_the_worker_is_killed() {
     server.stop();
 }
 
-/// What commands write: `begun ID` and `done ID`, into a pipe that outlives every worker.
+/// A pipe that outlives every worker, to which commands write `begun ID` and `done ID`.
 struct Journal {
     pipe: std::path::PathBuf,
     lines: BufReader<File>,
@@ -77,12 +77,13 @@ impl Journal {
         let pipe = directory.join("journal");
         let made = Command::new("mkfifo").arg(&pipe).status().expect("mkfifo can be run");
         assert!(made.success());
-        // Open for both, it has never an end, and commands that outlive their worker find it open.
+        // Opened for reading and writing, the pipe never reaches EOF and stays open for commands that outlive
+        // their worker.
         let file = File::options().read(true).write(true).open(&pipe).expect("it can be opened");
         Self { pipe, lines: BufReader::new(file), begun: HashMap::new(), done: HashSet::new() }
     }
 
-    /// A worker whose commands write here.
+    /// Starts a worker whose commands write to this journal.
     fn work(&self, server: &Server, more: &[&str]) -> Child {
         let pipe = self.pipe.display();
         let exec = format!(
@@ -97,7 +98,7 @@ impl Journal {
             .expect("the worker can be run")
     }
 
-    /// Reads so many lines.
+    /// Reads `count` lines.
     fn wait_for(&mut self, count: u64) {
         for _ in 0..count {
             self.read_line();

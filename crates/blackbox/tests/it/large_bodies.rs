@@ -1,8 +1,8 @@
-//! Large bodies: they are taken in bounded memory while small calls go on, and whatever happens to one, what
-//! was answered is there byte for byte and what was not leaves nothing behind.
+//! Large payloads are uploaded in bounded memory while small requests continue. An acknowledged upload is
+//! stored byte for byte, and an interrupted one leaves nothing behind.
 //!
-//! A body has 24 MiB, or as many as `MILLPOND_LARGE_BODY_MIB` says, up to 100. What is stored is looked at in the database
-//! itself, by SQL. Times are printed, and never decide.
+//! A payload is 24 MiB, or `MILLPOND_LARGE_BODY_MIB` up to 100. The tests inspect the database directly with
+//! SQL. Timings are printed but never asserted.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,11 +22,11 @@ use serde_json::{Value, json};
 const QUEUE: &str = "work";
 const SMALL: &str = "small";
 const BODIES: u64 = 8;
-/// What the server's memory may grow by while eight bodies come and go: those on their way at once, at about a MiB each;
-/// the pages that SQLite keeps; commits of a MiB, some at a time; and what the allocator does not give back.
+/// The allowed memory growth for eight concurrent payloads. It covers about 1 MiB for each transfer in
+/// flight, SQLite's page cache, a few 1 MiB commits, and memory that the allocator retains.
 const GROWTH_MAX: u64 = 64 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
-/// Small sends by which the quiet server is measured.
+/// The number of small sends that measure the baseline latency.
 const QUIET_SENDS: usize = 1_000;
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -43,7 +43,7 @@ fn body_bytes() -> usize {
     mib.unwrap_or(24) << 20
 }
 
-/// A byte of a body that is told from all others by its number.
+/// Returns the byte at an offset of a numbered payload. Each number gives different content.
 fn byte_at(body: u64, at: usize) -> u8 {
     let word = (at as u64 / 8).wrapping_add(body << 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (word >> (8 * (at % 8))) as u8
@@ -53,7 +53,7 @@ fn piece(body: u64, at: usize, length: usize) -> Vec<u8> {
     (at..at + length).map(|at| byte_at(body, at)).collect()
 }
 
-/// Sends the head of a body of this number and as many of its bytes; what is missing can follow.
+/// Sends the request head and the first `bytes` bytes of a numbered payload. The caller can send the rest.
 fn begin(address: SocketAddr, body: u64, length: usize, bytes: usize) -> io::Result<Connection> {
     let mut connection = Connection::open(address)?;
     let key = format!("body-{body}");
@@ -85,7 +85,7 @@ fn send(address: SocketAddr, body: u64, length: usize) -> String {
     id_in(&connection.receive().expect("an answer"))
 }
 
-/// Asks for the data of a leased message; the bytes follow.
+/// Requests a leased message's payload, and leaves the response body unread.
 fn open_data(address: SocketAddr, delivery: &Delivery) -> Connection {
     let url = delivery.event["data_url"].as_str().expect("an address");
     let generation = delivery.lease.generation.to_string();
@@ -108,14 +108,14 @@ fn check_bytes(connection: &mut Connection, body: u64, from: usize, until: usize
     }
 }
 
-/// The database of the default environment.
+/// Returns the database file of the default environment.
 fn database(data_dir: &Path) -> PathBuf {
     let files = std::fs::read_dir(data_dir.join("environments")).expect("a data directory");
     let mut files = files.map(|file| file.expect("it can be read").path());
     files.find(|path| path.extension().is_some_and(|end| end == "sqlite")).expect("a database")
 }
 
-/// Rows of messages, chunks and uploads.
+/// Counts the rows of messages, chunks and uploads.
 fn rows(data_dir: &Path) -> [u64; 3] {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let database = Database::open_with_flags(database(data_dir), flags).expect("it opens");
@@ -125,12 +125,12 @@ fn rows(data_dir: &Path) -> [u64; 3] {
     })
 }
 
-/// Chunks that are surely stored once so many bytes were sent: the last few are on their way.
+/// Returns the minimum number of chunks stored after `bytes` were sent. The last few may be in flight.
 fn stored_of(bytes: usize) -> u64 {
     (bytes / CHUNK_BYTES - 8) as u64
 }
 
-/// MiB of the database, and how many of them are free.
+/// Returns the database's total and free size in MiB.
 fn size(data_dir: &Path) -> [u64; 2] {
     let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let database = Database::open_with_flags(database(data_dir), flags).expect("it opens");
@@ -139,7 +139,7 @@ fn size(data_dir: &Path) -> [u64; 2] {
     ["page_count", "freelist_count"].map(|name| (number(name) * number("page_size")) >> 20)
 }
 
-/// Waits until so many rows are there; each look is a call that the server answers.
+/// Waits until the row counts satisfy `is_so`. Each poll also makes a request to the server.
 fn wait_for_rows(client: &mut Client, data_dir: &Path, is_so: impl Fn([u64; 3]) -> bool) {
     eventually("the expected rows are stored", || {
         client.counts(QUEUE).expect("counts");
@@ -185,7 +185,7 @@ fn eight_bodies_at_once_take_bounded_memory_and_come_back_whole() {
     assert!(peak - before <= GROWTH_MAX, "memory grew from {before} to {peak} bytes");
     assert!(small > QUIET_SENDS + BODIES as usize, "only {small} small sends were answered");
 
-    // What was answered is there after a kill, too.
+    // Acknowledged uploads survive a kill.
     server.kill();
     let server = Launch::on_files(directory.path()).start();
     let mut client = server.client();
@@ -216,8 +216,8 @@ fn send_all(address: SocketAddr) -> Vec<String> {
     })
 }
 
-/// Two callers send small messages for as long as this takes, which is told of each that is answered. Returns how long each
-/// took.
+/// Runs `work` while two clients send small messages, and notifies it of each response. Returns the latencies
+/// of the sends.
 fn beside_small_sends(address: SocketAddr, work: impl FnOnce(Receiver<()>)) -> Vec<Duration> {
     let done = &AtomicBool::new(false);
     let (tell, answered) = std::sync::mpsc::channel();
@@ -231,7 +231,7 @@ fn beside_small_sends(address: SocketAddr, work: impl FnOnce(Receiver<()>)) -> V
                     let begun = Instant::now();
                     client.send(SMALL, &[event(&sender.to_string(), "x")], None).expect("it is taken");
                     took.push(begun.elapsed());
-                    // Whoever does not count any more has heard enough.
+                    // `work` drops the receiver once it has counted enough.
                     let _ = tell.send(());
                 }
                 took
@@ -250,7 +250,8 @@ fn percentiles(mut took: Vec<Duration>) -> String {
     format!("{} in all, p50 {:.2} ms, p99 {:.2} ms, most {:.2} ms", took.len(), at(500), at(990), at(1_000))
 }
 
-/// Reads every body: the first one slowly, the others at once; each is acked while it is read.
+/// Downloads every payload, the first slowly and the others at full speed. Each message is acked during its
+/// download.
 fn read_all(server: &Server, sent: &[String]) {
     let address = server.address();
     let mut client = server.client();
@@ -276,7 +277,7 @@ fn read_all(server: &Server, sent: &[String]) {
             });
         }
     });
-    // All others have come and gone; this one was acked long ago and is kept for its reader.
+    // The other downloads have finished. This message was acked long ago, and its download pins the chunks.
     check_bytes(&mut slow_stream, body_of(slow), 1 << 20, body_bytes());
 }
 
@@ -337,7 +338,7 @@ fn a_body_need_not_say_how_long_it_is() {
     connection.write(b"0\r\n\r\n").expect("it is sent");
     let id = id_in(&connection.receive().expect("an answer"));
 
-    // A range, and one behind the end.
+    // A valid range, and one past the end.
     let target = format!("/v1/queues/{QUEUE}/messages/{id}/data");
     let get = |range: &str| {
         let headers = [("range", range)];

@@ -1,4 +1,4 @@
-//! What is left out on PostgreSQL, or without the right to namespaces, is there.
+//! The lists of tests to skip on PostgreSQL, or without namespace privileges, name only tests that exist.
 
 use std::process::Command;
 
@@ -21,7 +21,7 @@ fn assert_known(list: &str, tests: &[&str]) {
     assert!(lines.is_sorted() && !lines.is_empty());
     for line in lines {
         let (name, reason) = line.split_once(": ").expect("a name and a reason");
-        // The runners leave out whatever has the name in it.
+        // The runners skip every test whose name contains the entry.
         let left_out: Vec<_> = tests.iter().filter(|test| test.contains(name)).collect();
         assert!(!left_out.is_empty(), "no test is called {name}");
         let is_meant = |test: &str| if name.ends_with("::") { test.starts_with(name) } else { test == name };

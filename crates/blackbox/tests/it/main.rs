@@ -1,4 +1,4 @@
-//! Promises that only the running binary can keep or break.
+//! Guarantees that can only be tested against the running binary.
 
 mod alerts;
 mod backups;

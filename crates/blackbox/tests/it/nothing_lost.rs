@@ -1,8 +1,9 @@
-//! Nothing is lost: the server is killed again and again under four senders and four workers, at moments chosen by what
-//! they have seen, and their journals have to add up.
+//! No message is lost when the server is killed repeatedly under four senders and four workers. Their
+//! progress triggers the kills, and their journals must pass the checker.
 //!
-//! `MILLPOND_KILLS` sets how often (20), `MILLPOND_SEED` chooses the moments and the load. The threads' own timing does
-//! not repeat, so a seed repeats a kind of run, not each step of it.
+//! `MILLPOND_KILLS` sets the number of kills (default 20), and `MILLPOND_SEED` chooses their timing and the
+//! load. Thread scheduling is not deterministic, so a seed reproduces a similar run rather than an identical
+//! one.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -23,7 +24,7 @@ const SENDERS: u64 = 4;
 const WORKERS: u64 = 4;
 const KILLS: u64 = 20;
 const VISIBILITY: Duration = Duration::from_secs(1);
-/// The drain takes seconds; the bound is for a run that hangs.
+/// The drain takes seconds. This timeout only detects a hang.
 const DRAIN_MAX: Duration = Duration::from_secs(120);
 const RESTART_MAX: Duration = Duration::from_secs(60);
 
@@ -42,7 +43,7 @@ fn every_answered_send_is_acked_once_however_often_the_server_is_killed() {
     assert!(totals.perhaps_acked * 10 < totals.sent, "too little is known for sure: {totals:?}");
 }
 
-/// The load, the kills, the drain, and a last look at the counts; returns what all clients saw.
+/// Runs the load and the kills, drains the queue and checks its counts. Returns the records of all clients.
 fn run(data_dir: &Path, kills: u64, seed: u64) -> Vec<Record> {
     let launch = Launch::of(data_dir);
     let mut server = launch.start();
@@ -61,7 +62,7 @@ fn run(data_dir: &Path, kills: u64, seed: u64) -> Vec<Record> {
             threads.push(scope.spawn(move || run.work(own)));
         }
         for _ in 0..kills {
-            // Long and short pauses alike, so that kills meet servers that have only just begun, too.
+            // Mixes long and short intervals, so that some kills hit a server that has just started.
             let longest = [4, 100, 1_000, 4_000][random.below(4) as usize];
             run.pulse.wait_for(random.below(longest));
             let ended = server.kill();
@@ -86,11 +87,11 @@ fn run(data_dir: &Path, kills: u64, seed: u64) -> Vec<Record> {
     records
 }
 
-/// What all clients share.
+/// State shared by all clients.
 struct Run {
     begun: Instant,
     pulse: Arc<Pulse>,
-    /// How many servers there were, and where the present one is.
+    /// The number of servers started so far, and the current one's address.
     server: Mutex<(u64, SocketAddr)>,
     restarted: Condvar,
     drains: AtomicBool,
@@ -164,7 +165,7 @@ impl Run {
                 }
                 assert!(since.elapsed() < DRAIN_MAX, "the queue does not drain: {counts:?}");
             }
-            // Some are left to run out, some are given back.
+            // Some leases are left to expire, and some are nacked.
             let kept: Vec<Lease> = leases.into_iter().filter(|_| !random.chance(1)).collect();
             let (nacked, acked): (Vec<_>, Vec<_>) = kept.into_iter().partition(|_| random.chance(5));
             seat.settle(Settle::Nack, &nacked);
@@ -174,7 +175,7 @@ impl Run {
 }
 
 impl Seat<'_> {
-    /// Makes a call, again after each restart, until there is an answer.
+    /// Retries a request after each restart until it gets a response.
     fn until_answered<T>(&mut self, mut call: impl FnMut(&mut Client, &mut Journal) -> Called<T>) -> T {
         loop {
             match call(&mut self.client, &mut self.journal) {
@@ -185,7 +186,7 @@ impl Seat<'_> {
         }
     }
 
-    /// Goes over to the server after the one that left a call unanswered.
+    /// Switches to the successor of the server that failed to respond.
     fn follow(&mut self, error: &std::io::Error) {
         let server = self.run.server.lock().expect("no client panics");
         let waited = self.run.restarted.wait_timeout_while(server, RESTART_MAX, |now| now.0 == self.epoch);

@@ -1,6 +1,7 @@
-//! schemathesis, which draws calls from the OpenAPI document, against the real binary: no server error, and no answer that is
-//! not documented. `MILLPOND_EXAMPLES=n` draws so many calls for each operation and phase, `MILLPOND_SEED=n` others.
-//! `MILLPOND_ALL_PATHS=1` also calls each operation on an environment by its long path, which doubles the time.
+//! Runs schemathesis, which generates requests from the OpenAPI document, against the real binary. No
+//! response may be a server error or undocumented. `MILLPOND_EXAMPLES` sets the requests per operation and
+//! phase, and `MILLPOND_SEED` the seed. `MILLPOND_ALL_PATHS=1` also calls each environment operation by its
+//! long path, which doubles the run time.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! The server on a PostgreSQL of its own, whatever store the other tests run on: what SQL does beside it, and what becomes of
-//! it when the database is gone for a while, or another server takes its place.
+//! Tests on a dedicated PostgreSQL, whichever store the other tests use: application transactions, database
+//! outages and takeover by another server.
 
 mod clocks;
 mod crowded;
@@ -38,12 +38,12 @@ const QUEUE: &str = "work";
 const SCHEMA: &str = "millpond";
 /// Longer than any test.
 const LONG: u64 = 3_600;
-/// How long an answer is waited for that has to come.
+/// The long-poll timeout, in seconds, for a message that must arrive.
 const PATIENCE: u64 = 20;
-/// What has to happen by itself has happened by then, on any machine.
+/// The timeout for something that must eventually happen, long enough for any machine.
 const LATEST: Duration = Duration::from_secs(120);
 
-/// A database, and how servers on it are started. It outlives them: it has to be made first.
+/// A database and the launch settings of its servers. Create it first, so that it outlives them.
 struct World {
     launch: Launch,
     cluster: Cluster,
@@ -58,12 +58,12 @@ impl World {
         Self { launch: Launch::on_database(&cluster.url("postgres"), SCHEMA), cluster }
     }
 
-    /// With servers that reach the database through a relay.
+    /// Configures servers to reach the database through a relay.
     fn through(cluster: Cluster, relay: &Relay) -> Self {
         Self { launch: Launch::on_database(&relay.url("postgres"), SCHEMA), cluster }
     }
 
-    /// With a server, and a queue whose leases may be ended by SQL.
+    /// Starts a server with a queue that allows SQL settlement.
     fn with_queue() -> (Self, Server) {
         Self::with_queue_on(Cluster::start().expect("PostgreSQL is installed"))
     }
@@ -77,12 +77,13 @@ impl World {
         (own, server)
     }
 
-    /// A session of somebody's.
+    /// Opens an application's SQL session.
     fn session(&self) -> postgres::Client {
         postgres::Client::connect(&self.cluster.url("postgres"), NoTls).expect("the database runs")
     }
 
-    /// Lets SQL end leases of the queue. What comes with it shows that it was taken in.
+    /// Allows SQL settlement on the queue. A marker message in the same transaction shows when the server has
+    /// applied it.
     fn allow(&self, client: &mut Client) {
         self.allow_on(client, QUEUE);
     }
@@ -108,30 +109,30 @@ fn send(client: &mut Client, data: &str) {
     client.send(QUEUE, &[event(data, data)], None).expect("it is sent");
 }
 
-/// The next message, as soon as there is one.
+/// Waits for the next message and leases it.
 fn take(client: &mut Client, lease_seconds: u64) -> Delivery {
     client.lease_one(QUEUE, lease_seconds, PATIENCE).expect("a message comes")
 }
 
-/// A message as HTTP shows it.
+/// Gets a message over HTTP.
 fn look_up(client: &mut Client, queue: &str, message: &str) -> Value {
     let shown = client.call("GET", &format!("/v1/queues/{queue}/messages/{message}"), &[], None);
     shown.expect("it is found")
 }
 
-/// Ends a lease within a transaction.
+/// Completes a lease within a transaction.
 fn complete(transaction: &mut postgres::Transaction<'_>, delivery: &Delivery) -> Result<(), postgres::Error> {
     let generation = delivery.lease.generation.cast_signed();
     let sql = "select millpond.complete($1, $2)";
     transaction.execute(sql, &[&delivery.lease.message_id, &generation]).map(drop)
 }
 
-/// The SQLSTATE of what the database refused.
+/// Returns the SQLSTATE of a database error.
 fn state(error: &postgres::Error) -> &str {
     error.code().map_or("", postgres::error::SqlState::code)
 }
 
-/// A number that a query answers.
+/// Runs a query that returns one number.
 fn number(session: &mut postgres::Client, sql: &str) -> i64 {
     session.query_one(sql, &[]).expect("it can be asked").get(0)
 }

@@ -1,4 +1,4 @@
-//! Packages of other people for Python, each set in an environment of its own below the build directory.
+//! Installs third-party Python packages, each set in its own virtual environment under the build directory.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -6,18 +6,18 @@ use std::process::Command;
 
 use millpond_blackbox::binary;
 
-/// Makes an environment with exactly the packages of a project's `requirements.txt`, unless it is there already; its
-/// interpreter.
+/// Creates a virtual environment with exactly the packages in a project's `requirements.txt`, unless it
+/// exists. Returns its interpreter.
 pub(crate) fn install(project: &Path, name: &str) -> PathBuf {
     install_from(&project.join("requirements.txt"), name)
 }
 
-/// The same with the packages of any file of requirements.
+/// Like [`install`], for any requirements file.
 pub(crate) fn install_from(requirements: &Path, name: &str) -> PathBuf {
     install_by(Path::new("python3"), requirements, name)
 }
 
-/// An interpreter of at least this minor version of Python 3: one that is on the path, or of pyenv.
+/// Finds a Python 3 interpreter of at least this minor version, on the path or in pyenv.
 pub(crate) fn since(minor: u32) -> PathBuf {
     let named = (minor..minor + 10).rev().map(|minor| PathBuf::from(format!("python3.{minor}")));
     let versions = std::env::var_os("PYENV_ROOT")
@@ -35,11 +35,11 @@ pub(crate) fn since(minor: u32) -> PathBuf {
     })
 }
 
-/// The same as [`install_from`] for another interpreter than the first on the path.
+/// Like [`install_from`], with a specific interpreter.
 pub(crate) fn install_by(interpreter: &Path, requirements: &Path, name: &str) -> PathBuf {
     let wanted = fs::read_to_string(requirements).expect("the requirements can be read");
     let environment = binary::target().join(name);
-    // Tests that share an environment may run in processes of their own.
+    // Tests that share an environment may run in separate processes.
     let lock = File::create(environment.with_extension("lock")).expect("the lock can be made");
     lock.lock().expect("it can be locked");
     let (python, installed) = (environment.join("bin/python"), environment.join("installed.txt"));
@@ -54,7 +54,8 @@ pub(crate) fn install_by(interpreter: &Path, requirements: &Path, name: &str) ->
         pip.args(["-m", "pip"]);
         pip
     } else {
-        // Some systems take out of Python what puts pip into an environment; a pip from outside can fill one too.
+        // Some distributions ship Python without `ensurepip`. An external pip can also install into the
+        // environment.
         let bare =
             run(Command::new(interpreter).args(["-m", "venv", "--clear", "--without-pip"]).arg(&environment));
         bare.expect("Python is missing: these tests need version 3.11 or later");
@@ -62,7 +63,8 @@ pub(crate) fn install_by(interpreter: &Path, requirements: &Path, name: &str) ->
         pip.args(["-m", "pip", "--python"]).arg(&python);
         pip
     };
-    // The file has all that is needed. Looked for by what the packages say, a later version than the pinned one may be come upon, and refused.
+    // The file lists every dependency. Resolving them again could select a version newer than the pinned one,
+    // which pip would reject.
     pip.args(["install", "--quiet", "--no-deps", "--require-hashes", "--only-binary", ":all:", "-r"]);
     pip.arg(requirements);
     run(&mut pip).expect("the packages can be installed, by pip or after installing python3-venv");

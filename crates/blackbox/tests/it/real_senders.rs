@@ -1,5 +1,5 @@
-//! Senders of other people: the CloudEvents SDKs for Node, Python and Rust, in the folders of those names beside this one,
-//! against the real binary. Each brings its packages at the versions that are pinned there.
+//! Runs the CloudEvents SDKs for Node, Python and Rust against the real binary. Each has a sibling directory
+//! that pins its dependencies.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use millpond_blackbox::server::Launch;
 
 use crate::python;
 
-/// Node's own test runner is in it from here on.
+/// The first Node version with a stable built-in test runner.
 const NODE_MIN: u32 = 20;
 
 #[test]
@@ -75,7 +75,7 @@ pub(crate) fn check_node() {
     assert!(major.is_some_and(|major| major >= NODE_MIN), "Node is {version}, expected {NODE_MIN} or later");
 }
 
-/// Installs exactly what the lock file says, unless that is there already.
+/// Installs exactly the packages in the lock file, unless they are already installed.
 pub(crate) fn install_for_node(project: &Path) {
     // Tests in other processes share the project.
     let lock = fs::File::open(project.join("package.json")).expect("the project exists");

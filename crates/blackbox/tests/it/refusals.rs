@@ -1,5 +1,5 @@
-//! What `serve` refuses: one line on stderr that says why, nothing on stdout, exit code 1, or 2 where it was asked for in
-//! a wrong way; and that a stop answers who waits.
+//! Startup failures of `serve`: one line on stderr with the reason, nothing on stdout, and exit code 1, or 2
+//! for a usage error. Also checks that shutdown responds to waiting long polls.
 
 use std::fs;
 use std::net::TcpListener;
@@ -16,10 +16,10 @@ use serde_json::json;
 const FAILED: i32 = 1;
 const WRONG_USAGE: i32 = 2;
 const POLLS: usize = 50;
-/// No user's files belong to it.
+/// The ID of `nobody`, which owns no files.
 const NOBODY: &str = "65534";
 
-/// The server ends with this code and one line that holds each of `words`.
+/// Asserts that the server exited with `code` and printed one line that contains each of `words`.
 fn assert_refused(output: &Output, code: i32, words: &[&str]) {
     let text = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{text}");
@@ -82,7 +82,7 @@ fn a_file_in_the_place_of_the_directory() {
     assert_eq!(fs::read(&file).expect("it is there"), b"mine");
 }
 
-/// Root may write anywhere, so the server runs as nobody, from a place where nobody may read it.
+/// Root can write anywhere, so the server runs as the user `nobody`, from a location that this user can read.
 #[test]
 fn a_directory_that_it_may_not_write() {
     let directory = directory();

@@ -1,8 +1,8 @@
-//! An older copy of the data is put back, in every way in which that is done: the leases in it are over, and
-//! whoever still holds one of the future that was lost can do nothing with it.
+//! Restores an older copy of the data in each possible way. The leases in the copy are revoked, and those
+//! granted after it was taken are stale.
 //!
-//! Lease generations rise with the clock, so a copy starts above its lost future; a server that is started again and
-//! again in that future must not have run ahead of the clock.
+//! Lease generations rise with the clock, so a restored copy starts above any generation in the lost history.
+//! Repeated restarts in that history must not have pushed the generations ahead of the clock.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,23 +15,23 @@ use serde_json::json;
 const QUEUE: &str = "work";
 /// Longer than any test.
 const LONG: u64 = 3_600;
-/// Leases of a copy end in the first step after the start, not in the start itself.
+/// A restored copy's leases are revoked in the first step after startup, not during it.
 const SOON: u64 = 5;
 const CRASHES: usize = 20;
 const HEALED: &str = "opened a restored copy";
 
-/// How a copy is taken and put back.
+/// A method of backup and restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Way {
-    /// The whole directory of a stopped server; the copy takes its scenario.
+    /// The whole directory of a stopped server. The copy replaces the original.
     Whole,
-    /// The whole directory of a running server; the copy takes its scenario.
+    /// The whole directory of a running server. The copy replaces the original.
     WholeOfRunning,
-    /// The databases of a stopped server, put back beside what else there is.
+    /// Only the databases of a stopped server. The other files stay in place.
     Databases,
     /// The databases and logs of a running server.
     DatabasesOfRunning,
-    /// The whole directory of a stopped server, written over the files that are there.
+    /// The whole directory of a stopped server, written over the existing files.
     InPlace,
 }
 
@@ -67,11 +67,11 @@ fn two_leases_granted_after_the_copy_are_stale() {
 #[test]
 fn a_lease_held_when_the_copy_was_taken_is_over_and_spends_nothing() {
     for way in EACH {
-        // With one delivery allowed, a lease that counted would make a dead letter of the message.
+        // With one delivery allowed, counting the revoked lease would dead-letter the message.
         let mut scenario = Scenario::new(1);
         let held = scenario.take(LONG);
         scenario.copy(way);
-        // Without a future that is lost the copy is what there is.
+        // If no history is lost, the copy is identical to the current data.
         scenario.client.pass(1);
         scenario.put_back(way);
         let next = scenario.take(LONG);
@@ -88,7 +88,7 @@ fn a_lease_granted_after_a_crash_loop_is_stale() {
         for _ in 0..CRASHES {
             scenario.server.take().expect("it runs").kill();
             scenario.start();
-            // An environment is opened by the first call.
+            // The first request opens the environment.
             assert_eq!(scenario.client.counts(QUEUE).expect("counts").ready, 1);
         }
         let lost = scenario.take(LONG);
@@ -169,7 +169,8 @@ impl Scenario {
         self.start();
     }
 
-    /// `old` leases are stale, `next` is above them and good; and the server said what it took the data for.
+    /// Asserts that the `old` leases are stale, that `next` is valid with a higher generation, and that the
+    /// server logged the restore.
     fn assert_fenced(&mut self, way: Way, old: &[Delivery], next: &Delivery) {
         for old in old {
             assert!(next.lease.generation > old.lease.generation, "{way:?}: {next:?} after {old:?}");
@@ -182,7 +183,7 @@ impl Scenario {
         assert!(log.contains(HEALED), "{way:?}: {log}");
     }
 
-    /// Whether ack, nack and extend call this lease stale.
+    /// Returns whether ack, nack and extend each report this lease as stale.
     fn settle_all(&mut self, lease: &Lease) -> [bool; 3] {
         let leases = std::slice::from_ref(lease);
         let client = &mut self.client;
@@ -196,7 +197,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.expect("it can be read").path()).collect()
 }
 
-/// As `cp -a` does it.
+/// Copies with `cp -a`.
 fn copy(from: &Path, to: &Path) {
     let status = Command::new("cp").arg("-a").arg(from).arg(to).status().expect("cp can be run");
     assert!(status.success());

@@ -1,7 +1,7 @@
-//! The rules of Sylphx Events' queues, by their numbers in `docs/compatibility/sylphx.md`: plain HTTP calls to the real
-//! binary. Rules about hours and days are in the server's own tests under the same numbers, on a clock that they move.
+//! Tests the numbered rules in `docs/compatibility/sylphx.md` with plain HTTP requests to the real binary.
+//! Rules that span hours or days are in the server's tests, under the same numbers, with a controlled clock.
 //!
-//! Time passes by waiting for a message that becomes visible, never by a sleep.
+//! Tests wait for a message to become visible and never sleep.
 
 mod dead_letters;
 mod errors;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-/// Where the queue under test is.
+/// The path of the queue under test.
 const Q: &str = "/v1/queues/q";
 
 /// A server with the queue `q`.
@@ -42,7 +42,7 @@ impl Bed {
         self.post(&format!("/v1/queues?queue_id={queue}"), json!({ "spec": spec }))
     }
 
-    /// The answer of a call that has to succeed.
+    /// Returns the response body of a request that must succeed.
     #[track_caller]
     fn call(&mut self, method: &str, path: &str, body: Option<&Value>) -> Value {
         match self.client.call(method, path, &[], body) {
@@ -66,7 +66,7 @@ impl Bed {
         self.call("POST", path, Some(&body))
     }
 
-    /// The problem of a call that has to be refused with this status and code.
+    /// Returns the problem details of a request that must fail with this status and code.
     #[track_caller]
     fn refused(&mut self, method: &str, path: &str, body: Option<&Value>, status: u16, code: &str) -> Value {
         let body = body.map(Value::to_string).unwrap_or_default();
@@ -74,47 +74,47 @@ impl Bed {
         problem(&response, status, code)
     }
 
-    /// A refused POST.
+    /// Sends a POST that must fail.
     #[track_caller]
     fn post_refused(&mut self, path: &str, body: Value, status: u16, code: &str) -> Value {
         self.refused("POST", path, Some(&body), status, code)
     }
 
-    /// A request as it is, and its whole answer.
+    /// Sends a raw request and returns the whole response.
     fn raw(&mut self, method: &str, target: &str, headers: &[(&str, &str)], body: &[u8]) -> Response {
         let request = Request { method, target, headers, body };
         self.client.exchange(&request).expect("an answer")
     }
 
-    /// Sends events with these ids to `q`; answers the message ids.
+    /// Sends events with these IDs to `q`, and returns the message IDs.
     #[track_caller]
     fn send(&mut self, ids: &[&str]) -> Vec<String> {
         let events: Vec<Value> = ids.iter().map(|id| event(id)).collect();
         strings(&self.post(&format!("{Q}:send"), json!({ "events": events }))["message_ids"])
     }
 
-    /// Leases from a queue; answers the messages.
+    /// Leases messages from a queue.
     #[track_caller]
     fn lease(&mut self, queue: &str, options: Value) -> Vec<Value> {
         let answer = self.post(&format!("/v1/queues/{queue}:lease"), options);
         answer["messages"].as_array().expect("messages").clone()
     }
 
-    /// Leases one message of `q`, which is there or comes within 10 s.
+    /// Leases one message from `q`, waiting up to 10 s.
     #[track_caller]
     fn take(&mut self, lease_seconds: u64) -> Value {
         let options = json!({ "visibility_timeout": format!("{lease_seconds}s"), "wait": "10s" });
         self.lease("q", options).pop().expect("a message")
     }
 
-    /// Settles messages of a queue; answers the stale leases.
+    /// Settles messages, and returns the stale leases.
     #[track_caller]
     fn settle(&mut self, queue: &str, verb: &str, messages: &[Value]) -> Value {
         let leases: Vec<&Value> = messages.iter().map(|message| &message["lease"]).collect();
         self.post(&format!("/v1/queues/{queue}:{verb}"), json!({ "leases": leases }))["stale_leases"].clone()
     }
 
-    /// Sends one event to `q` and fails it until it is a dead letter; answers its message id.
+    /// Sends one event to `q`, nacks it until it is a dead letter, and returns its message ID.
     #[track_caller]
     fn bury(&mut self, id: &str) -> String {
         let sent = self.send(&[id]).remove(0);
@@ -128,7 +128,7 @@ impl Bed {
         }
     }
 
-    /// Counts in `status` of a queue: ready, leased, delayed, dead letters.
+    /// Returns the ready, leased, delayed and dead-letter counts from a queue's `status`.
     #[track_caller]
     fn counts(&mut self, queue: &str) -> [u64; 4] {
         let status = self.get(&format!("/v1/queues/{queue}"))["status"].take();
@@ -136,14 +136,14 @@ impl Bed {
             .map(|name| number(&status[name]))
     }
 
-    /// Dead letters of a queue.
+    /// Lists a queue's dead letters.
     #[track_caller]
     fn dead_letters(&mut self, queue: &str) -> Vec<Value> {
         let answer = self.get(&format!("/v1/queues/{queue}/dead-letters?page_size=100"));
         answer["messages"].as_array().expect("messages").clone()
     }
 
-    /// A connection of its own on which a lease call waits.
+    /// Opens a connection with a waiting long poll.
     fn poll(&self, options: &Value) -> Connection {
         let mut poll = Connection::open(self.server.address()).expect("it connects");
         let (target, body) = (format!("{Q}:lease"), options.to_string());
@@ -154,7 +154,7 @@ impl Bed {
     }
 }
 
-/// Checks an error answer and takes its problem.
+/// Checks an error response and returns its problem details.
 #[track_caller]
 fn problem(response: &Response, status: u16, code: &str) -> Value {
     let text = String::from_utf8_lossy(&response.body);
@@ -165,7 +165,7 @@ fn problem(response: &Response, status: u16, code: &str) -> Value {
     problem
 }
 
-/// The answer as JSON, which has to be a success.
+/// Parses a response that must be a success.
 #[track_caller]
 fn answered(response: &Response) -> Value {
     let text = String::from_utf8_lossy(&response.body);
@@ -187,7 +187,7 @@ fn number(value: &Value) -> u64 {
     value.as_str().and_then(|text| text.parse().ok()).expect("a number as text")
 }
 
-/// The ids of the events of messages.
+/// Returns the event IDs of messages.
 fn event_ids(messages: &[Value]) -> Vec<&str> {
     messages.iter().map(|message| message["event"]["id"].as_str().expect("an id")).collect()
 }

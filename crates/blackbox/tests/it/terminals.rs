@@ -1,4 +1,4 @@
-//! What people see: the first minute of the README, questions before what cannot be taken back, progress, and Ctrl-C.
+//! Interactive behaviour: the README's quick start, confirmation of destructive commands, progress and Ctrl-C.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -36,7 +36,7 @@ fn first_minute(readme: &str) -> (String, Vec<String>) {
     (pasted.to_owned(), shown)
 }
 
-/// What `make run` prints.
+/// Returns the output of `make run`.
 fn printed(address: &str) -> String {
     let output = Command::new(root().join("scripts/first-minute")).arg(address).output();
     String::from_utf8(output.expect("it can be run").stdout).expect("utf-8")
@@ -62,7 +62,7 @@ fn the_first_minute_of_the_readme_shows_what_it_says() {
     }
 
     let mut server = Terminal::open_with(&tree, &programs, &[("CARGO_TARGET_DIR", "target")]);
-    // Any port that is free, in place of the one that everybody uses.
+    // Uses a free port instead of the default.
     server.line("make run LISTEN=127.0.0.1:0");
     server.wait_for("/millpond/dist/millpond-*.tgz");
     server.wait_for("listening on ");
@@ -70,13 +70,13 @@ fn the_first_minute_of_the_readme_shows_what_it_says() {
     let mut terminal = Terminal::open_with(&tree, &programs, &[("MILLPOND_URL", &url)]);
     let (pasted, shown) = first_minute(&readme());
     assert_eq!((pasted.lines().count(), shown.len()), (5, 4));
-    // The quotes keep what is pasted from looking like the end.
+    // The quotes keep the echoed input from matching the end marker.
     terminal.paste(&format!("{pasted}echo 'that was'' all'\n"));
     let (mut seen, mut expected) = (Vec::new(), shown.iter());
     let mut next = expected.next();
     while seen.last().is_none_or(|line| line != "that was all") {
         let line = terminal.next_line();
-        // What is pasted is shown too, somewhere between.
+        // The echoed input is interleaved with the output.
         if next.is_some_and(|next| looks_like(&line, next)) {
             next = expected.next();
         }
@@ -158,14 +158,14 @@ fn what_cannot_be_taken_back_is_asked_for() {
     assert!(shown.contains("did not purge queue mail: it was not confirmed"), "{shown}");
     assert_eq!(counts(), 2);
 
-    // Nothing but a yes is one.
+    // Only an explicit yes confirms.
     terminal.line("millpond queue delete mail; echo \"code:\"\" $?\"\".\"");
     terminal.wait_for("Delete queue mail with 2 messages? [y/N] ");
     terminal.key("Enter");
     terminal.wait_for("code: 1.");
     assert_eq!(counts(), 2);
 
-    // A question can be left.
+    // The prompt can be cancelled.
     terminal.line("millpond queue delete mail");
     terminal.wait_for("[y/N] ");
     terminal.key("C-c");
@@ -178,7 +178,7 @@ fn what_cannot_be_taken_back_is_asked_for() {
     assert!(shown.contains("removed 2 messages"), "{shown}");
     assert_eq!(counts(), 0);
 
-    // Who says so beforehand is not asked, and where nobody can answer nobody is.
+    // There is no prompt with `--yes`, or without a terminal.
     let shown = terminal.run("millpond queue purge mail --yes");
     assert!(shown.ends_with("0."), "{shown}");
     let shown = terminal.run("millpond queue purge mail < /dev/null");
@@ -226,7 +226,7 @@ fn a_long_drain_shows_how_far_it_is() {
     terminal.run("printf '1\\n2\\n3\\n' | millpond send mail -");
     let gate = directory.path().join("gate");
     assert!(Command::new("mkfifo").arg(&gate).status().expect("mkfifo can be run").success());
-    // The first is done at once, the second when the gate opens.
+    // The first message finishes immediately, and the second when the gate opens.
     let exec = format!("test $(cat) != 2 || cat {}", gate.display());
     terminal.line(&format!("millpond work mail --exec '{exec}' --drain"));
     terminal.wait_for(" 1/3 ");
@@ -240,7 +240,7 @@ fn a_long_purge_shows_how_far_it_is() {
     let (_directory, server, mut terminal) = open();
     server.client().create_queue("mail", json!({})).expect("it is made");
     terminal.run("millpond send mail 1");
-    // A server that is stopped takes as long as the test wants.
+    // Freezing the server lets the test control how long the request takes.
     server.signal(Signal::STOP);
     terminal.line("millpond queue purge mail --yes");
     terminal.wait_for(" purging ");

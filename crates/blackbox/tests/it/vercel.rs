@@ -1,6 +1,6 @@
-//! Vercel's own clients, in `tests/vercel`, against the real binary: the one for Node, the one for Python, Celery and
-//! Dramatiq over it; and the same requests to the binary and to the server that ships in the package for Python. Each
-//! brings its packages at the versions that are pinned there.
+//! Runs Vercel's Node and Python clients, and Celery and Dramatiq on the latter, against the real binary.
+//! Also compares its responses with those of the server in Vercel's Python package. The tests and their
+//! pinned dependencies are in `tests/vercel`.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
@@ -73,7 +73,7 @@ fn project(language: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join("vercel").join(language)
 }
 
-/// Runs a module of tests for Python against a server; what it says.
+/// Runs a Python test module against a server, and returns its output.
 #[track_caller]
 fn python_tests(requirements: &str, environment: &str, module: &str) -> String {
     let project = project("python");
@@ -84,14 +84,14 @@ fn python_tests(requirements: &str, environment: &str, module: &str) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// How many tests unittest says that it ran.
+/// Returns the number of tests that unittest reports.
 fn ran(text: &str) -> u32 {
     let count =
         text.lines().find_map(|line| line.strip_prefix("Ran ")).and_then(|rest| rest.split(' ').next());
     count.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
-/// The server that ships in Vercel's package for Python, on any free port. Dropped, it is killed.
+/// The server from Vercel's Python package, on a free port. Dropping it kills the process.
 struct Oracle {
     child: Child,
     url: String,
@@ -113,7 +113,7 @@ impl Oracle {
 
 impl Drop for Oracle {
     fn drop(&mut self) {
-        // Neither can fail in a way that matters here: a process that has ended is what is wanted.
+        // Errors are ignored, because the process may have exited already.
         let _: std::io::Result<()> = self.child.kill();
         let _: std::io::Result<std::process::ExitStatus> = self.child.wait();
     }

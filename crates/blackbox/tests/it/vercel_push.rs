@@ -1,6 +1,6 @@
-//! Pushes to apps that wait to be called, with the packages they are written with, in `tests/vercel/push`: Vercel's client
-//! for Node and the one for Python behind Vercel's own receiver, Celery, Dramatiq and Django's tasks. The tests there start
-//! the binary themselves, as they kill it too.
+//! Push delivery to real apps in `tests/vercel/push`: Vercel's Node client, its Python client behind Vercel's
+//! own receiver, Celery, Dramatiq and Django tasks. Those tests start the binary themselves, because they
+//! also kill it.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -38,7 +38,7 @@ fn no_more_handlers_work_at_once_than_may_and_nothing_acknowledged_comes_again_h
  {
     let text = node(&["kills.mjs"]);
     assert!(text.ends_with("all kept\n"), "it came to its end: {text}");
-    // What it did: the seed, how often what was killed.
+    // Prints the seed and the kill counts.
     eprint!("{text}");
 }
 
@@ -88,7 +88,7 @@ fn node_tests(files: &[&str]) -> String {
     text
 }
 
-/// Runs Node with these words; what it says.
+/// Runs Node with these arguments, and returns its output.
 #[track_caller]
 fn node(words: &[&str]) -> String {
     let project = project("node");
@@ -103,14 +103,14 @@ fn passed(text: &str) -> u32 {
     count(text, " pass ").unwrap_or(0)
 }
 
-/// A figure of the summary that Node's test runner prints.
+/// Returns a count from the summary of Node's test runner.
 fn count(text: &str, what: &str) -> Option<u32> {
-    // Handlers may use the same words.
+    // Handler output may contain the same words.
     let counts = text.lines().filter_map(|line| line.split_once(what));
     counts.filter_map(|(_, count)| count.trim().parse().ok()).next_back()
 }
 
-/// Runs a module of tests for Python; how many ran.
+/// Runs a Python test module, and returns the number of tests run.
 #[track_caller]
 fn python_tests(module: &str) -> u32 {
     let project = project("python");
@@ -125,7 +125,7 @@ fn python_tests(module: &str) -> u32 {
     ran.and_then(|ran| ran.parse().ok()).unwrap_or(0)
 }
 
-/// Runs tests that start the binary in `MILLPOND_BIN`; what they say on stdout and stderr.
+/// Runs tests that start the binary in `MILLPOND_BIN`, and returns their stdout and stderr.
 #[track_caller]
 fn run(tests: &mut Command) -> (String, String) {
     let output = tests.env("MILLPOND_BIN", binary::millpond()).output().expect("the tests can be run");

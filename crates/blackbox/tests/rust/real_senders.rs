@@ -1,8 +1,9 @@
-//! CloudEvents' own SDK for Rust sends to a running server, in each mode of the HTTP binding, and reads back what is
-//! leased.
+//! The CloudEvents SDK for Rust sends to a running server in each mode of the HTTP binding, and parses the
+//! leased events.
 //!
-//! What the SDK builds is sent as it is. It writes attributes beyond ASCII into headers as UTF-8 and does not
-//! percent-encode them, so in binary mode a `%` that hex digits follow would come back decoded; no case has one.
+//! The SDK's requests are sent unchanged. It writes non-ASCII attributes into headers as UTF-8 without
+//! percent-encoding, so in binary mode a `%` followed by hex digits would come back decoded. No test case
+//! contains one.
 
 #![cfg(test)]
 
@@ -84,7 +85,7 @@ fn events() -> Vec<Event> {
     built
 }
 
-/// A server, and calls to it.
+/// A client for the server under test.
 struct Server {
     client: Client,
     url: String,
@@ -126,7 +127,7 @@ async fn text(response: Response) -> String {
     text
 }
 
-/// Members of an object as they stand there.
+/// Returns the raw members of a JSON object.
 fn members(text: &str) -> BTreeMap<String, Box<RawValue>> {
     serde_json::from_str(text).expect("an object")
 }
@@ -136,7 +137,7 @@ fn is_json(content_type: Option<&str>) -> bool {
     essence.ends_with("/json") || essence.ends_with("+json")
 }
 
-/// The bytes of an event's data as JSON text holds them.
+/// Extracts the data bytes from an event's JSON.
 fn data_in(event: &str, content_type: Option<&str>) -> Option<Vec<u8>> {
     let members = members(event);
     let string = |raw: &RawValue| serde_json::from_str::<String>(raw.get());
@@ -150,7 +151,7 @@ fn data_in(event: &str, content_type: Option<&str>) -> Option<Vec<u8>> {
     }
 }
 
-/// What an event says. In headers everything is text.
+/// Returns an event's attributes. In headers, every value is a string.
 fn attributes_of(event: &Event, mode: Mode) -> Attributes {
     let mut attributes = Attributes::new();
     for (name, value) in event.iter_attributes() {
@@ -171,7 +172,7 @@ fn attributes_of(event: &Event, mode: Mode) -> Attributes {
     attributes
 }
 
-/// The same of an event in the server's own form.
+/// Returns the attributes of an event in the server's native format.
 fn attributes_of_native(event: &str) -> Attributes {
     let mut attributes = Attributes::from([("specversion".to_owned(), json!("1.0"))]);
     for (name, value) in members(event) {
@@ -188,7 +189,7 @@ fn attributes_of_native(event: &str) -> Attributes {
     attributes
 }
 
-/// Times are the same instant under many spellings; the SDK's own reader decides.
+/// Normalises the time with the SDK's parser, because one instant has many representations.
 fn with_time_read(mut attributes: Attributes) -> Attributes {
     if let Some(time) = attributes.get_mut("time") {
         let text = time.as_str().expect("a string").to_owned();
@@ -198,7 +199,7 @@ fn with_time_read(mut attributes: Attributes) -> Attributes {
     attributes
 }
 
-/// The data in a request, byte for byte. A body without bytes is no data.
+/// Returns the exact data bytes of a request. An empty body means no data.
 fn data_sent(body: &[u8], mode: Mode, content_type: Option<&str>) -> Option<Vec<u8>> {
     match mode {
         Mode::Binary => Some(body.to_vec()).filter(|body| !body.is_empty()),

@@ -16,7 +16,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, Table, print, print_json};
 use crate::{progress, wiring};
 
-/// How often a server is asked how far it is.
+/// The interval at which the backup's progress is polled.
 const LOOK: Duration = Duration::from_millis(200);
 
 const WHAT: &str = "create a backup";
@@ -49,7 +49,7 @@ pub(crate) struct Backup {
     trust: Trust,
 }
 
-/// What was made.
+/// A finished backup.
 #[derive(Serialize)]
 struct Made {
     directory: String,
@@ -91,7 +91,7 @@ impl Backup {
                 Some(there) if there == to.display().to_string() => {
                     failure.advise("choose another directory with --to")
                 }
-                // Another backup writes it, or one was killed.
+                // Another backup is writing it, or one was killed.
                 Some(_) => failure.advise(
                     "wait for the running backup to finish, or remove the directory if none is running",
                 ),

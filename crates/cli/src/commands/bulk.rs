@@ -109,12 +109,12 @@ impl Which {
         }
     }
 
-    /// Whether messages are selected by ID.
+    /// Returns whether messages are selected by ID.
     pub(super) fn has_ids(&self) -> bool {
         !self.messages.is_empty()
     }
 
-    /// How many there are, for the question.
+    /// Describes the selected dead letters, for the prompt.
     pub(super) fn describe(&self, counts: Counts) -> String {
         if self.has_ids() {
             return count_of(self.messages.len() as u64, "dead letter");

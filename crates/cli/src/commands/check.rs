@@ -14,7 +14,7 @@ use crate::progress;
 use crate::serve_arguments::DatabaseArguments;
 
 const WHAT: &str = "check the data";
-/// The most problems listed for one environment. The rest are only counted.
+/// The maximum number of problems listed for one environment. The rest are only counted.
 const LISTED_MAX: usize = 10_000;
 
 #[derive(Debug, Args)]

@@ -39,7 +39,7 @@ struct Setting {
 }
 
 impl ConfigCommand {
-    /// `matches` are those of the whole command line: only they know where a value comes from.
+    /// Runs the command. `matches` are those of the whole command line, which record each value's source.
     pub(crate) fn run(self, matches: &ArgMatches) -> Outcome {
         let ConfigCommand::Print(command) = self;
         let own = matches.subcommand().and_then(|(_, config)| config.subcommand()).map(|(_, own)| own);
@@ -87,7 +87,7 @@ fn secret(name: &str, variable: &str, used_by: &'static str) -> Setting {
     Setting { name: name.to_owned(), value, source, variable: variable.to_owned(), used_by }
 }
 
-/// A connection string whose password is not shown.
+/// Returns a connection string with its password masked.
 fn without_password(url: &str) -> String {
     let hidden = |text: &str| text.to_owned() + ":***";
     if let Some((scheme, rest)) = url.split_once("://") {
@@ -102,7 +102,7 @@ fn without_password(url: &str) -> String {
     url.split_whitespace().map(hide_parameter).collect::<Vec<_>>().join(" ")
 }
 
-/// A parameter whose value is not shown if it is a password.
+/// Masks a parameter's value if it is a password.
 fn hide_parameter(parameter: &str) -> String {
     match parameter.split_once("password=") {
         Some((before, _)) => format!("{before}password=***"),
@@ -110,7 +110,7 @@ fn hide_parameter(parameter: &str) -> String {
     }
 }
 
-/// Every option that can come from the environment is a setting.
+/// Returns the settings: every option that has an environment variable.
 fn settings(matches: &ArgMatches) -> Vec<Setting> {
     let command = Arguments::command();
     let print = command.find_subcommand("config").and_then(|config| config.find_subcommand("print"));

@@ -13,7 +13,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::tell;
 use crate::value;
 
-/// Dead letters asked for at once, as the server has it.
+/// The server's maximum page size for dead letters.
 const PAGE: usize = 100;
 
 #[derive(Debug, Subcommand)]
@@ -91,7 +91,7 @@ impl List {
     }
 }
 
-/// Says that there are no dead letters, and where they go instead.
+/// Reports that there are no dead letters, and where they go instead.
 async fn tell_none(client: &Client, reader: &Reader) {
     tell(&format!("no dead letters in {}", reader.called()));
     if let Some(id) = reader.dead_letter_queue(client).await {

@@ -34,10 +34,10 @@ use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, print, tell};
 
-/// Bytes of a deployment's id, as on the server: its triggers are called after it.
+/// The server's limit on a deployment ID, in bytes. Trigger IDs are derived from it.
 const DEPLOYMENT_BYTES_MAX: usize = 250;
 const DEPLOYMENT: &str = "1 to 250 of A-Z, a-z, 0-9, _ and -";
-/// The longest time that a push can hold a message, as on Vercel's wire.
+/// The maximum lease duration of a push, as in Vercel's protocol.
 const LEASE_SECONDS_MAX: u32 = 3_600;
 
 #[derive(Debug, Args)]
@@ -122,7 +122,7 @@ impl Deploy {
             Err(error) => return Err(failed(error)),
         };
         let triggers: Vec<_> = plan.planned.iter().map(|one| one.trigger.to_new()).collect();
-        // What the server refuses is told before anybody is asked.
+        // Validate first, so that the server's errors appear before the prompt.
         client.deployments().deploy(&plan.deployment, &triggers, true).await.map_err(failed)?;
         if !self.confirm.is_given() {
             print(&show::table(plan, Some(&current)))?;
@@ -155,7 +155,7 @@ impl Deploy {
         Plan::of(deployment, planned)
     }
 
-    /// A default would have the next deployment take the place of this one unasked.
+    /// Returns the deployment ID. There is no default, because the next deployment would silently replace this one.
     fn deployment(&self, what: &str) -> Outcome<&str> {
         let advice =
             "set --deployment ID or VERCEL_DEPLOYMENT_ID to the ID that the app uses to send and receive";

@@ -177,7 +177,7 @@ impl Remove {
                     let question = format!("Remove deployment {}{which} with {triggers}?", self.deployment);
                     self.confirm.ask(&what, &question).await?;
                 }
-                // Nothing is lost, so there is nothing to ask.
+                // There is nothing to remove, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::DeploymentNotFound) => {
                     return self.tell();
                 }

@@ -20,7 +20,7 @@ use crate::serve_arguments::DatabaseArguments;
 
 const WHAT: &str = "export an environment";
 
-/// Bytes that are written at once.
+/// The size of the write buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Args)]
@@ -89,7 +89,7 @@ impl Export {
         }
     }
 
-    /// Under another name until it is whole.
+    /// Exports to a `.part` file, and renames it once it is complete.
     fn to_file(&self, location: &DataLocation, snapshots: &dyn Snapshots, name: &str) -> Outcome<Moved> {
         let mut unfinished = self.to.as_os_str().to_owned();
         unfinished.push(".part");
@@ -99,10 +99,10 @@ impl Export {
             Failure::new(Exit::Refused, format!("cannot {WHAT}"), why)
                 .advise("check the path and the free disk space")
         };
-        // It holds all messages, and the signing secret.
+        // Private, because the file holds all messages and the signing secret.
         let file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished);
         let file = file.map_err(|error| match error.kind() {
-            // Another export writes it, or one was killed.
+            // Another export is writing it, or one was killed.
             io::ErrorKind::AlreadyExists => {
                 let why = format!("{} already exists", unfinished.display());
                 Failure::new(Exit::Refused, format!("cannot {WHAT}"), why)
@@ -121,7 +121,7 @@ impl Export {
         };
         let moved = moved.and_then(|moved| finish(moved).map_err(failed));
         if moved.is_err() {
-            // Its name says what it is.
+            // If this fails, the `.part` suffix still marks the file as incomplete.
             let _: io::Result<()> = fs::remove_file(&unfinished);
         }
         moved

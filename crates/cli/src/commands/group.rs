@@ -261,7 +261,7 @@ impl Delete {
                         format!("Delete {}, which has {left} left to process?", self.named.called());
                     self.confirm.ask(&what, &question).await?;
                 }
-                // Nothing is lost, so there is nothing to ask.
+                // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::GroupNotFound) => {
                     return self.tell();
                 }

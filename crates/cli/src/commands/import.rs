@@ -16,7 +16,7 @@ use crate::serve_arguments::DatabaseArguments;
 
 const WHAT: &str = "import an environment";
 
-/// Bytes that are read at once.
+/// The size of the read buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Debug, Args)]

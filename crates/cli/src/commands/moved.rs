@@ -12,7 +12,7 @@ use super::offline::DataLocation;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, fields};
 
-/// An environment that was moved.
+/// The summary of an exported or imported environment.
 #[derive(Serialize)]
 struct Told {
     environment: String,
@@ -47,7 +47,7 @@ pub(super) fn show(format: Format, file: &Path, moved: &Moved) -> Outcome {
     Ok(Exit::Done)
 }
 
-/// `what` completes "cannot".
+/// Converts an export or import error into a failure. `what` completes "cannot".
 pub(super) fn failure(what: &str, location: &DataLocation, error: &MoveError) -> Failure {
     let why = match error {
         MoveError::Store(error) => return location.failure(what, error),

@@ -10,7 +10,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::serve_arguments::DatabaseArguments;
 use crate::wiring;
 
-/// The name of an environment, as `--environment` takes it.
+/// Parses the environment name given with `--environment`.
 pub(crate) fn environment_name(text: &str) -> Result<String, String> {
     let name = millpond_server::config::environment_name(text);
     name.map_err(|_| {
@@ -18,7 +18,7 @@ pub(crate) fn environment_name(text: &str) -> Result<String, String> {
     })
 }
 
-/// What to do about a database that refuses.
+/// The advice for a failed database connection.
 pub(crate) const CHECK_DATABASE: &str = "check the address, the password (percent-encode it in a URL, such as \
     %40 for @, or use PGPASSWORD or ~/.pgpass), the schema and the role's privileges; see \
     docs/operations/postgresql.md";
@@ -98,12 +98,12 @@ impl DataLocation {
     }
 }
 
-/// What went wrong, with its causes.
+/// Formats an error with its causes.
 fn told(error: &StoreError) -> String {
     let mut why = error.context.clone();
     let mut cause = std::error::Error::source(error);
     while let Some(error) = cause {
-        // A string takes everything.
+        // Writing to a string cannot fail.
         let _ = write!(why, ": {error}");
         cause = error.source();
     }
@@ -117,7 +117,7 @@ pub(crate) fn of_writer(failure: Failure, error: &StoreError) -> Failure {
     if is_served { failure.advise("stop the server first, then run this again") } else { failure }
 }
 
-/// A data directory failed. `what` completes "cannot".
+/// Converts a data directory's error into a failure. `what` completes "cannot".
 pub(crate) fn store_failure(what: &str, error: &StoreError) -> Failure {
     let failure = Failure::new(Exit::Refused, format!("cannot {what}"), told(error));
     match error.kind {

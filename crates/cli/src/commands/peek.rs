@@ -68,7 +68,7 @@ impl Peek {
     }
 }
 
-/// Messages, one a line.
+/// Prints one message per line.
 pub(super) fn show_list(messages: &[MessageDetail], json: bool) -> Outcome<()> {
     if json {
         return messages.iter().try_for_each(print_json);

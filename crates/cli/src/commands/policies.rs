@@ -51,7 +51,7 @@ impl Made {
         })
     }
 
-    /// What was done, in a word.
+    /// Returns the verb for the result message.
     pub(crate) fn done(&self) -> &'static str {
         if self.validate_only { "would create" } else { "created" }
     }
@@ -91,7 +91,7 @@ pub(crate) struct Changed {
 }
 
 impl Changed {
-    /// Refuses a change of nothing. `what` completes "cannot".
+    /// Rejects an update that changes nothing. `what` completes "cannot".
     pub(crate) fn check(&self, what: &str, example: &str) -> Outcome<()> {
         let nothing = self.set.is_empty() && self.unset.is_empty() && self.labels.is_empty();
         if nothing && self.unlabel.is_empty() && self.display_name.is_none() {
@@ -101,17 +101,17 @@ impl Changed {
         Ok(())
     }
 
-    /// Whether the change is about one state, so that another is not to be changed.
+    /// Returns whether the update is conditional on an etag that the user gave.
     pub(crate) fn has_etag(&self) -> bool {
         self.etag.is_some()
     }
 
-    /// What was done, in a word.
+    /// Returns the verb for the result message.
     pub(crate) fn done(&self) -> &'static str {
         if self.validate_only { "would update" } else { "updated" }
     }
 
-    /// What turns this into the wanted.
+    /// Builds the update request from the resource's current spec and metadata.
     pub(crate) fn of<Spec: Serialize + DeserializeOwned>(
         &self,
         current: &Spec,
@@ -124,7 +124,7 @@ impl Changed {
             let (field, path) = (assignment.field(), format!("spec.{}", assignment.field()));
             if !mask.contains(&path) {
                 mask.push(path);
-                // Of a field with parts, those that are not named stay as they are.
+                // When a nested field is set, its siblings keep their current values.
                 let old = current.get(field).filter(|_| assignment.path.len() > 1);
                 spec.extend(old.map(|old: &Value| (field.to_owned(), old.clone())));
             }
@@ -153,7 +153,8 @@ impl Changed {
     }
 }
 
-/// A spec from its fields. A value of the wrong kind is refused here, with its field; ranges are the server's matter.
+/// Builds a spec from its fields. A value of the wrong type is rejected with its field's name; the server
+/// checks ranges.
 fn spec_of<Spec: DeserializeOwned>(fields: Map<String, Value>) -> Outcome<Spec> {
     for (name, value) in &fields {
         let alone = Map::from_iter([(name.clone(), value.clone())]);

@@ -12,7 +12,7 @@ use super::Common;
 use super::peek::Peek;
 use crate::exit::Outcome;
 
-/// Queues, topics or groups asked for at once.
+/// The page size for listing queues, topics or groups.
 pub(super) const PAGE: u32 = 1_000;
 
 /// The flags that `queue delete` and `job-queue delete` share.

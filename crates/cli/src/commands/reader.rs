@@ -42,7 +42,7 @@ pub(crate) struct Counts {
     pub(crate) dead: u64,
 }
 
-/// What that comes to.
+/// The queue or group that the arguments select.
 #[derive(Clone, Debug)]
 pub(crate) enum Reader {
     Queue(String),
@@ -50,7 +50,7 @@ pub(crate) enum Reader {
 }
 
 impl GroupArguments {
-    /// Whether a group is named.
+    /// Returns whether a group is named.
     pub(crate) fn is_given(&self) -> bool {
         self.topic.is_some()
     }
@@ -72,7 +72,7 @@ impl GroupArguments {
         }
     }
 
-    /// The reader; without a topic there is a queue.
+    /// Returns the selected reader. Without a topic, `queue` must be given.
     pub(crate) fn reader(&self, queue: Option<&str>, partition: Option<&str>) -> Reader {
         match (&self.topic, &self.group) {
             (Some(topic), Some(group)) => Reader::Group {
@@ -95,7 +95,7 @@ impl Reader {
         }
     }
 
-    /// Where its messages are.
+    /// Returns the queue or topic that holds its messages.
     pub(crate) fn home(&self) -> Destination {
         match self {
             Reader::Queue(queue) => Destination::Queue(queue.clone()),
@@ -103,7 +103,7 @@ impl Reader {
         }
     }
 
-    /// How a sentence calls it.
+    /// Returns its name for messages to the user.
     pub(crate) fn called(&self) -> String {
         match self {
             Reader::Queue(queue) => queue.clone(),
@@ -119,7 +119,7 @@ impl Reader {
         }
     }
 
-    /// How a command line names it, partitions aside.
+    /// Returns the command-line arguments that select it, without a partition.
     pub(crate) fn words(&self) -> String {
         match self {
             Reader::Queue(queue) => queue.clone(),

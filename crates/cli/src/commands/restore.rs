@@ -18,7 +18,7 @@ use crate::{progress, wiring};
 
 const WHAT: &str = "restore a backup";
 
-/// Generations of leases stay below 2^53 with incarnations below this one, which a clock reaches in 2054.
+/// Below this incarnation, lease generations stay under 2^53. The clock reaches it in 2054.
 const INCARNATIONS_MAX: u64 = 1 << 33;
 
 #[derive(Debug, Args)]
@@ -55,7 +55,7 @@ pub(crate) struct Restore {
     format: Format,
 }
 
-/// What was restored.
+/// The result of a restore.
 #[derive(Serialize)]
 struct Restored {
     data_dir: String,
@@ -65,7 +65,7 @@ struct Restored {
 #[derive(Serialize)]
 struct RestoredEnvironment {
     name: String,
-    /// There was one of this name, which is gone.
+    /// Whether it overwrote an environment with the same name.
     replaced: bool,
     queue_count: String,
     delivery_count: String,
@@ -149,7 +149,7 @@ impl Restore {
         unchecked.iter().for_each(|key| tell(&format!("  {} {}", key.id, key.display_name)));
     }
 
-    /// Says what is there, and asks.
+    /// Lists the environments that would be overwritten, and asks for confirmation.
     async fn confirm_replacing(&self, there: &[String]) -> Outcome<()> {
         if there.is_empty() || self.confirm.is_given() {
             return Ok(());
@@ -189,7 +189,7 @@ fn timestamp(time: SystemTime) -> Timestamp {
     Timestamp::ZERO.plus(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
-/// The incarnation of that time. The first opening takes one above it.
+/// Returns the incarnation for a time. The environment's first opening uses a higher one.
 fn incarnation(after: SystemTime) -> Outcome<Incarnation> {
     let incarnation = Incarnation::by_clock(timestamp(after));
     if incarnation.0 >= INCARNATIONS_MAX {

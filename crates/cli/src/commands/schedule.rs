@@ -34,7 +34,7 @@ impl ScheduleCommand {
     }
 }
 
-/// Returns how a sentence refers to a schedule.
+/// Returns a schedule's name for messages to the user.
 fn called(queue: &str, key: &str) -> String {
     if key.is_empty() {
         format!("the schedule of {queue}")

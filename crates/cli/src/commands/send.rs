@@ -19,7 +19,7 @@ use crate::output::{print, print_json};
 use crate::records::{Layout, without_position};
 use crate::value;
 
-/// An event of more bytes than this as JSON has its data sent as the body of a call of its own.
+/// The maximum size of an event in JSON. A larger one is sent alone, with its payload as the request body.
 const EVENT_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Args)]
@@ -128,7 +128,7 @@ impl Send {
         }
     }
 
-    /// The data on the command line. With a topic there is no queue before it.
+    /// Returns the payload argument. With a topic, no QUEUE argument precedes it.
     fn given_data(&self) -> Outcome<Option<&str>> {
         let elsewhere = self.file.is_some() || self.data_file.is_some();
         let (first, second) = (self.queue.as_deref(), self.data.as_deref());
@@ -149,7 +149,7 @@ impl Send {
         }
     }
 
-    /// How a sentence calls where it goes.
+    /// Returns the destination's name for messages to the user.
     fn called(&self) -> String {
         match (&self.topic, &self.partition) {
             (None, _) => self.queue.clone().unwrap_or_default(),
@@ -175,7 +175,7 @@ impl Send {
         Ok(Exit::Done)
     }
 
-    /// One message of the bytes of a file.
+    /// Sends a file's bytes as one message.
     async fn send_content(&self, client: &Client, key: String, file: &str) -> Outcome {
         let mut data = Vec::new();
         let read = match file {
@@ -201,7 +201,7 @@ impl Send {
         Ok(self.complete(Event { data: Some(data), ..Event::default() }, id))
     }
 
-    /// The event with what it lacks.
+    /// Fills in an event's missing attributes.
     fn complete(&self, mut event: Event, id: &str) -> Event {
         for (field, given) in
             [(&mut event.id, id), (&mut event.source, &self.source), (&mut event.kind, &self.kind)]
@@ -239,7 +239,7 @@ impl Send {
     }
 }
 
-/// Sends events in one call. One that is too long as JSON goes alone, its data as the body.
+/// Sends events in one request. An event that is too large as JSON is sent alone, with its payload as the body.
 async fn send_batch(
     client: &Client,
     to: &Destination,

@@ -13,7 +13,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{count_of, tell};
 use crate::value;
 
-/// Leases in one call, as the server has it.
+/// The server's limit on the leases in a request.
 const LEASES_PER_CALL: usize = 100;
 
 #[derive(Debug, Args)]
@@ -148,7 +148,7 @@ impl Leases {
     async fn read(&self, verb: &str) -> Outcome<Vec<Lease>> {
         let refuse = |why: String| Failure::usage(format!("cannot {verb}"), why);
         let mut leases = Vec::new();
-        // Of a group there is no queue before the leases.
+        // With a group there is no QUEUE argument, so the first argument is a lease.
         let first = self.queue.as_ref().filter(|_| self.group.is_given());
         if first.is_none() && self.leases.is_empty() {
             return Err(refuse("no leases were specified".to_owned()).advise("pass leases, or - for stdin"));
@@ -158,7 +158,7 @@ impl Leases {
                 leases.push(value::lease(text).map_err(refuse)?);
                 continue;
             }
-            // On a thread of its own, so that Ctrl-C is heard meanwhile.
+            // On another thread, so that Ctrl-C works meanwhile.
             let read = tokio::task::spawn_blocking(|| millpond_server::text::read(std::io::stdin().lock()));
             let input = read.await.map_err(std::io::Error::other).and_then(|input| input);
             let input = input.map_err(|error| refuse(format!("stdin cannot be read: {error}")))?;
@@ -170,7 +170,7 @@ impl Leases {
     }
 }
 
-/// A lease, or a leased message, in JSON; or the short form.
+/// Parses a lease in its short form, or a lease or leased message in JSON.
 fn read_line(line: &str) -> Result<Lease, String> {
     #[derive(Deserialize)]
     #[serde(untagged)]

@@ -255,7 +255,7 @@ impl Delete {
                     let question = format!("Delete topic {} with {held} and all its groups?", self.topic);
                     self.confirm.ask(&what, &question).await?;
                 }
-                // Nothing is lost, so there is nothing to ask.
+                // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::TopicNotFound) => {
                     return self.tell();
                 }

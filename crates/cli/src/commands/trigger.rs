@@ -131,7 +131,7 @@ impl List {
     }
 }
 
-/// Triggers, a row each.
+/// Returns a table with one row per trigger.
 pub(super) fn table(triggers: &[Trigger]) -> String {
     let mut table = Table::new(&["TRIGGER", "TOPIC", "GROUP", "TARGET", "STATE", "PUSHES", "NOT 2XX"]);
     for trigger in triggers {
@@ -169,7 +169,7 @@ impl Show {
     }
 }
 
-/// Policies, by their names in JSON.
+/// The JSON names of a trigger's policies.
 const POLICIES: [&str; 6] = [
     "retry_after",
     "initial_delay",
@@ -313,7 +313,7 @@ impl Delete {
                     );
                     self.confirm.ask(&what, &question).await?;
                 }
-                // Nothing is lost, so there is nothing to ask.
+                // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::TriggerNotFound) => {
                     return self.tell();
                 }

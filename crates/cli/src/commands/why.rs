@@ -24,7 +24,7 @@ use crate::output::{DAMAGED_TYPE, count_of, safe};
 const DAMAGE_SAMPLE: u32 = 20;
 
 #[derive(Debug, Args)]
-// Released scripts may pass --group beside a queue, which gets a warning instead of an error.
+// Released scripts may pass --group with a queue, which gets a warning instead of an error.
 #[command(mut_arg("group", |group| group.requires(Resettable::<clap::Id>::Reset)))]
 pub(crate) struct Why {
     /// ID or full name of the queue; omit with --topic
@@ -70,10 +70,10 @@ struct MessageAnswer<'a> {
     advice: &'a str,
 }
 
-/// What the other APIs add to a diagnosis.
+/// The information that the other APIs add to a diagnosis.
 #[derive(Default)]
 struct Context {
-    /// What to do about the reason.
+    /// The advice for the reason.
     advice: String,
     /// Where missing messages may be. The reason omits this because none of it blocks delivery.
     pointers: Vec<String>,

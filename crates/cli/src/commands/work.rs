@@ -23,7 +23,7 @@ use super::reader::{GroupArguments, Reader};
 use crate::exit::{Exit, Failure, Outcome};
 use crate::value;
 
-/// With `--drain`, a server that is away for so long ends the work.
+/// With `--drain`, the worker exits once the server has been unavailable for this long.
 pub(super) const GIVE_UP: Duration = Duration::from_secs(60);
 /// Redelivery delay after a local fault, such as a missing program. The message is returned with an ordinary
 /// nack, so the delivery still counts towards `max_deliveries`.
@@ -126,12 +126,12 @@ impl Work {
     }
 }
 
-/// Messages that are still to be done.
+/// Returns the number of ready, delayed and leased messages.
 async fn unfinished(client: &Client, reader: &Reader) -> Result<u64, Error> {
     match reader {
         Reader::Group { topic, group, .. } => match client.get_group(topic, group).await {
             Ok(group) => Ok(group.status.unfinished_count()),
-            // It will be made; how many messages it begins with is known then.
+            // The worker will create the group, and its backlog is unknown until then.
             Err(error) if error.code() == Some(&ErrorCode::GroupNotFound) => Ok(0),
             Err(error) => Err(error),
         },
@@ -139,7 +139,7 @@ async fn unfinished(client: &Client, reader: &Reader) -> Result<u64, Error> {
     }
 }
 
-/// Has the command work on one message, when there is room for what will be told of it.
+/// Reserves an output slot for a message's result, then runs the command.
 async fn work_on(delivery: Delivery, runner: &Runner, report: &Report) -> Result<(), Nack> {
     let (id, lost) = (delivery.message.message_id.clone(), delivery.lost.clone());
     tokio::select! {

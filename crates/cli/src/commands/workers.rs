@@ -10,7 +10,7 @@ use super::{Common, job};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, ago, count_of, print};
 
-/// The most jobs that the table shows for one worker and queue.
+/// The maximum number of jobs that the table shows for one worker and queue.
 const JOBS_SHOWN: usize = 10;
 
 #[derive(Debug, Args)]

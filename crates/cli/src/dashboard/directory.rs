@@ -65,7 +65,7 @@ impl Servers for Attached {
         false
     }
 
-    /// The socket closes when the server ends, so no response is waited for in vain.
+    /// The socket closes when the server exits, so a request cannot hang on a dead server.
     fn is_running(&self, _: &str) -> Option<bool> {
         Some(true)
     }

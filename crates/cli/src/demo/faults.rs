@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-/// The most failing messages that a worker remembers. A forgotten one counts as new.
+/// The maximum number of failing messages that a worker remembers. A forgotten one counts as new.
 const REMEMBERED_MAX: usize = 2_000;
 
 /// A recurring failure of a worker.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::api::Api;
 use super::faults::{Fault, Faults};
 
-/// The most messages in one request.
+/// The maximum number of messages in one request.
 const BATCH_MAX: u64 = 100;
 
 /// Converts a rate into whole messages, carrying the fraction over.

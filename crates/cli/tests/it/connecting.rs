@@ -1,4 +1,4 @@
-//! Connecting to PostgreSQL: what fails is said alike by every command that connects, and where a password may stand.
+//! Connecting to PostgreSQL: the errors that all commands share, and the sources of a password.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -9,17 +9,17 @@ use millpond_test_postgres::Cluster;
 
 use crate::process::{Ran, Server, millpond, run};
 
-/// A database of the role `keeper`, who is asked for a password.
+/// A database whose role `keeper` requires a password.
 struct Guarded {
     cluster: Cluster,
-    /// Where its socket is.
+    /// The directory of its socket.
     directory: tempfile::TempDir,
 }
 
 impl Guarded {
     fn start() -> Self {
         let directory = tempfile::tempdir().expect("a directory");
-        // The server may run as somebody else.
+        // PostgreSQL may run as another user.
         fs::set_permissions(directory.path(), Permissions::from_mode(0o777)).expect("it is ours");
         let (path, rules) = (directory.path().to_str().expect("utf-8"), directory.path().join("rules"));
         let who = "host all postgres 127.0.0.1/32 trust\nhost all all 127.0.0.1/32 scram-sha-256\nlocal all all scram-sha-256\n";
@@ -42,7 +42,7 @@ impl Guarded {
     }
 }
 
-/// `millpond` with nothing that the caller's shell says about PostgreSQL.
+/// Returns a `millpond` command without the shell's PostgreSQL variables.
 fn alone(words: &[&str]) -> Command {
     let mut command = millpond();
     command.args(words).env_remove("PGPASSWORD").env("PGPASSFILE", "/dev/null");

@@ -1,4 +1,4 @@
-//! Data in PostgreSQL: exports, imports, and what a backup of such a server says.
+//! Data in PostgreSQL: exports, imports, and the error from an attempted backup.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::process::{Ran, Server, millpond, run};
 use crate::schema;
 
-/// A command that calls no server.
+/// Runs an offline command.
 fn local(arguments: &[&str]) -> Ran {
     Ran::of(run(millpond().args(arguments)))
 }
@@ -47,7 +47,7 @@ fn an_environment_moves_from_a_directory_to_a_database_and_back() {
     assert_eq!(leased.len(), 2, "{leased:?}");
     assert_eq!(server.json("servers", &[])[0]["servers"][0]["state"], "active");
     assert!(server.run(&["servers"]).done().contains("synchronous database standbys: 0 (sends require 0)"));
-    // An export reads beside the server, an import wants its place.
+    // An export can read while the server runs. An import needs the ownership lease.
     local_json("export", &[&["--to", &path("two")], &there[..]].concat());
     let refused = local(&[&["import", "--from", &path("one")], &there[..]].concat()).failed(1);
     assert!(refused.contains("another server") && refused.contains("schema moved"), "{refused}");

@@ -1,4 +1,4 @@
-//! `deploy`: what a project's directory is read as, and what is said about one that cannot be.
+//! `deploy`: trigger discovery in a project directory, and its errors.
 
 mod configs;
 mod routes;
@@ -14,7 +14,7 @@ use crate::schema;
 const APP: [&str; 2] = ["--app", "http://127.0.0.1:3000"];
 const DEPLOYMENT: [&str; 2] = ["--deployment", "dpl_1"];
 
-/// A directory with these files.
+/// Creates a directory with these files.
 fn project(files: &[(&str, &str)]) -> tempfile::TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     for (file, text) in files {
@@ -25,7 +25,7 @@ fn project(files: &[(&str, &str)]) -> tempfile::TempDir {
     directory
 }
 
-/// A project with a function for `orders`.
+/// Creates a project with a function for `orders`.
 fn shop() -> tempfile::TempDir {
     let document = json!({"functions": {"app/api/queue/orders/route.ts": {"experimentalTriggers": [
         {"type": "queue/v2beta", "topic": "orders", "retryAfterSeconds": 5, "maxDeliveries": 20},
@@ -33,7 +33,7 @@ fn shop() -> tempfile::TempDir {
     project(&[("vercel.json", &document.to_string()), ("app/api/queue/orders/route.ts", "")])
 }
 
-/// `deploy` of a directory, with nothing of the surroundings.
+/// Returns a `deploy` command for a directory that inherits no settings from the environment.
 fn deploy(directory: &Path) -> Command {
     let mut command = millpond();
     command.arg("deploy").arg(directory);
@@ -43,12 +43,12 @@ fn deploy(directory: &Path) -> Command {
     command
 }
 
-/// A look at what would be registered.
+/// Runs `deploy --dry-run`.
 fn dry(directory: &Path, options: &[&str]) -> Ran {
     Ran::of(run(deploy(directory).args(APP).args(DEPLOYMENT).arg("--dry-run").args(options)))
 }
 
-/// As [`dry`], as a program reads it.
+/// Like [`dry`], with JSON output.
 #[track_caller]
 fn object(directory: &Path, options: &[&str]) -> Value {
     let options: Vec<&str> = options.iter().copied().chain(["--json"]).collect();

@@ -1,4 +1,4 @@
-//! The documents and the command line say the same.
+//! The documentation matches the command line.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::schema;
 /// Commands that print no JSON: three servers and a script.
 const WITHOUT_JSON: [&str; 4] = ["completions", "dashboard", "demo", "serve"];
 
-/// Every command that can be run, its words joined by spaces, with its help.
+/// Returns every runnable command, with its words joined by spaces, and its help.
 fn commands() -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut open = vec![Vec::<String>::new()];

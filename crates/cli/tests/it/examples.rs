@@ -1,5 +1,5 @@
-//! The examples of `docs/reference/cli.md` run as they stand. What they speak of is made before each of them: the queues, a message in
-//! the place of `msg_…`, a lease in that of `msg_…@1048577`, files and programs.
+//! Runs the examples of `docs/reference/cli.md` as written. Their fixtures are created before each: queues, a
+//! message for `msg_…`, a lease for `msg_…@1048577`, files and programs.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -32,7 +32,7 @@ fn shell_lines(text: &str) -> impl Iterator<Item = &str> {
     blocks.flat_map(str::lines)
 }
 
-/// A server, and a directory with what the examples name.
+/// A server, and a directory with the files that the examples name.
 struct Stage {
     directory: tempfile::TempDir,
     server: Server,
@@ -43,7 +43,7 @@ impl Stage {
         let directory = tempfile::tempdir().expect("a directory");
         let server = Server::start(&directory.path().join("data"));
         prepare(directory.path());
-        // One that nobody serves.
+        // An offline data directory.
         let served = Server::start(&directory.path().join("pond"));
         served.run(&["queue", "create", "mail"]).done();
         served.signal(libc::SIGTERM);
@@ -66,7 +66,7 @@ impl Stage {
     }
 }
 
-/// Programs and files that the examples name.
+/// Creates the programs and files that the examples name.
 fn prepare(directory: &Path) {
     let completions = directory.join(".local/share/bash-completion/completions");
     fs::create_dir_all(completions).expect("it is made");
@@ -102,7 +102,8 @@ fn path(directory: &Path) -> String {
     format!("{}:{inherited}", directory.join("bin").display())
 }
 
-/// The line with what it speaks of, all of which is there afterwards: a queue with a message that has one attempt.
+/// Creates what `line` refers to, such as a queue with a message that has one attempt, and fills in its
+/// placeholders.
 fn fill_in(server: &Server, line: &str) -> String {
     // This one builds on the example before it.
     if line.contains("< leased") {
@@ -146,7 +147,7 @@ fn fill_in(server: &Server, line: &str) -> String {
         return line.to_owned();
     }
     for queue in ["mail-by-hand", "mail-dead"] {
-        // They are there from the second example on.
+        // They exist from the second example on.
         server.run(&["queue", "create", queue]);
     }
     server.run(&["queue", "create", "mail", "--set", "max_deliveries=1"]).done();

@@ -1,4 +1,4 @@
-//! What programs read: settings, completions, and that every answer in JSON follows its schema.
+//! Machine-readable output: settings, completions, and JSON that follows its schema.
 
 use serde_json::{Value, json};
 
@@ -42,7 +42,7 @@ fn a_message_is_one_line_whatever_line_breaks_its_data_holds() {
     assert!(printed.contains(r#""data":{"a b":[1.00,2]}"#), "{printed}");
 }
 
-/// A setting that `serve` takes and `config print` does not show would be one that nobody finds.
+/// Users could not discover a setting that `serve` accepts and `config print` omits.
 #[test]
 fn every_setting_of_the_server_is_told() {
     let help = Ran::of(run(millpond().args(["serve", "--help"]))).done();
@@ -96,7 +96,7 @@ fn answers_follow_their_schemas() {
     assert_eq!(server.json("lease", &["mail", "--max", "10"]).len(), 1);
     assert_eq!(server.json("lease", &["mail", "--max", "10"]), [Value::Null; 0]);
 
-    // What was settled before is told in the answer and by the exit code.
+    // A stale lease is reported in both the output and the exit code.
     let ran = server.run(&["ack", "mail", &lease, "--json"]);
     assert_eq!(ran.code, Some(1));
     let answer = schema::check("ack", &ran.stdout);

@@ -1,10 +1,10 @@
-//! Verbs on lists, dead letters, and single messages.
+//! Commands for lists, dead letters and single messages.
 
 use serde_json::{Value, json};
 
 use crate::process::Server;
 
-/// A server with a queue whose messages are dead after one delivery.
+/// Starts a server with a queue that dead-letters a message after one delivery.
 fn server() -> (tempfile::TempDir, Server) {
     let directory = tempfile::tempdir().expect("a directory");
     let server = Server::start(directory.path());
@@ -12,7 +12,7 @@ fn server() -> (tempfile::TempDir, Server) {
     (directory, server)
 }
 
-/// Sends numbers and lets them die; returns their ids.
+/// Sends numbers, dead-letters them and returns their IDs.
 fn kill(server: &Server, count: usize) -> Vec<String> {
     let lines: String = (0..count).map(|number| format!("{number}\n")).collect();
     server.feed(&["send", "mail", "-"], &lines).done();
@@ -139,7 +139,7 @@ fn dead_letters_are_moved() {
     let moved = server.json_one("queue-redrive", &["mail", "--to", "again", "--message", &ids[0], "--yes"]);
     assert_eq!(moved, json!({"redriven_count": "1", "skipped_count": "0"}));
     assert_eq!(status(&server, "again")["ready_count"], "1");
-    // What died in its own queue has no other home.
+    // A dead letter in its own queue has no source queue to return to.
     let skipped = server.run(&["queue", "redrive", "mail", "--yes"]).done();
     assert_eq!(
         skipped,
@@ -178,7 +178,7 @@ fn one_message_is_shown_and_deleted() {
     assert!(missing.contains("message_not_found"), "{missing}");
 }
 
-/// A duration that is not known as one would be refused in minutes.
+/// A duration policy that the CLI does not know as one would reject a value in minutes.
 #[test]
 fn every_policy_that_is_a_duration_is_read_in_minutes() {
     fn durations(path: &str, value: &Value, found: &mut Vec<String>) {

@@ -1,4 +1,4 @@
-//! `backup`, `restore`, `export` and `import`: of a server that runs, of directories that nobody serves, and what each refuses.
+//! `backup`, `restore`, `export` and `import`: on a running server, on offline directories, and their errors.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -12,7 +12,7 @@ use crate::schema;
 
 const HOME: &str = "orgs/default/projects/default/envs/default";
 
-/// Three messages in a queue, one of them large, a topic, and one lease that is held.
+/// Starts a server with a topic and a queue of three messages. One is large and one is leased.
 fn filled(directory: &Path) -> Server {
     let server = Server::start(directory);
     server.run(&["queue", "create", "mail"]).done();
@@ -31,7 +31,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("utf-8")
 }
 
-/// A command that calls no server.
+/// Runs an offline command.
 fn local(arguments: &[&str]) -> Ran {
     Ran::of(run(millpond().args(arguments)))
 }
@@ -54,7 +54,8 @@ fn ready(server: &Server) -> Value {
     server.json_one("queue-show", &["mail"])["status"]["ready_count"].clone()
 }
 
-/// Takes the three messages that there are, which void leases give back soon after the start; there is no fourth.
+/// Leases the three messages and asserts that there is no fourth. Invalidated leases return theirs soon after
+/// startup.
 #[track_caller]
 fn take_three(server: &Server, more: &[&str]) -> Vec<Value> {
     let words = ["mail", "--max", "3", "--min", "3", "--wait", "20s", "--max-wait", "20s"];
@@ -215,7 +216,7 @@ fn what_cannot_be_moved_is_said_with_what_to_do() {
     local(&["export", "--data-dir", &data, "--to", &path("file")]).done();
     let refused = local(&["export", "--data-dir", &data, "--to", &path("file")]).failed(1);
     assert!(refused.contains("already exists"), "{refused}");
-    // Somebody writes it, or was killed over it.
+    // Simulates an export that is running or was killed.
     fs::write(path("other.part"), "of somebody else").expect("it is written");
     let refused = local(&["export", "--data-dir", &data, "--to", &path("other")]).failed(1);
     assert!(refused.contains("other.part already exists"), "{refused}");
@@ -237,7 +238,7 @@ fn what_cannot_be_moved_is_said_with_what_to_do() {
     let far = ["restore", "--from", &path("backup"), "--data-dir", &none, "--after", "2060-01-01T00:00:00Z"];
     assert!(local(&far).failed(2).contains("before 2054"));
 
-    // A bit that turned is noticed, and nothing is replaced.
+    // A flipped bit is detected, and nothing is replaced.
     let copy = directory.path().join("backup/1.sqlite");
     let mut bytes = fs::read(&copy).expect("it is there");
     let last = bytes.len() - 1;

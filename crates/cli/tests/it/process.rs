@@ -1,4 +1,4 @@
-//! Runs the binary: a server that is up, or a run that ends by itself.
+//! Runs the binary, as a server or as a command that exits.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ pub(crate) fn binary() -> &'static str {
     PATH.as_deref().unwrap_or(env!("CARGO_BIN_EXE_millpond"))
 }
 
-/// `millpond` without settings of the surroundings.
+/// Returns a `millpond` command that inherits no settings from the environment.
 pub(crate) fn millpond() -> Command {
     let mut command = Command::new(binary());
     let ours = |name: &str| name.starts_with("MILLPOND_") || name == "RUST_LOG";
@@ -25,12 +25,12 @@ pub(crate) fn millpond() -> Command {
     command
 }
 
-/// A run that ends by itself.
+/// Runs a command until it exits.
 pub(crate) fn run(command: &mut Command) -> Output {
     command.stdin(Stdio::null()).output().expect("the binary runs")
 }
 
-/// How a command ended.
+/// A command's exit code and output.
 #[derive(Debug)]
 pub(crate) struct Ran {
     pub(crate) code: Option<i32>,
@@ -44,14 +44,14 @@ impl Ran {
         Self { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
     }
 
-    /// What it printed; it must have done what it was asked for.
+    /// Asserts that the command succeeded, and returns its stdout.
     #[track_caller]
     pub(crate) fn done(self) -> String {
         assert_eq!((self.code, self.stderr.as_str()), (Some(0), ""), "{}", self.stdout);
         self.stdout
     }
 
-    /// Its stderr; it must have failed so, and said what to do.
+    /// Asserts that the command failed with `code` and an error message, and returns its stderr.
     #[track_caller]
     pub(crate) fn failed(self, code: i32) -> String {
         assert_eq!(self.code, Some(code), "{self:?}");
@@ -61,11 +61,11 @@ impl Ran {
     }
 }
 
-/// A server that is up; killed when it is dropped.
+/// A running server, killed on drop.
 pub(crate) struct Server {
     child: Child,
     pub(crate) address: String,
-    /// Variables for the commands that call it.
+    /// Environment variables for the commands that call it.
     pub(crate) variables: Vec<(&'static str, String)>,
 }
 
@@ -95,19 +95,19 @@ impl Server {
         Self { address: address.to_owned(), child, variables: vec![("MILLPOND_URL", url.to_owned())] }
     }
 
-    /// `millpond` with this server in its environment.
+    /// Returns a `millpond` command that is configured for this server.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = millpond();
         command.args(arguments).envs(self.variables.iter().cloned());
         command
     }
 
-    /// A command on this server, without a terminal.
+    /// Runs a command against this server, without a terminal.
     pub(crate) fn run(&self, arguments: &[&str]) -> Ran {
         Ran::of(run(&mut self.command(arguments)))
     }
 
-    /// A command on this server that is given some input.
+    /// Runs a command against this server, with `input` on stdin.
     pub(crate) fn feed(&self, arguments: &[&str], input: &str) -> Ran {
         let mut child = self
             .command(arguments)
@@ -118,9 +118,9 @@ impl Server {
             .expect("the binary runs");
         let mut stdin = child.stdin.take().expect("it is piped");
         let input = input.to_owned();
-        // What it writes has to be read meanwhile.
+        // Write on another thread, because the output has to be read meanwhile.
         let writer = std::thread::spawn(move || {
-            // It may refuse what comes first and not read the rest.
+            // The command may reject the start of the input and not read the rest.
             let _: std::io::Result<()> = stdin.write_all(input.as_bytes());
         });
         let output = child.wait_with_output().expect("it ends");
@@ -128,7 +128,7 @@ impl Server {
         Ran::of(output)
     }
 
-    /// A command on this server that must succeed, in JSON: its lines, checked against the schema of the command.
+    /// Runs a command that must succeed with `--json`, and returns its lines, checked against the command's schema.
     #[track_caller]
     pub(crate) fn json(&self, command: &str, arguments: &[&str]) -> Vec<Value> {
         // Some families of commands have a name of two words.
@@ -141,7 +141,7 @@ impl Server {
         crate::schema::check(command, &self.run(&all).done())
     }
 
-    /// As [`Server::json`], for a command that prints one object.
+    /// Like [`Server::json`], for a command that prints one object.
     #[track_caller]
     pub(crate) fn json_one(&self, command: &str, arguments: &[&str]) -> Value {
         let mut lines = self.json(command, arguments);
@@ -155,7 +155,7 @@ impl Server {
         stream
     }
 
-    /// Writes a POST of JSON.
+    /// Sends a JSON `POST` request without reading the response.
     pub(crate) fn begin_post(&self, path: &str, body: &Value) -> TcpStream {
         let body = body.to_string();
         let mut stream = self.connect();
@@ -173,7 +173,7 @@ impl Server {
         answer(self.begin_get(path))
     }
 
-    /// What `/metrics` shows for this metric with its labels.
+    /// Returns the value in `/metrics` of the series with this name and labels.
     pub(crate) fn metric(&self, name: &str) -> f64 {
         let (status, page) = answer_text(self.begin_get("/metrics"));
         assert_eq!(status, 200, "{page}");
@@ -194,13 +194,13 @@ impl Server {
 
     pub(crate) fn signal(&self, signal: i32) {
         let id = i32::try_from(self.child.id()).expect("a process id");
-        // Safety: the process is ours, has not been waited for, and so has its id still.
+        // Safety: the process is our child and has not been reaped, so its ID is still valid.
         #[allow(unsafe_code)]
         let sent = unsafe { libc::kill(id, signal) };
         assert_eq!(sent, 0, "it can be signalled");
     }
 
-    /// How it ended, and what it wrote to stderr, if that was piped.
+    /// Waits for the server to exit. Returns its status, and its stderr if that was piped.
     pub(crate) fn ended(mut self) -> (ExitStatus, String) {
         let status = self.child.wait().expect("it ends");
         (status, rest(self.child.stderr.take()))
@@ -209,7 +209,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended; there is nothing to do about it then.
+        // The process may already have exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -223,7 +223,7 @@ fn rest(stderr: Option<ChildStderr>) -> String {
     text
 }
 
-/// Reads an answer to its end: status and JSON.
+/// Reads a whole response and returns its status and JSON body.
 pub(crate) fn answer(stream: TcpStream) -> (u16, Value) {
     let (status, body) = answer_text(stream);
     (status, serde_json::from_str(&body).expect("json"))

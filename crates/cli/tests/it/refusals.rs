@@ -1,4 +1,4 @@
-//! What is not done: by whom it was refused, with which exit code, and what people are told to do.
+//! Failed commands: their causes, exit codes and advice.
 
 use std::net::TcpListener;
 use std::os::unix::process::ExitStatusExt as _;
@@ -42,7 +42,7 @@ fn a_queue_that_may_be_missing_and_is_needs_no_yes() {
 
 #[test]
 fn what_was_settled_before_a_failure_is_told() {
-    // The first call is answered, the second is refused.
+    // The first request succeeds and the second fails.
     let listener = TcpListener::bind("127.0.0.1:0").expect("it listens");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     let served = std::thread::spawn(move || {
@@ -129,7 +129,7 @@ fn a_refusal_of_the_server_is_told_with_its_code_and_what_to_do() {
 
 #[test]
 fn wrong_usage_is_told_before_anything_is_sent() {
-    // Nobody listens there: a call would end with another code.
+    // No server listens there, so a request would give a different exit code.
     let refused = |arguments: &[&str]| {
         let mut command = millpond();
         command.args(arguments).env("MILLPOND_URL", "http://127.0.0.1:1");
@@ -230,7 +230,7 @@ fn an_interrupt_ends_a_wait_with_its_own_code() {
     let child = child.expect("the binary runs");
     millpond_test_wait::eventually("the signal handler is installed", || catches(child.id(), libc::SIGINT));
     let id = i32::try_from(child.id()).expect("a process id");
-    // Safety: the process is ours, has not been waited for, and so has its id still.
+    // Safety: the process is our child and has not been reaped, so its ID is still valid.
     #[allow(unsafe_code)]
     let sent = unsafe { libc::kill(id, libc::SIGINT) };
     assert_eq!(sent, 0, "it can be signalled");
@@ -240,7 +240,7 @@ fn an_interrupt_ends_a_wait_with_its_own_code() {
     assert!(stderr.contains("interrupted"), "{stderr}");
 }
 
-/// Whether the process has a handler for the signal.
+/// Returns whether the process has a handler for the signal.
 fn catches(id: u32, signal: i32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).expect("it runs");
     let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).expect("a mask");
@@ -257,7 +257,7 @@ fn what_is_beyond_the_limits_of_an_environment_is_refused() {
     server.run(&["queue", "create", "mail"]).done();
     server.run(&["send", "mail", "1"]).done();
     let large = format!("\"{}\"", "x".repeat(9_000));
-    // Workers make room for messages, so those may be sent later; nothing but a delete makes room for a queue.
+    // Workers free up the message quota, so a send can succeed later. Only a delete frees up the queue quota.
     for (arguments, code, exit) in
         [(&["queue", "create", "post"][..], "queue_limit", 1), (&["send", "mail", &large], "byte_limit", 3)]
     {

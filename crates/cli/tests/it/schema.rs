@@ -10,7 +10,7 @@ use serde_json::Value;
 /// The file stem of the shared definitions, the only schema without a command.
 pub(crate) const DEFINITIONS: &str = "definitions";
 
-/// Where the schemas are.
+/// Returns the directory of the schemas.
 pub(crate) fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/schemas")
 }

@@ -1,4 +1,4 @@
-//! Sending files: lines, batches, and taking up again what was not finished.
+//! Sending files: records, batches, and resuming an interrupted send.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -21,7 +21,7 @@ fn ready_count(server: &Server) -> String {
     queue["status"]["ready_count"].as_str().expect("a count").to_owned()
 }
 
-/// All messages, in their order.
+/// Returns all messages, in order.
 fn drain(server: &Server) -> Vec<Value> {
     let mut all = Vec::new();
     loop {
@@ -110,7 +110,7 @@ fn with_events_every_line_is_one_and_gets_what_it_lacks() {
 fn data_keeps_its_text() {
     let (_directory, server) = server();
     server.feed(&["send", "mail", "-"], " {\"n\":   12345678901234567890.10, \"u\": \"\\u00e4\"} \n").done();
-    // What is printed has no space between values, what a command is given is as it was sent.
+    // Printed JSON is compact, while a command receives the payload exactly as it was sent.
     let peeked = server.run(&["peek", "mail", "--json"]).done();
     assert!(peeked.contains("\"data\":{\"n\":12345678901234567890.10,\"u\":\"\\u00e4\"}"), "{peeked}");
     let worked = server.run(&["work", "mail", "--exec", "cat", "--drain"]);
@@ -120,7 +120,7 @@ fn data_keeps_its_text() {
 #[test]
 fn large_lines_are_split_into_calls_that_the_server_takes() {
     let (_directory, server) = server();
-    // Five of 250 KiB are more than one call may hold; one of 300 KiB is more than an event in JSON may be.
+    // Five of 250 KiB exceed the limit on a request, and one of 300 KiB exceeds the limit on a JSON event.
     let text = |kib: usize| format!("\"{}\"\n", "x".repeat(kib << 10));
     let lines = text(250).repeat(5) + &text(300) + "1\n";
     assert_eq!(server.feed(&["send", "mail", "-"], &lines).done(), "sent 7 messages to mail\n");
@@ -207,7 +207,7 @@ fn an_interrupt_is_heard_while_the_input_is_slow() {
     BufReader::new(child.stdout.take().expect("it is piped")).read_line(&mut line).expect("utf-8");
     assert!(line.contains("msg_"), "{line}");
     let id = i32::try_from(child.id()).expect("a process id");
-    // Safety: the process is ours, has not been waited for, and so has its id still.
+    // Safety: the process is our child and has not been reaped, so its ID is still valid.
     #[allow(unsafe_code)]
     let sent = unsafe { libc::kill(id, libc::SIGINT) };
     assert_eq!(sent, 0, "it can be signalled");

@@ -1,4 +1,4 @@
-//! A server that runs: what it keeps, and how it stops.
+//! A running server: durability and shutdown.
 
 use std::fs::File;
 use std::process::Stdio;
@@ -40,7 +40,7 @@ fn both_signals_stop_it_and_end_long_polls() {
         let server = Server::start(directory.path());
         assert_eq!(server.post("/v1/queues?queue_id=q", &json!({})).0, 200);
         send(&server, "1");
-        // One message is there and two are wanted: somebody waits as soon as it counts as being handed out.
+        // One message is ready and the poll wants two, so the reason `delivering` shows that the poll is waiting.
         let call = json!({ "max_messages": 2, "min_messages": 2, "wait": "20s" });
         let waiting = server.begin_post("/v1/queues/q:lease", &call);
         let reason = || server.get("/v1/queues/q:why").1["why"]["reason"].clone();
@@ -90,7 +90,7 @@ fn settings_come_from_the_environment_too() {
     assert!(directory.path().join("deep/data/format").exists());
 }
 
-/// A device on which every write fails.
+/// Opens a device on which every write fails.
 fn full() -> Stdio {
     File::options().write(true).open("/dev/full").expect("it is there").into()
 }
@@ -146,20 +146,20 @@ fn a_signal_counts_from_before_the_data_is_touched() {
     let mut child = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("the binary runs");
     let id = i32::try_from(child.id()).expect("a process id");
     eventually("the signal handler is installed", || {
-        // In this order: data that is there means handlers that were there before.
+        // Check the data first: if it exists, the handlers must already be installed.
         let has_data = data.exists();
         let has_handler = catches(id, libc::SIGTERM);
         assert!(has_handler || !has_data, "the data directory was created before the handler");
         has_handler
     });
-    // Safety: the process is ours, has not been waited for, and so has its id still.
+    // Safety: the process is our child and has not been reaped, so its ID is still valid.
     #[allow(unsafe_code)]
     let sent = unsafe { libc::kill(id, libc::SIGTERM) };
     assert_eq!(sent, 0, "it can be signalled");
     assert_eq!(child.wait().expect("it ends").code(), Some(0));
 }
 
-/// Whether the process has a handler for the signal.
+/// Returns whether the process has a handler for the signal.
 fn catches(id: i32, signal: i32) -> bool {
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).expect("it runs");
     let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).expect("a mask");

@@ -1,4 +1,4 @@
-//! What keeps a server from starting, and how it says so.
+//! Startup failures of the server and their error messages.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -146,7 +146,8 @@ fn a_directory_that_is_named_is_never_passed_over_for_a_database() {
             assert!(!stderr.contains("swordfish") && !data.exists(), "{stderr}");
         }
     }
-    // An empty variable cannot change a directory that is named. Of two variables the one of the database counts, as a machine may have the other for all.
+    // An empty variable cannot override `--data-dir`. If both variables are set, the database wins, because a
+    // machine may set the directory's globally.
     let mut command = millpond();
     command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(&data);
     Server::start_by(command.env("MILLPOND_DATABASE_URL", ""));

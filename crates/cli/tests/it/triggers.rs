@@ -15,7 +15,7 @@ fn server() -> (tempfile::TempDir, Server) {
     (directory, server)
 }
 
-/// Deploys so many triggers.
+/// Deploys `count` triggers.
 pub(crate) fn deploy(server: &Server, id: &str, count: usize) {
     let client = Client::new(format!("http://{}", server.address)).expect("a client");
     let trigger = |number| NewTrigger::new("orders", format!("g{number}"), TARGET);

@@ -1,4 +1,4 @@
-//! Every verb against a server: what it does, and what it tells people.
+//! Each command against a server: its effect and its output.
 
 use serde_json::json;
 

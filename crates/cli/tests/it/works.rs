@@ -1,4 +1,4 @@
-//! `work`: what the command gets, what becomes of its message, and how the work ends.
+//! `work`: the command's input, the settlement of its message, and shutdown.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Stdio};
@@ -71,7 +71,7 @@ fn text_and_bytes_arrive_as_they_were_sent() {
 fn a_command_that_fails_has_its_message_come_back() {
     let (_directory, server) = server(&["--set", "max_deliveries=3"]);
     server.feed(&["send", "mail", "-"], "1\n2\n").done();
-    // The first message fails twice, then both are done.
+    // The first message fails twice, then both succeed.
     let exec = "test $(cat) != 1 -o $MILLPOND_DELIVERY_COUNT -ge 3";
     let ran = server.run(&work(exec, &["--drain", "--json"]));
     assert_eq!(ran.code, Some(4), "{ran:?}");
@@ -114,19 +114,19 @@ fn a_command_that_leaves_its_data_unread_is_done_all_the_same() {
     server.feed(&["send", "mail", "-"], &format!("\"{}\"\n", "x".repeat(200 << 10))).done();
     let ran = server.run(&work("exec true", &["--drain"]));
     assert_eq!(ran.code, Some(0), "{ran:?}");
-    // What it leaves behind may hold the pipe.
+    // A background process of the command may keep the pipe open.
     server.feed(&["send", "mail", "-"], &format!("\"{}\"\n", "x".repeat(200 << 10))).done();
     let ran = server.run(&work("(exec tail -f /dev/null >/dev/null 2>&1) & echo $!", &["--drain"]));
     assert_eq!(ran.code, Some(0), "{ran:?}");
     let left: i32 = ran.stdout.trim().parse().expect("a process id");
-    // Safety: it is a process of this test's own making, which nobody else waits for.
+    // Safety: this test started the process, and nothing else waits for it.
     #[allow(unsafe_code)]
     unsafe {
         libc::kill(left, libc::SIGKILL);
     }
 }
 
-/// A worker that runs, and what its commands print.
+/// A running worker and the output of its commands.
 struct Worker {
     child: Child,
     stdout: BufReader<std::process::ChildStdout>,
@@ -153,16 +153,16 @@ impl Worker {
 
     fn signal(&self, signal: i32) {
         let id = i32::try_from(self.child.id()).expect("a process id");
-        // Safety: the process is ours, has not been waited for, and so has its id still.
+        // Safety: the process is our child and has not been reaped, so its ID is still valid.
         #[allow(unsafe_code)]
         let sent = unsafe { libc::kill(id, signal) };
         assert_eq!(sent, 0, "it can be signalled");
     }
 
-    /// Waits for a line on stderr that holds this.
+    /// Waits until `text` appears on stderr.
     fn told(&mut self, text: &str) {
         let stderr = self.child.stderr.as_mut().expect("it is piped");
-        // Byte by byte, as what follows the line is for others.
+        // Read byte by byte, so that later reads get the rest.
         let mut read = Vec::new();
         while !String::from_utf8_lossy(&read).contains(text) {
             let mut byte = [0];
@@ -173,7 +173,7 @@ impl Worker {
     }
 
     fn ended(self) -> Ran {
-        // The rest of stdout is read by nobody; it is short.
+        // The rest of stdout is short, so it can stay unread.
         Ran::of(self.child.wait_with_output().expect("it ends"))
     }
 }
@@ -207,7 +207,7 @@ fn the_first_signal_lets_the_command_finish() {
 fn the_second_signal_ends_the_command_and_its_message_comes_back() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
-    // The shell and what it waits for are both ended.
+    // Both the shell and its child are terminated.
     let mut worker = Worker::start(&server, &work("echo begun; tail -f /dev/null", &["--drain"]));
     assert_eq!(worker.line(), "begun");
     worker.signal(libc::SIGINT);
@@ -223,7 +223,7 @@ fn the_second_signal_ends_the_command_and_its_message_comes_back() {
 fn what_a_command_has_started_is_killed_although_its_shell_ends_at_once() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
-    // What is ignored stays so in what is started; the shell itself ends at the first signal.
+    // Children inherit an ignored signal, while the outer shell exits at the first SIGTERM.
     let exec = "sh -c 'trap \"\" TERM; echo begun; sleep 120; echo outlived it'; echo done";
     let mut worker = Worker::start(&server, &work(exec, &["--drain"]));
     assert_eq!(worker.line(), "begun");
@@ -242,7 +242,7 @@ fn a_third_signal_waits_for_nothing() {
     let exec = "trap '' TERM; echo begun; sleep 120; echo outlived it";
     let mut worker = Worker::start(&server, &work(exec, &["--visibility-timeout", "12h"]));
     assert_eq!(worker.line(), "begun");
-    // Nothing is settled any more.
+    // With the server stopped, no settlement can finish.
     server.signal(libc::SIGSTOP);
     worker.signal(libc::SIGTERM);
     worker.told("waiting for running commands");
@@ -285,7 +285,7 @@ fn a_hangup_means_nothing_to_a_worker_that_was_started_to_outlive_it() {
     worker.told("waiting for running commands");
     std::fs::write(&gate, "go\n").expect("written");
     let ran = worker.ended();
-    // Two signals that count would have ended it.
+    // Had the hangup counted, the second signal would have terminated the command.
     assert!(ran.code == Some(0) && ran.stderr.contains("1 done, 0 failed"), "{ran:?}");
 }
 
@@ -318,13 +318,13 @@ fn the_work_is_done_although_nobody_reads_of_it() {
     assert_eq!(status(&server)["why"]["reason"], "empty");
 }
 
-/// A pipe that holds as much as it can.
+/// Returns a pipe whose buffer is full.
 fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter, usize) {
     use std::io::Write as _;
     use std::os::fd::AsRawFd as _;
     let (reader, writer) = std::io::pipe().expect("a pipe");
     let set = |flags: libc::c_int| {
-        // Safety: the descriptor is open, and the call takes nothing else.
+        // Safety: the descriptor is open, and the call takes no pointers.
         #[allow(unsafe_code)]
         let set = unsafe { libc::fcntl(writer.as_raw_fd(), libc::F_SETFL, flags) };
         assert_eq!(set, 0, "it can be set");
@@ -346,10 +346,10 @@ fn leases_are_extended_while_nobody_reads_the_output() {
     let (mut reader, writer, held) = full_pipe();
     let mut command = server.command(&work("sleep $(cat)", &["--drain", "--json", "--concurrency", "2"]));
     let child = command.stdin(Stdio::null()).stdout(writer).stderr(Stdio::null()).spawn();
-    // The parent's own end of the pipe goes with the command.
+    // Dropping the command closes the parent's write end of the pipe.
     drop(command);
     let mut child = child.expect("the binary runs");
-    // The first is told of, in vain, while the second runs for three timeouts.
+    // The first result blocks on the full pipe, while the second command runs for three visibility timeouts.
     eventually("the queue is empty", || status(&server)["why"]["reason"] == "empty");
     let mut told = String::new();
     std::io::Read::read_to_string(&mut reader, &mut told).expect("utf-8");
@@ -391,7 +391,7 @@ fn a_command_whose_lease_is_lost_is_ended() {
 fn a_slow_command_keeps_its_message() {
     let (_directory, server) = server(&["--set", "visibility_timeout=4s", "--set", "max_deliveries=1"]);
     server.run(&["send", "mail", "1"]).done();
-    // The server's own clock tells when it has run for three timeouts.
+    // The command runs for three visibility timeouts.
     let exec = "sleep 12; echo $MILLPOND_DELIVERY_COUNT";
     let ran = server.run(&work(exec, &["--drain"]));
     assert_eq!((ran.code, ran.stdout.as_str()), (Some(0), "1\n"), "{ran:?}");

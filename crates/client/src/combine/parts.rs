@@ -13,7 +13,7 @@ use crate::message::Lease;
 
 /// The events of one send.
 pub(crate) struct Events {
-    /// Separated by commas.
+    /// The serialized events, separated by commas.
     json: Vec<u8>,
     count: usize,
 }

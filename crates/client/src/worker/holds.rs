@@ -12,16 +12,16 @@ use tokio_util::sync::CancellationToken;
 
 use crate::message::Lease;
 
-/// Leases in one call.
+/// The maximum number of leases in one request.
 pub(super) const LEASES_PER_CALL_MAX: usize = 100;
-/// After an extension that failed, the least wait before the next.
+/// The minimum delay before a failed extension is retried.
 const RENEW_AGAIN_MIN: Duration = Duration::from_millis(100);
 
 /// One lease.
 #[derive(Debug)]
 struct Hold {
     renew_at: Instant,
-    /// It has to count as lost from then on, unless it is extended.
+    /// When the lease counts as lost, unless it is extended first.
     ends_at: Instant,
     state: HoldState,
     lost: CancellationToken,
@@ -29,13 +29,13 @@ struct Hold {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum HoldState {
-    /// Extended from time to time.
+    /// Extended periodically.
     Held,
-    /// An extension is under way.
+    /// An extension is in flight.
     Renewing,
-    /// It can last no longer than it does; it runs out unless it is settled before.
+    /// At its maximum duration. It expires unless it is settled first.
     Last,
-    /// Run out, or being settled: not extended any more. It stays until the server has said what became of it.
+    /// Expired or being settled, so no longer extended. The entry stays until the server reports the outcome.
     Over,
 }
 
@@ -51,12 +51,12 @@ impl Holds {
         Self { timeout, holds: HashMap::new() }
     }
 
-    /// How long each lease lasts from its grant or its last extension.
+    /// Returns how long each lease lasts from its grant or its last extension.
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// A lease was granted. The token is cancelled when it is lost.
+    /// Tracks a new lease. The returned token is cancelled if the lease is lost.
     pub(super) fn add(&mut self, lease: Lease, now: Instant) -> CancellationToken {
         let lost = CancellationToken::new();
         let hold = Hold {
@@ -69,7 +69,7 @@ impl Holds {
         lost
     }
 
-    /// When something has to be done next.
+    /// Returns the time of the next extension or expiry.
     pub(super) fn next_at(&self) -> Option<Instant> {
         let next = self.holds.values().filter_map(|hold| match hold.state {
             HoldState::Held => Some(hold.renew_at.min(hold.ends_at)),
@@ -79,7 +79,7 @@ impl Holds {
         next.min()
     }
 
-    /// Leases that have run out by now. Their functions are told.
+    /// Returns the leases that have expired, and cancels their tokens.
     pub(super) fn run_out(&mut self, now: Instant) -> Vec<Lease> {
         let mut lost = Vec::new();
         for (lease, hold) in &mut self.holds {
@@ -92,7 +92,7 @@ impl Holds {
         lost
     }
 
-    /// Leases to be extended now, in one call. Those that are nearly due go along.
+    /// Returns the leases to extend now in one request, including those that are nearly due.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<Lease> {
         let held = |hold: &Hold, by: Instant| hold.state == HoldState::Held && hold.renew_at <= by;
         if !self.holds.values().any(|hold| held(hold, now)) {
@@ -107,7 +107,7 @@ impl Holds {
         .collect()
     }
 
-    /// An extension was answered. Returns the leases that turned out to be lost; their functions are told.
+    /// Records an extension's response. Returns the leases that were lost, and cancels their tokens.
     pub(super) fn renewed(&mut self, leases: &[Lease], stale: &[Lease], begun: Instant) -> Vec<Lease> {
         let mut lost = Vec::new();
         for lease in leases {
@@ -128,8 +128,8 @@ impl Holds {
         lost
     }
 
-    /// An extension failed; it is tried again before the lease runs out. The server `asked` for so long a pause, of which at
-    /// most half of the time left is waited: later the lease would be gone.
+    /// Schedules a retry of a failed extension. `asked` is the server's `Retry-After`, which is capped at
+    /// half of the remaining time so that the retry happens before the lease expires.
     pub(super) fn not_renewed(&mut self, leases: &[Lease], now: Instant, asked: Duration) {
         let pause = (self.timeout / 12).max(RENEW_AGAIN_MIN);
         for lease in leases {
@@ -143,7 +143,7 @@ impl Holds {
         }
     }
 
-    /// The server lets these leases last no longer. They are not extended any more.
+    /// Stops extending leases that have reached their maximum duration.
     pub(super) fn not_renewable(&mut self, leases: &[Lease]) {
         for lease in leases {
             if let Some(hold) = self.holds.get_mut(lease)
@@ -154,25 +154,25 @@ impl Holds {
         }
     }
 
-    /// How long the first of these leases still lasts.
+    /// Returns the time until the first of these leases expires.
     pub(super) fn left(&self, leases: &[Lease], now: Instant) -> Duration {
         let ends = leases.iter().filter_map(|lease| self.ends_at(lease)).min();
         ends.unwrap_or(now).saturating_duration_since(now)
     }
 
-    /// The lease is being settled: it is extended no more. False if it is known to be lost.
+    /// Stops extending a lease that is being settled. Returns `false` if it is known to be lost.
     pub(super) fn settling(&mut self, lease: &Lease) -> bool {
         let Some(hold) = self.holds.get_mut(lease) else { return false };
         hold.state = HoldState::Over;
         true
     }
 
-    /// How long settling it may still be tried.
+    /// Returns the deadline for settling a lease.
     pub(super) fn ends_at(&self, lease: &Lease) -> Option<Instant> {
         self.holds.get(lease).map(|hold| hold.ends_at)
     }
 
-    /// The lease is over. True if its function was never told that it was lost.
+    /// Stops tracking a lease. Returns `true` unless it was reported as lost.
     pub(super) fn remove(&mut self, lease: &Lease) -> bool {
         self.holds.remove(lease).is_some_and(|hold| !hold.lost.is_cancelled())
     }
@@ -188,7 +188,7 @@ mod tests {
         Lease { message_id: format!("msg_{number}"), lease_generation: number, delivery: None }
     }
 
-    /// Holds with one lease that was granted at `begin`.
+    /// Returns a tracker with one lease that was granted at `begin`.
     fn held() -> (Holds, CancellationToken, Instant) {
         let (mut holds, begin) = (Holds::new(TIMEOUT), Instant::now());
         let lost = holds.add(lease(1), begin);

@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use crate::call::ANSWER_MAX;
 
-/// No less for an extension: a server that takes so long is slow, not gone.
+/// The minimum timeout of an extension. A server that takes this long is slow, not down.
 const EXTENSION_MIN: Duration = Duration::from_millis(200);
-/// No less for settling: the server may still hold the lease when the worker's own clock says that it has run out.
+/// The minimum timeout of a settlement. The lease may still be valid on the server after it has expired by
+/// the worker's clock.
 const SETTLING_MIN: Duration = Duration::from_secs(5);
 
-/// For an extension, so long before its first lease runs out.
+/// Returns the timeout of an extension whose first lease expires in `left`.
 pub(super) fn of_extension(left: Duration) -> Duration {
     (left / 2).clamp(EXTENSION_MIN, ANSWER_MAX)
 }
 
-/// For an ack or a nack, so long before its last lease runs out.
+/// Returns the timeout of an ack or nack whose last lease expires in `left`.
 pub(super) fn of_settling(left: Duration) -> Duration {
     (left / 2).clamp(SETTLING_MIN, ANSWER_MAX)
 }

@@ -22,17 +22,17 @@ use crate::message::{Lease, LeasedMessage};
 use crate::request::LeaseOptions;
 use crate::source::Source;
 
-/// The queue's timeout, should the server not say.
+/// The visibility timeout to assume if the server reports none.
 const VISIBILITY_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long to wait for messages before it is asked again whether the queue is empty.
+/// How long to wait for messages before checking again whether the queue is empty.
 const EMPTY_WAIT: Duration = Duration::from_secs(1);
 
 type Call<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What a lease call came to.
+/// The result of a lease request.
 enum Took {
     Messages(Vec<LeasedMessage>),
-    /// None came, and this is how the queue is: nothing left, paused.
+    /// No messages arrived. The fields describe the queue.
     Nothing {
         empty: bool,
         paused: bool,
@@ -53,19 +53,19 @@ struct Run<'a> {
     running: JoinSet<Result<(), Nack>>,
     leases: HashMap<Id, Lease>,
     ended: VecDeque<Ended>,
-    /// Messages that are in the settling call.
+    /// The number of messages in the settlement that is in flight.
     settling: usize,
     /// Whether the server can ack and lease in one request.
     can_refill: bool,
-    /// Leases without messages in a row.
+    /// The number of consecutive lease requests that returned no messages.
     idle: u32,
-    /// Lease calls that failed, in a row, and since when.
+    /// The number of consecutive failed lease requests.
     failures: u32,
-    /// What the server asked for with the last of them.
+    /// The `Retry-After` of the last failed lease request.
     retry_after: Duration,
     failing_since: Option<Instant>,
     told_paused: bool,
-    /// Nothing more is taken.
+    /// Whether the worker has stopped leasing.
     stopping: bool,
     failure: Option<Error>,
     tally: Tally,
@@ -80,7 +80,7 @@ where
     F: Fn(Delivery) -> Fut + Send + Sync + 'static,
     Fut: Future<Output = Result<(), Nack>> + Send + 'static,
 {
-    // Also when the timeout is given: a queue that is not there is told at once.
+    // Read even if the timeout is configured, so that a missing queue is reported at once.
     let standing = tokio::select! {
         biased;
         () = stop.cancelled() => return Ok(Tally::default()),
@@ -112,7 +112,7 @@ where
         () = run.work(function) => false,
     };
     if abandoned {
-        // The functions are dropped before anybody hears of the end.
+        // Drop the handlers before returning to the caller.
         run.running.shutdown().await;
     }
     match run.failure {
@@ -144,7 +144,7 @@ impl Run<'_> {
             }
             let next_at = self.holds.next_at();
             tokio::select! {
-                // A lease that comes together with the stop is given back, not forgotten.
+                // Messages that arrive together with the stop must be returned to the queue, not dropped.
                 biased;
                 took = either(&mut taking) => {
                     taking = None;
@@ -171,7 +171,7 @@ impl Run<'_> {
         }
     }
 
-    /// A call that takes as much as can be begun at once.
+    /// Returns a request that leases as many messages as can be started at once.
     fn take(&self) -> Option<Call<Took>> {
         let busy = self.running.len() + self.ended.len() + self.settling;
         let free = self.worker.concurrency.saturating_sub(busy);
@@ -204,7 +204,8 @@ impl Run<'_> {
     fn lease_options(&self, most: usize, wait: Duration) -> LeaseOptions {
         LeaseOptions {
             max_messages: u32::try_from(most.min(LEASES_PER_CALL_MAX)).unwrap_or(1),
-            // Also when it is the queue's own: that may be changed, and leases are counted by the one that is held.
+            // Always explicit: the queue's timeout can change, and the worker computes deadlines from its own
+            // value.
             visibility_timeout: Some(self.holds.timeout()),
             wait,
             ..LeaseOptions::default()
@@ -250,7 +251,7 @@ impl Run<'_> {
         self.ended.push_back(Ended { lease, result, begun: false });
     }
 
-    /// Hands a message to the function.
+    /// Starts the handler for a message.
     fn begin<F, Fut>(&mut self, message: LeasedMessage, function: &Arc<F>)
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
@@ -260,7 +261,7 @@ impl Run<'_> {
         let lost = self.holds.add(lease.clone(), Instant::now());
         self.tell(WorkerEvent::Taken { message: &message });
         let function = Arc::clone(function);
-        // The function is called on its own task, so that its panics stay there.
+        // The handler runs on its own task, which isolates its panics.
         let handle = self.running.spawn(async move { function(Delivery { message, lost }).await });
         self.leases.insert(handle.id(), lease);
     }
@@ -282,7 +283,7 @@ impl Run<'_> {
             Ok(finished) => finished,
             Err(error) => (error.id(), Err(Nack::new(error_text::of_panic(error)))),
         };
-        // A function whose lease is known to be lost has been told of already.
+        // A lease that is known to be lost has already been reported.
         if let Some(lease) = self.leases.remove(&id)
             && self.holds.ends_at(&lease).is_some()
         {
@@ -290,13 +291,13 @@ impl Run<'_> {
         }
     }
 
-    /// A call that settles what has ended.
+    /// Returns a request that settles the messages whose handlers have ended.
     fn settle(&mut self) -> Option<Call<Settled>> {
         let mut batch = Vec::new();
         while batch.len() < LEASES_PER_CALL_MAX
             && let Some(ended) = self.ended.pop_front()
         {
-            // One whose loss was told in the meantime has nothing left to settle.
+            // A lease that was reported lost in the meantime needs no settlement.
             if self.holds.settling(&ended.lease) {
                 batch.push(ended);
             }
@@ -338,7 +339,7 @@ impl Run<'_> {
         self.settling = 0;
         for (ended, held) in settled {
             let message_id = &ended.lease.message_id;
-            // What was told as lost was counted then, whatever the server says of it now.
+            // A lease that was reported lost is already counted, whatever the server's response says.
             if !self.holds.remove(&ended.lease) {
                 continue;
             }
@@ -360,7 +361,7 @@ impl Run<'_> {
         }
     }
 
-    /// Begins to extend what is due.
+    /// Starts extending the leases that are due.
     fn renew(&mut self, renewals: &mut JoinSet<Renewal>) {
         loop {
             let leases = self.holds.take_due(Instant::now());
@@ -394,7 +395,7 @@ impl Run<'_> {
         };
         let is_refused = matches!(error.code(), Some(ErrorCode::BeyondExpiry | ErrorCode::InvalidField));
         if is_refused && leases.len() > 1 {
-            // One lease that can last no longer has the whole call refused. Halves find it.
+            // One lease at its maximum duration fails the whole request. Bisect to find it.
             let rest = leases.split_off(leases.len() / 2);
             self.extend(leases, renewals);
             return self.extend(rest, renewals);
@@ -425,7 +426,7 @@ impl Run<'_> {
     }
 }
 
-/// Takes messages; if there are none and it matters, asks how the queue is.
+/// Leases messages. If there are none, reads the queue's status when the worker needs it.
 async fn take_once(
     client: &Client,
     source: &Source,
@@ -443,7 +444,7 @@ async fn take_once(
     Ok(Took::Nothing { empty: unfinished_count == 0, paused })
 }
 
-/// The call, if one is under way.
+/// Awaits the request in flight, or waits forever if there is none.
 async fn either<T>(call: &mut Option<Call<T>>) -> T {
     match call {
         Some(call) => call.await,

@@ -20,7 +20,7 @@ pub(super) struct Ended {
     pub(super) begun: bool,
 }
 
-/// What a request does with its leases.
+/// The action that a request applies to its leases.
 #[derive(Clone, Copy, PartialEq)]
 enum Verdict {
     Ack,
@@ -31,9 +31,9 @@ pub(super) struct Settlement {
     pub(super) client: Client,
     pub(super) source: Source,
     pub(super) observer: Arc<dyn Fn(WorkerEvent<'_>) + Send + Sync>,
-    /// When the last of the leases runs out.
+    /// When the last of the leases expires.
     pub(super) until: Instant,
-    /// What to lease together with the acks.
+    /// The options for leasing more messages in the ack request.
     pub(super) refill: Option<LeaseOptions>,
 }
 
@@ -59,7 +59,7 @@ impl Settlement {
         settled
     }
 
-    /// Tries until the leases have run out. Returns the stale ones, or `None` if they could not be settled.
+    /// Retries until the leases expire. Returns the stale ones, or `None` if they could not be settled.
     async fn settle(
         &mut self,
         group: &[Ended],
@@ -73,7 +73,8 @@ impl Settlement {
         let mut failures = 0;
         loop {
             let within = patience::of_settling(until.saturating_duration_since(Instant::now()));
-            // Only the first try leases, since each lost response would hide more messages.
+            // Only the first attempt leases, since each lost response would hide more messages until their
+            // leases expire.
             let result = match (verdict, refill.take()) {
                 (Verdict::Ack, Some(options)) => {
                     match client.ack_and_lease_once(source, &leases, &options, within).await {
@@ -96,7 +97,7 @@ impl Settlement {
             };
             observer(WorkerEvent::Trouble { error: &error });
             failures += 1;
-            // Later than that the leases would be gone.
+            // A longer wait would leave too little time to retry before the leases expire.
             let most = until.saturating_duration_since(Instant::now()) / 2;
             let asked = error.retry_after().unwrap_or_default().min(most);
             let pause = client.retry_policy().pause(failures, asked, fastrand::f64());

@@ -8,10 +8,10 @@ use crate::request::NewGroup;
 use crate::source::{GroupReader, Source};
 use crate::topic::Group;
 
-/// What a worker asks about.
+/// The properties of a queue or group that a worker needs.
 pub(super) struct Standing {
     pub(super) visibility_timeout: Option<Duration>,
-    /// Messages that are still to be done.
+    /// The number of ready, delayed and leased messages.
     pub(super) unfinished_count: u64,
     pub(super) paused: bool,
 }
@@ -39,7 +39,7 @@ impl Standing {
     }
 }
 
-/// The group, made if it is not there: so its timeout is known before its first lease.
+/// Returns the group, creating it if necessary, so that its timeout is known before the first lease.
 async fn group_of(client: &Client, reader: &GroupReader) -> Result<Group, Error> {
     let GroupReader { topic, group, start, .. } = reader;
     match client.get_group(topic, group).await {

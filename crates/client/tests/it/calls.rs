@@ -1,4 +1,4 @@
-//! Each call against the server that it is for.
+//! Each client method against a real server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

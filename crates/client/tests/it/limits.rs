@@ -60,7 +60,7 @@ async fn calls_that_share_a_request_keep_their_own_timeouts() {
     .await;
     tokio::spawn(send(proxy.client.clone(), "ahead"));
     eventually_async("a send is in flight", async || proxy.bodies("send").len() == 1).await;
-    // The impatient call opens the batch.
+    // The call with the short timeout opens the batch.
     let (impatient, patient) =
         tokio::join!(biased; send(proxy.client.with_timeout(SHORT), "a"), send(proxy.client.clone(), "b"));
     assert_timed_out(impatient);

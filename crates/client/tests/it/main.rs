@@ -1,4 +1,4 @@
-//! The client against a server in the same process, and against one that answers what it is told to.
+//! The client against an in-process server and against scripted mocks.
 
 mod calls;
 mod combining;

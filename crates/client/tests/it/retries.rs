@@ -1,4 +1,4 @@
-//! Which calls are tried again, how often, and that all tries of a call are alike.
+//! Retries: which requests are retried, how often, and that all attempts are identical.
 
 use millpond_client::{Client, Error, ErrorCode, Event, LeaseOptions, NewQueue, RetryPolicy, SendOptions};
 

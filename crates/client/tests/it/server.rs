@@ -1,4 +1,4 @@
-//! Servers to call: Millpond's own, on a memory store, and one that follows a script.
+//! Test servers: Millpond on an in-memory store, and scripted mocks.
 
 use std::sync::{Arc, Mutex};
 
@@ -53,7 +53,7 @@ impl Server {
         Self { client, address: address.to_string(), engine, stop, served }
     }
 
-    /// Stops it; the address is free afterwards.
+    /// Stops the server and frees its address.
     pub(crate) async fn stop(self) {
         drop(self.stop);
         self.served.await.expect("it stops");
@@ -61,16 +61,16 @@ impl Server {
     }
 }
 
-/// What a scripted server does with one request.
+/// A scripted server's action for one request.
 #[derive(Clone, Debug)]
 pub(crate) enum Line {
-    /// Answers: status, further headers, body.
+    /// Responds with a status, extra headers and a body.
     Answer(u16, &'static str, String),
-    /// Hangs up without an answer.
+    /// Closes the connection without a response.
     HangUp,
 }
 
-/// A server that takes one connection for each line of its script.
+/// A server that accepts one connection for each line of its script.
 pub(crate) struct Scripted {
     pub(crate) client: Client,
     requests: Arc<Mutex<Vec<String>>>,
@@ -97,20 +97,20 @@ impl Scripted {
                 }
             }
         });
-        // Waits that make no difference to what is tested.
+        // The backoff is short because its length does not matter to these tests.
         let retry = RetryPolicy { base: std::time::Duration::from_millis(1), ..RetryPolicy::default() };
         let client = Client::builder(format!("http://{address}")).retry(retry).build().expect("a client");
         Self { client, requests, played }
     }
 
-    /// The requests that came, all lines having been played.
+    /// Waits for the script to finish and returns the requests received.
     pub(crate) async fn requests(self) -> Vec<String> {
         self.played.await.expect("the script is played to its end");
         self.requests.lock().expect("nobody panics").clone()
     }
 }
 
-/// A request with its body, as text.
+/// Reads a request and its body as text.
 pub(crate) async fn read_request(stream: &mut TcpStream) -> String {
     let mut text = String::new();
     loop {
@@ -130,7 +130,7 @@ pub(crate) async fn read_request(stream: &mut TcpStream) -> String {
     }
 }
 
-/// A header of a request.
+/// Returns a request's header.
 pub(crate) fn header<'a>(request: &'a str, name: &str) -> Option<&'a str> {
     let head = request.split("\r\n\r\n").next()?;
     head.lines().find_map(|line| {
@@ -139,24 +139,24 @@ pub(crate) fn header<'a>(request: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
-/// What a server of one's own does with a request.
+/// A mock server's action for one request.
 pub(crate) enum Reaction {
-    /// Answers 200 with this body.
+    /// Responds with status 200 and this body.
     Ok(String),
-    /// Refuses: status, code, further headers.
+    /// Responds with an error: status, code and extra headers.
     Refuse(u16, &'static str, &'static str),
-    /// Never answers.
+    /// Never responds.
     Hang,
 }
 
-/// A server that does with each request what a function says.
+/// A mock server that passes each request to a function.
 pub(crate) struct Reacting {
     pub(crate) client: Client,
     requests: Arc<Mutex<Vec<String>>>,
 }
 
 impl Reacting {
-    /// `react` is given the method and path, and the body.
+    /// Starts the server. `react` receives the method and path, and the body.
     pub(crate) async fn start(mut react: impl FnMut(&str, &str) -> Reaction + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("it listens");
         let address = listener.local_addr().expect("an address");
@@ -189,7 +189,7 @@ impl Reacting {
                     "HTTP/1.1 {status} x\r\n{headers}content-length: {}\r\nconnection: close\r\n\r\n",
                     body.len()
                 );
-                // A caller that has given up in the meantime hears nothing.
+                // The client may have disconnected.
                 let _: std::io::Result<()> = stream.write_all((head + &body).as_bytes()).await;
             }
         });
@@ -198,7 +198,7 @@ impl Reacting {
         Self { client, requests }
     }
 
-    /// The requests that came so far.
+    /// Returns the requests received so far.
     pub(crate) fn requests(&self) -> Vec<String> {
         self.requests.lock().expect("nobody panics").clone()
     }

@@ -1,4 +1,4 @@
-//! Topics and groups: as resources, and as what is sent to and worked on.
+//! Topics and groups: management, sending and consuming.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The worker: what it takes, how long it holds it, and how it ends.
+//! The worker: leasing, lease extension and shutdown.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::server::Server;
 
-/// The shortest timeout there is, so that extensions come soon.
+/// Returns a queue with the minimum visibility timeout, so that extensions happen soon.
 fn short_leases() -> NewQueue {
     let spec = QueueSpec { visibility_timeout: Some(Duration::from_secs(1)), ..QueueSpec::default() };
     NewQueue { spec, ..NewQueue::named("q") }
@@ -57,7 +57,7 @@ async fn every_message_is_done_once_and_no_more_run_at_once_than_allowed() {
             async move {
                 let now = running.fetch_add(1, Ordering::SeqCst) + 1;
                 most.fetch_max(now, Ordering::SeqCst);
-                // The first eight wait for each other, which they can only do side by side.
+                // The first eight wait for each other, which works only if they run concurrently.
                 if number(&delivery) < 8 {
                     all_there.wait().await;
                 }
@@ -127,7 +127,8 @@ async fn a_slow_function_keeps_its_message() {
         .run(CancellationToken::new(), move |delivery| {
             let mut renewed = renewed.clone();
             async move {
-                // Four thirds of the timeout at least: without extensions the messages would have come again.
+                // This takes at least 4/3 of the timeout, so without extensions the messages would have been
+                // redelivered.
                 renewed.wait_for(|count| *count >= 4).await?;
                 assert_eq!(delivery.message.delivery_count, 1);
                 assert!(!delivery.lost.is_cancelled());
@@ -150,7 +151,7 @@ async fn a_function_is_told_that_its_lease_is_lost() {
         .run(CancellationToken::new(), move |delivery| {
             let client = client.clone();
             async move {
-                // Somebody else settles it; the next extension finds that out.
+                // The message is acked outside the worker, and the next extension detects that.
                 let stale = client.ack("q", std::slice::from_ref(&delivery.message.lease)).await?;
                 assert!(stale.is_empty());
                 delivery.lost.cancelled().await;
@@ -174,7 +175,7 @@ async fn what_was_settled_too_late_is_told_as_lost() {
             let client = client.clone();
             async move {
                 client.nack("q", std::slice::from_ref(&delivery.message.lease), None).await?;
-                // This one's own ack comes too late, the next one's does not.
+                // The worker's ack of the first delivery is stale. A redelivery would fail.
                 if delivery.message.delivery_count == 1 { Ok(()) } else { Err(Nack::new("never acked")) }
             }
         })
@@ -218,7 +219,7 @@ async fn what_was_taken_and_not_begun_is_given_back_at_once() {
     let at_first = stop.clone();
     let tally = worker(&server)
         .concurrency(10)
-        // The stop comes while the lease is being handed out.
+        // The stop arrives while the message is being delivered.
         .observe(move |event| {
             if let WorkerEvent::Taken { .. } = event {
                 at_first.cancel();
@@ -286,7 +287,7 @@ async fn a_worker_outlives_a_restart_of_the_server() {
                 let (tell, mut troubled) = (Arc::clone(&tell), troubled.clone());
                 async move {
                     tell.add_permits(1);
-                    // The first time it ends only when the server is away.
+                    // On the first delivery, the handler returns only once the server is down.
                     if delivery.message.delivery_count == 1 {
                         troubled.wait_for(|count| *count >= 1).await?;
                     }

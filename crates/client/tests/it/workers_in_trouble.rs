@@ -1,4 +1,4 @@
-//! The worker against a server that refuses, hangs or loses leases, as the real one does seldom or late.
+//! The worker against a mock server that returns errors, hangs or loses leases, which a real one rarely does.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn queue(visibility_timeout: &str) -> Reaction {
     ))
 }
 
-/// So many messages, `msg_1` and so on.
+/// Returns a response with `count` messages: `msg_1` and so on.
 fn messages(count: u64) -> Reaction {
     let message = |number| {
         format!(
@@ -37,8 +37,8 @@ fn messages(count: u64) -> Reaction {
     Reaction::Ok(format!(r#"{{"messages": [{}]}}"#, messages.join(",")))
 }
 
-/// A server whose queue has this timeout and hands out so many messages, once. The rest of what it is asked for is for
-/// `react`, which is given the verb and the body.
+/// Starts a server whose queue has this visibility timeout and delivers `count` messages once. `react`
+/// handles all other requests, and receives their verb and body.
 async fn server(
     timeout: &'static str,
     count: u64,
@@ -56,7 +56,7 @@ async fn server(
     .await
 }
 
-/// Tells how often leases were extended.
+/// Returns an observer that counts lease extensions, and a receiver of the count.
 fn watch_renewals() -> (impl Fn(WorkerEvent<'_>) + Send + Sync + 'static, watch::Receiver<usize>) {
     let (renewals, renewed) = watch::channel(0);
     let observer = move |event: WorkerEvent<'_>| {
@@ -111,7 +111,8 @@ async fn a_lease_that_can_last_no_longer_does_not_take_others_with_it() {
                 stop.cancel();
                 return Ok(());
             }
-            // Each of them once in the first two thirds, and again after msg_1 has run out.
+            // Each is extended once in the first two thirds of the timeout, and again after msg_1's lease has
+            // expired.
             renewed.wait_for(|count| *count >= 6).await?;
             Ok(())
         }
@@ -183,7 +184,7 @@ async fn a_message_counts_once_although_the_server_took_its_ack_after_all() {
 
 #[tokio::test]
 async fn a_pause_that_the_server_asks_for_is_kept() {
-    // With one try a call, as the tries of a call keep the pause by themselves.
+    // Client retries are off, because they would honour `Retry-After` in the worker's place.
     let mut refused = 0;
     let server = Reacting::start(move |line, _| match line.rsplit_once(':') {
         None => queue("30s"),
@@ -220,7 +221,7 @@ async fn a_pause_that_the_server_asks_for_is_kept() {
         async { Ok(()) }
     });
     assert_eq!(tally.await.expect("it works"), Tally { acked: 1, ..Tally::default() });
-    // Trouble, taken, trouble, acked.
+    // The events are `Trouble`, `Taken`, `Trouble` and `Acked`.
     let times = times.lock().expect("nobody panics").clone();
     assert_eq!(times.len(), 4);
     for pair in times.chunks(2) {
@@ -249,7 +250,7 @@ async fn a_stop_is_heard_before_the_queue_was_read() {
 async fn a_run_that_is_abandoned_ends_at_once_and_drops_its_functions() {
     let asked = Arc::new(Notify::new());
     let tell = Arc::clone(&asked);
-    // Settling one of them hangs, and the other runs for ever.
+    // One message's settlement hangs, and the other's handler runs forever.
     let server = server("43200s", 2, move |_, _| {
         tell.notify_one();
         Reaction::Hang

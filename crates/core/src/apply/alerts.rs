@@ -37,7 +37,7 @@ impl Core {
         Ok(AlertOutcome::Alerts(alerts))
     }
 
-    /// Evaluates the rules and dispatches the deliveries that are due. It ends each batch.
+    /// Evaluates the rules and dispatches the deliveries that are due. Runs at the end of each batch.
     pub(super) fn run_alerts(&mut self, stamp: &Stamp) {
         self.check_daily_usage(stamp);
         self.check_retry_depths(stamp);
@@ -63,7 +63,7 @@ impl Core {
         Ok(AlertOutcome::Settings(Arc::clone(&self.alerts.settings)))
     }
 
-    /// A rule with a misspelt name would never fire, so its subject must exist.
+    /// Checks that a rule's subject exists, because a rule with a misspelt name would never fire.
     fn check_rule(&self, rule: &AlertRule) -> Result<(), Rejection> {
         if rule.backlog.is_none() && rule.retry_depth.is_none() {
             return Err(Rejection::out_of_range("rules", "no threshold", "backlog, retry_depth or both"));

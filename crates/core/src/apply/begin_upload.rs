@@ -26,7 +26,8 @@ impl Core {
         if self.is_remembered(begin, stamp)? {
             return Ok(Outcome::UploadBegun(None));
         }
-        // What others announced is about to be there: who has no room beside it is told before a byte of it came.
+        // Count the bytes that other uploads have reserved, so that one over quota is rejected before its
+        // first byte.
         let mut held = self.totals;
         held.bytes += self.uploads.reserved_bytes();
         self.check_room(held, Totals::of_content(&begin.message.content))?;
@@ -62,7 +63,7 @@ impl Core {
         Rejection::UploadLimit { what: "bytes", limit: self.settings.upload_bytes }
     }
 
-    /// An upload has ended: those in line begin, as many as fit.
+    /// Starts waiting uploads in order, for as long as they fit the byte limit.
     pub(super) fn serve_line(&mut self, stamp: &Stamp) {
         while let Some(&InLine { waiter, deadline, bytes }) = self.uploads.line.front()
             && self.fits(bytes)
@@ -74,13 +75,13 @@ impl Core {
         }
     }
 
-    /// A call leaves the line. `true`: it was there.
+    /// Removes an upload request from the wait queue. Returns whether it was waiting.
     pub(super) fn leave_line(&mut self, id: WaiterId, stamp: &Stamp) -> bool {
         let Some(place) = self.uploads.line.iter().position(|one| one.waiter == id) else { return false };
         if let Some(gone) = self.uploads.line.remove(place) {
             self.deadlines.remove(&(gone.deadline, id));
         }
-        // It may have been what kept the others.
+        // It may have been blocking the requests behind it.
         self.serve_line(stamp);
         true
     }

@@ -12,7 +12,7 @@ impl Core {
         Outcome::Done
     }
 
-    /// Gives up what had no new chunk for too long.
+    /// Cancels the uploads that have timed out waiting for their next chunk.
     pub(super) fn drop_stalled_uploads(&mut self, stamp: &Stamp) {
         while let Some(upload) = self.uploads.first_stalled(stamp.now) {
             self.drop_upload(upload);

@@ -18,9 +18,9 @@ use crate::stamp::Stamp;
 use crate::state::Core;
 use crate::time::Timestamp;
 
-/// How often a lease that ran out is looked at again while an open transaction holds it.
+/// The interval at which an expired lease is rechecked while an open transaction holds it.
 pub(super) const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
-/// Such looks are at whole multiples of this, so that one call asks of many.
+/// Recheck times are rounded down to a multiple of this, so that one store call covers many leases.
 const LOOK_TOGETHER: Duration = Duration::from_millis(250);
 
 /// Returns when a lease that an open transaction holds is checked again.
@@ -29,13 +29,13 @@ pub(super) fn next_look(now: Timestamp) -> Timestamp {
 }
 
 impl Core {
-    /// Whether leases of a queue, or of the group that a cursor is of, may be settled from beside.
+    /// Returns whether SQL can settle the leases of a queue, or of a cursor's group.
     pub(crate) fn is_settled_by_sql(&self, number: QueueNumber) -> bool {
         let reader = self.reader_of(number);
         self.queues.get(&reader).is_some_and(|queue| queue.row.settled_by_sql)
     }
 
-    /// The claim without which nobody but its holder may end this lease.
+    /// Returns the claim that is required to end this lease, other than by its holder's ack.
     pub(super) fn claim_needed(&self, row: &DeliveryRow) -> Option<LeaseKey> {
         let needed = row.state == DeliveryState::Leased
             && self.is_settled_by_sql(row.queue)
@@ -43,7 +43,7 @@ impl Core {
         needed.then(|| LeaseKey::of(row))
     }
 
-    /// Works off leases that ran out in a queue that needs claims. `false`: there is more than this batch may do.
+    /// Processes expired leases in a queue that needs claims. Returns `false` if the batch's work limit is reached.
     pub(super) fn end_claimed(&mut self, number: QueueNumber, stamp: &Stamp) -> bool {
         let Some(queue) = self.queues.get(&number) else { return true };
         let due = queue.leased.iter().take_while(|key| key.due_at <= stamp.now);
@@ -53,7 +53,7 @@ impl Core {
         for sequence in due {
             let Some(key) = self.rows.live(sequence).map(|row| self.claim_needed(row)) else { continue };
             let known = key.map(|key| (key, self.claims.of_due(key)));
-            // To ask costs little, and less for many at once: it is not counted as work.
+            // Requesting a claim is cheap, especially in bulk, so it does not count as due work.
             if let Some((key, None)) = known {
                 if self.batch.claims_wanted.len() >= most {
                     self.more_due = true;
@@ -76,7 +76,7 @@ impl Core {
         true
     }
 
-    /// A lease that ran out goes on, because whoever holds its key is not done.
+    /// Extends an expired lease until the next recheck, because a SQL transaction has its claim.
     fn prolong(&mut self, sequence: Sequence, key: LeaseKey, stamp: &Stamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         let reader = self.reader_of(row.queue);
@@ -85,7 +85,7 @@ impl Core {
         self.write_row(row);
     }
 
-    /// An answer to a claim came.
+    /// Records the result of a claim request.
     pub(crate) fn admit_claim(&mut self, key: LeaseKey, claim: Claim) {
         let resident = self.rows.get(key.delivery);
         let row = resident.and_then(|resident| resident.row.as_ref());
@@ -108,7 +108,7 @@ impl Core {
         }
     }
 
-    /// A lease has ended: nothing that is stored under its key is of use.
+    /// Deletes the claim of a lease that has ended.
     pub(crate) fn end_claim(&mut self, key: LeaseKey) {
         self.claims.forget(key);
         if self.batch.claims_removed.last() != Some(&key) {

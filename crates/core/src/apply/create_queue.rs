@@ -85,7 +85,7 @@ impl Core {
         self.touch_queue(number);
     }
 
-    /// What a new name stands for, if there may be one more of its kind.
+    /// Returns the role that a new name denotes, and checks the count limit for that role.
     pub(super) fn role_of_new(&self, name: &str) -> Result<Role, Rejection> {
         let topic_of = |topic: &str| {
             let number = self.topics.get(topic).copied();
@@ -113,14 +113,14 @@ impl Core {
         Ok(role)
     }
 
-    /// The policies of what is given these: a partition has those of its topic.
+    /// Returns the effective policies: `given`, except that a partition inherits its topic's.
     pub(super) fn policies_of(&self, role: Role, given: &QueueSpec) -> QueueSpec {
         let Role::Partition { topic } = role else { return given.clone() };
         self.queues.get(&topic).map_or_else(|| given.clone(), |topic| topic.row.spec.clone())
     }
 
-    /// A group that begins at the latest messages begins behind all that every log of its topic has; at the earliest, behind
-    /// nothing, and so it does in logs that are made later.
+    /// Sets a new group's initial position. `latest` starts at the current end of each of the topic's logs.
+    /// `earliest` starts at the beginning, as every group does in logs that are created later.
     fn begin_group(&mut self, group: QueueNumber, start: Start, stamp: &Stamp) {
         if start == Start::Earliest {
             return;
@@ -133,7 +133,7 @@ impl Core {
         }
     }
 
-    /// A dead-letter queue must exist and must not lead back.
+    /// Checks that the dead-letter queue exists and does not form a cycle.
     pub(super) fn check_dead_letter_queue(&self, name: &str, spec: &QueueSpec) -> Result<(), Rejection> {
         let AtLimit::MoveTo { queue: target, .. } = &spec.at_limit else { return Ok(()) };
         let invalid = |problem| Err(Rejection::DeadLetterQueueInvalid { name: target.clone(), problem });
@@ -156,7 +156,7 @@ impl Core {
     }
 }
 
-/// A uid in the shape of a ULID: 48 bits of time, 80 random ones.
+/// Generates a UID laid out like a ULID: 48 bits of time and 80 random bits.
 pub(super) fn draw_uid(stamp: &Stamp, salt: u64) -> Uid {
     let time = u128::from(stamp.now.as_millis().unsigned_abs()) & ((1 << 48) - 1);
     let high = mix(stamp.entropy ^ mix(salt));
@@ -164,7 +164,7 @@ pub(super) fn draw_uid(stamp: &Stamp, salt: u64) -> Uid {
     Uid((time << 80) | (u128::from(high & 0xffff) << 64) | u128::from(low))
 }
 
-/// Whether name, annotations and spec are such as a queue may have.
+/// Validates a queue's name, annotations and spec.
 pub(super) fn check_queue(name: &str, annotations: &str, spec: &QueueSpec) -> Result<(), Rejection> {
     match Named::of(name) {
         None | Some(Named::Queue(_)) => check_name(name)?,
@@ -186,7 +186,7 @@ pub(super) fn check_queue(name: &str, annotations: &str, spec: &QueueSpec) -> Re
     check_spec(spec, limits::TOPIC_RETENTION_MAX)
 }
 
-/// Whether something is the id of a topic, a group or a partition.
+/// Validates the ID of a topic, group or partition.
 pub(super) fn check_topic_id(field: &'static str, id: &str) -> Result<(), Rejection> {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
     if (1..=limits::TOPIC_NAME_BYTES_MAX).contains(&id.len()) && id.bytes().all(allowed) {
@@ -195,7 +195,7 @@ pub(super) fn check_topic_id(field: &'static str, id: &str) -> Result<(), Reject
     Err(Rejection::out_of_range(field, id, "1 to 255 of A-Z, a-z, 0-9, _ and -"))
 }
 
-/// What topics and groups do not have yet.
+/// Rejects the policies that topics and groups do not support.
 fn check_topic_spec(spec: &QueueSpec, is_group: bool) -> Result<(), Rejection> {
     if !is_group && spec.at_limit != AtLimit::Drop {
         let limit = "drop: dead letters belong to a topic's groups";
@@ -232,7 +232,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Rejection> {
     Err(Rejection::out_of_range("queue_id", name, limit))
 }
 
-/// Whether a number lies in a range, both ends included.
+/// Checks that a number is in an inclusive range.
 pub(super) fn check_range<T: PartialOrd + ToString>(
     field: &'static str,
     value: T,
@@ -246,7 +246,7 @@ pub(super) fn check_range<T: PartialOrd + ToString>(
     Err(Rejection::out_of_range(field, value, limit))
 }
 
-/// Whether a duration lies in a range, both ends included.
+/// Checks that a duration is in an inclusive range.
 pub(super) fn check_duration(
     field: &'static str,
     value: Duration,

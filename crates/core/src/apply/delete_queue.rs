@@ -49,14 +49,14 @@ impl Core {
         Ok(Outcome::QueueDeleted(true))
     }
 
-    /// Removes what a name names and all that belongs to it. Only its own row is written: what belongs to something that is deleted is
-    /// deleted, and leaves the store in steps like all that is in it.
+    /// Deletes a queue, topic, group or partition with all its parts. Only its own row is written: the parts
+    /// of a deleted parent count as deleted, and are swept from the store in steps, like their messages.
     pub(super) fn forget_queue(&mut self, number: QueueNumber) {
         for part in self.household(number) {
             self.forget_part(part);
         }
         self.touch_queue(number);
-        // What groups had leased of a partition is leased no more, and what they waited to read of it is not there.
+        // Deleting a partition ends its groups' leases and pending reads, which may unblock their waiters.
         if let Some(Role::Partition { topic }) = self.queues.get(&number).map(|queue| queue.row.role) {
             self.batch.stirred.push(topic);
         }

@@ -14,7 +14,7 @@ impl Core {
     /// Applies one event command at the time of `stamp`.
     ///
     /// # Errors
-    /// [`Needs`], with nothing changed, if rows are missing in memory.
+    /// [`Needs`], with nothing changed, if required rows are not cached.
     pub fn apply_event(&mut self, command: &EventCommand, stamp: &Stamp) -> Result<EventOutcome, Needs> {
         self.set_stamp(stamp);
         let done = match idempotency_of(command) {
@@ -82,7 +82,8 @@ impl Core {
     }
 }
 
-/// A command that only validates neither uses up its key nor replays an earlier response.
+/// Returns the command's idempotency key. A validate-only command neither uses up its key nor replays an
+/// earlier response.
 fn idempotency_of(command: &EventCommand) -> Option<&Idempotency> {
     match command {
         EventCommand::DeleteSubscription(delete) if !delete.validate_only => delete.idempotency.as_ref(),

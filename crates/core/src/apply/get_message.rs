@@ -1,4 +1,4 @@
-//! Reads one message, as its queue, topic or group has it.
+//! Reads one message of a queue, topic or group.
 //!
 //! Validation order: queue, message.
 
@@ -18,7 +18,7 @@ impl Core {
         Ok(Outcome::Message(Box::new(row.clone())))
     }
 
-    /// A message of a queue, with the queue.
+    /// Returns a message's delivery and the queue that holds it.
     pub(super) fn find_message(
         &self,
         wanted: &MessageRef,
@@ -39,7 +39,7 @@ impl Core {
         Ok((number, row.ok_or(Rejection::MessageNotFound { message })?))
     }
 
-    /// Stops unless memory knows all of these messages, or knows that they are not.
+    /// Stops unless each of these messages is cached or known not to exist.
     pub(super) fn demand_messages(&self, messages: &[MessageId]) -> Result<(), Stop> {
         let missing: Vec<_> = self.rows_of(messages.iter()).filter(|key| self.lacks(key)).collect();
         if missing.is_empty() { Ok(()) } else { Err(Stop::Needs(missing)) }
@@ -80,7 +80,7 @@ impl Core {
         (is_ahead || row.state == DeliveryState::Delayed).then_some(row)
     }
 
-    /// Deliveries of these messages, as far as there can be any.
+    /// Returns the delivery keys of these messages, skipping sequences that were never allocated.
     pub(super) fn rows_of<'a>(
         &self,
         messages: impl Iterator<Item = &'a MessageId>,
@@ -91,7 +91,7 @@ impl Core {
         sequences.filter(known).map(RowKey::Delivery)
     }
 
-    /// A message of a queue or topic that is neither gone nor over.
+    /// Returns a message of a queue or topic, unless it was deleted or purged or has expired.
     pub(super) fn shown(
         &self,
         number: QueueNumber,

@@ -14,7 +14,7 @@ use crate::row::{DedupKey, DedupRow};
 use crate::stamp::Stamp;
 use crate::state::Core;
 
-/// Under what a call is remembered that is no send.
+/// Returns the deduplication key of a call other than a send.
 pub(super) fn call_key(idempotency: &Idempotency) -> DedupKey {
     DedupKey { queue: None, key: idempotency.key.clone() }
 }
@@ -35,7 +35,7 @@ impl Core {
         if let Command::BeginUpload(_) | Command::Browse(_) | Command::Lease(_) | Command::LeaseMessage(_) =
             **command
         {
-            // It may have to wait, and what it was granted cannot be given to two.
+            // These calls may wait, and what they grant cannot be given to two clients.
             let limit = "no key on a call that waits";
             return Err(Rejection::out_of_range("idempotency-key", &idempotency.key, limit).into());
         }
@@ -51,8 +51,8 @@ impl Core {
         Ok(outcome)
     }
 
-    /// What is remembered under a key, if it stands for the same call; `None`: it is free. What was sent from beside the owner is never known
-    /// to be the same.
+    /// Returns the response stored under a key, or `None` if the key is unused. Rejects a key that was used
+    /// for a different call. A send from SQL has no digest, so it always counts as different.
     pub(super) fn remembered(
         &self,
         key: &DedupKey,
@@ -66,7 +66,7 @@ impl Core {
         Ok(row)
     }
 
-    /// What is remembered under a key, whatever call that was; `None`: it is free.
+    /// Returns the response stored under a key without comparing digests, or `None` if the key is unused.
     pub(super) fn remembered_under(&self, key: &DedupKey, stamp: &Stamp) -> Result<Option<&DedupRow>, Stop> {
         let Some(resident) = self.dedup.get(key) else {
             return Err(Stop::Needs(vec![RowKey::Dedup(key.clone())]));
@@ -81,7 +81,7 @@ impl Core {
         Ok(None)
     }
 
-    /// Remembers an answer. Its key is in memory and free.
+    /// Stores a response. Its key must be cached and unused.
     pub(super) fn remember(&mut self, row: DedupRow) {
         if row.key.queue.is_none() && planted!(CallRowLost) {
             return;
@@ -96,7 +96,7 @@ impl Core {
     }
 }
 
-/// Whether a key is one.
+/// Validates the length of an idempotency key.
 pub(super) fn check_key(key: &str) -> Result<(), Rejection> {
     let length = key.len();
     if (1..=limits::IDEMPOTENCY_KEY_BYTES_MAX).contains(&length) {

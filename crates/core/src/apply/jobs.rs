@@ -55,7 +55,7 @@ pub(super) use transaction::{Halt, Step};
 pub(super) enum Unfinished {
     /// It needs these rows.
     Needs(Vec<RowKey>),
-    /// It has done its share of this batch.
+    /// It has reached its work limit for this batch.
     Yield,
     /// It waits for other work.
     Watch,
@@ -237,7 +237,7 @@ impl Core {
         Ok(value)
     }
 
-    /// The same for background work, which nothing rejects.
+    /// Runs background work like `transact`, but never rejects it.
     fn maintain<T>(
         &mut self,
         stamp: &Stamp,
@@ -269,7 +269,7 @@ impl Core {
         self.queues.get(&queue).map(|queue| queue.row.name.clone()).unwrap_or_default()
     }
 
-    /// Rejects a plain command that would change a job behind its indexes.
+    /// Rejects a plain command that would change a job without updating its indexes.
     pub(super) fn refuse_job_queue(&self, name: &str) -> Result<(), Rejection> {
         if self.jobs.queues.is_empty() || self.job_queue(name).is_err() {
             return Ok(());

@@ -34,7 +34,8 @@ impl Core {
         }
         check_lease(lease)?;
         self.check_space_to_lease(number)?;
-        // Calls for pushes are bounded by triggers and topics, and take no place from those who poll.
+        // Push requests are bounded by the number of triggers and topics, so they do not count towards the
+        // waiter limit.
         let is_bounded = !lease.wait.is_zero() && !lease.reading.pushes;
         if is_bounded && self.polls_waiting() >= self.settings.waiters {
             return Err(Rejection::WaiterLimit { limit: self.settings.waiters }.into());
@@ -52,7 +53,7 @@ impl Core {
         if !lease.reading.pushes {
             self.polled(number, stamp.now);
         }
-        // Whoever waits already goes first, with what has just become due.
+        // Existing waiters get the messages that just became due first.
         self.serve(number, stamp);
         let fills_for = lease.max_wait.unwrap_or(lease.wait).min(lease.wait);
         let waiter = Waiter {
@@ -95,8 +96,8 @@ impl Core {
         self.read_due_for_overdue(number);
     }
 
-    /// Reads the windows of due times for which overdue calls wait. Settlements can empty one, and nothing else reads
-    /// it again before the first lease that it held would have expired.
+    /// Refills the delayed and leased windows that overdue requests wait for. Settlements can empty a window,
+    /// and nothing else refills it before the first lease that it held would have expired.
     fn read_due_for_overdue(&mut self, number: QueueNumber) {
         if self.queues.get(&number).is_none_or(|queue| queue.overdue.is_empty()) {
             return;
@@ -107,7 +108,7 @@ impl Core {
         }
     }
 
-    /// A topic knows which of its groups have calls that wait.
+    /// Updates the topic's set of groups that have waiters.
     fn note_waiting(&mut self, number: QueueNumber) {
         let Some(queue) = self.queues.get(&number) else { return };
         let Role::Group { topic } = queue.row.role else { return };
@@ -140,7 +141,7 @@ impl Core {
         Some(waiter)
     }
 
-    /// Whether a page under way, or due rows that were not worked off yet, may bring messages that could be granted to a call.
+    /// Returns whether a page read in flight, or unprocessed due rows, may still yield messages for a request.
     fn may_gain(&self, number: QueueNumber, reading: &Reading) -> bool {
         let Some(queue) = self.queues.get(&number) else { return false };
         if queue.group().is_some() {
@@ -156,7 +157,7 @@ impl Core {
             || unread(queue.leased.is_complete(), queue.leased.len())
     }
 
-    /// Serves the waiting calls of every queue that changed.
+    /// Serves the waiters of every queue that changed.
     pub(crate) fn serve_stirred(&mut self, stamp: &Stamp) {
         while let Some(number) = self.batch.stirred.pop() {
             self.jobs.stir(number);
@@ -166,7 +167,7 @@ impl Core {
         }
     }
 
-    /// This batch has done enough for a queue; the next tick goes on with it.
+    /// Defers a queue to the next tick, because this batch has reached its work limit.
     pub(super) fn serve_again(&mut self, number: QueueNumber) {
         if !self.restir.contains(&number) {
             self.restir.push(number);
@@ -191,7 +192,7 @@ impl Core {
             let Some(waiter) = queue.waiters.get(id).cloned() else { break };
             let grants = self.try_grant(number, &waiter, stamp);
             if grants.is_empty() {
-                // What was there had expired; look again at what is left, unless this batch has done enough.
+                // The candidates had expired. Retry with the rest, unless this batch has reached its work limit.
                 if self.restir.contains(&number) {
                     break;
                 }
@@ -206,8 +207,8 @@ impl Core {
         self.watch_fill(number, stamp.now);
     }
 
-    /// Serves the waiting calls of a group in the order in which they came. Each kind may want another partition, or allow less in
-    /// flight: where one of a kind gets nothing, none of that kind does.
+    /// Serves a group's waiters in arrival order. Waiters of one kind have the same partition and in-flight
+    /// limit, so if one of them gets nothing, the rest of that kind are skipped.
     fn serve_group(&mut self, number: QueueNumber, stamp: &Stamp) {
         let mut without = BTreeSet::new();
         loop {
@@ -226,8 +227,8 @@ impl Core {
         }
     }
 
-    /// Notes since when something is there that calls wait to see more of, and when the first has waited long enough. Whatever
-    /// puts something there or takes it away stirs the queue, which ends here.
+    /// Tracks since when a partial batch has been available, and schedules a wake-up for the first `max_wait`
+    /// to elapse. Every change in availability marks the queue as changed, which leads to a call of this.
     fn watch_fill(&mut self, number: QueueNumber, now: Timestamp) {
         if self.queues.get(&number).is_none_or(|queue| queue.waiters.is_empty()) {
             return;
@@ -241,7 +242,7 @@ impl Core {
         }
     }
 
-    /// Calls that have waited long enough for more take what is there.
+    /// Lets the waiters whose `max_wait` has elapsed take a partial batch.
     pub(super) fn end_fills(&mut self, number: QueueNumber, now: Timestamp) {
         self.watch_fill(number, now);
         let Some(queue) = self.queues.get_mut(&number) else { return };
@@ -251,7 +252,7 @@ impl Core {
         }
     }
 
-    /// Answers the calls whose wait is over and that nothing can serve any more.
+    /// Returns an empty response to the timed-out waiters that can no longer get a message.
     fn answer_overdue(&mut self, number: QueueNumber) {
         let Some(queue) = self.queues.get(&number) else { return };
         let reading = |id: &WaiterId| queue.waiters.get(*id).map(|waiter| &waiter.reading);
@@ -265,7 +266,7 @@ impl Core {
         }
     }
 
-    /// The wait of a call is over: a lease call takes what is there, or an empty answer.
+    /// Handles a waiter's timeout. A lease request gets the available messages, or an empty response.
     pub(super) fn end_wait(&mut self, id: WaiterId, stamp: &Stamp) {
         if self.leave_line(id, stamp) {
             let outcome = Outcome::Rejected(self.too_many_bytes());
@@ -279,14 +280,15 @@ impl Core {
         self.batch.stirred.push(number);
     }
 
-    /// Grants what the call asks for, or nothing if that is less than it wants. Expired messages on the way are
-    /// removed; when they are more than a batch may do, the queue is looked at again in the next.
+    /// Grants up to `max_messages` leases, or none if fewer than `min_messages` are available. Removes the
+    /// expired messages that it finds. If they exceed the batch's work limit, the queue is served again in
+    /// the next batch.
     pub(super) fn try_grant(&mut self, number: QueueNumber, waiter: &Waiter, stamp: &Stamp) -> Vec<Grant> {
         if self.queues.get(&number).is_some_and(|queue| queue.group().is_some()) {
             return self.try_grant_group(number, waiter, stamp);
         }
         let Some(keys) = self.candidates(number, waiter, stamp) else { return Vec::new() };
-        // A call that waits gets the timeout that the queue has by now.
+        // A waiter gets the queue's current timeout, which may have changed since it arrived.
         let visibility = self.lease_timeout(number, waiter.visibility_timeout);
         let leased_at = self.jump.start(stamp.now, visibility);
         let until = leased_at.plus(visibility);
@@ -323,8 +325,8 @@ impl Core {
         grants
     }
 
-    /// The first messages that may be handed out, as many as the call and the queue's limits allow; `None` if they
-    /// are fewer than the call wants.
+    /// Returns the first deliverable messages, up to the request's and the queue's limits, or `None` if there
+    /// are fewer than `min_messages`.
     fn candidates(&mut self, number: QueueNumber, waiter: &Waiter, stamp: &Stamp) -> Option<Vec<ReadyKey>> {
         loop {
             let queue = self.queues.get(&number)?;
@@ -373,7 +375,7 @@ fn check_lease(lease: &Lease) -> Result<(), Rejection> {
     check_duration("max_wait", lease.max_wait.unwrap_or_default(), Duration::ZERO, limits::WAIT_MAX)
 }
 
-/// Whether a group can be read like this.
+/// Validates the group options of a request.
 pub(super) fn check_reading(reading: &Reading) -> Result<(), Rejection> {
     if reading.in_flight_max == Some(0) {
         return Err(Rejection::out_of_range("max_concurrency", 0, "at least 1"));

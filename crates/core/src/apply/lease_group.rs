@@ -15,21 +15,21 @@ use crate::state::{Core, Lane, Pick, Picked, QueueState, Waiter};
 use crate::time::Timestamp;
 
 impl Core {
-    /// Leases of a group that are held.
+    /// Returns the number of a group's active leases.
     pub(super) fn group_leased(&self, number: QueueNumber) -> u64 {
         let lanes = self.queues.get(&number).and_then(QueueState::group).map(|group| &group.cursors);
         let cursors = lanes.into_iter().flat_map(|cursors| cursors.values());
         cursors.filter_map(|cursor| self.queues.get(cursor)).map(|cursor| cursor.counters.leased).sum()
     }
 
-    /// How many more leases a group's limits allow, and those of a call.
+    /// Returns how many more leases the group's limits and the request's in-flight limit allow.
     pub(crate) fn group_room(&self, number: QueueNumber, in_flight_max: Option<u32>) -> u64 {
         let Some(group) = self.queues.get(&number) else { return 0 };
         let limit = self.group_limit(group).min(in_flight_max.map_or(u64::MAX, u64::from));
         limit.saturating_sub(self.group_leased(number))
     }
 
-    /// Grants what a call wants and the group has; nothing if that is less than it wants.
+    /// Grants up to `max_messages` of a group's messages, or none if fewer than `min_messages` are available.
     pub(super) fn try_grant_group(
         &mut self,
         number: QueueNumber,
@@ -82,7 +82,7 @@ impl Core {
         grants
     }
 
-    /// A message as it would be handed out, under a generation that settles nothing.
+    /// Returns the grant for a peek: the message as it would be delivered, with a generation that cannot settle it.
     pub(super) fn show(&self, pick: &Pick, now: Timestamp) -> Option<Grant> {
         let row = match &pick.what {
             Picked::Again(sequence) => self.rows.live(*sequence)?,
@@ -151,7 +151,7 @@ impl Core {
         }
     }
 
-    /// A group's delivery of a message that it never had.
+    /// Builds a group's first delivery of a message.
     pub(super) fn first_delivery(&mut self, cursor: QueueNumber, message: &DeliveryRow) -> DeliveryRow {
         DeliveryRow {
             sequence: self.draw_sequence(),
@@ -170,14 +170,14 @@ impl Core {
         }
     }
 
-    /// Everything of a log up to a number was handed out.
+    /// Advances a cursor to `position`, the offset up to which every message has been delivered.
     pub(super) fn move_position(&mut self, number: QueueNumber, position: LogNumber) {
         let Some(state) = self.queues.get_mut(&number) else { return };
         let Role::Cursor { start, .. } = state.row.role else { return };
         assert!(position > state.counters.position, "a position only moves on");
         state.counters.position = position;
         let Some(cursor) = state.cursor_mut() else { return };
-        // A run that follows at once is passed as well.
+        // Also skip a run that starts at the next offset.
         let position = cursor.run_from(position.next()).unwrap_or(position);
         cursor.drop_before(position);
         let passed = cursor.pass_runs(start, position);
@@ -188,7 +188,7 @@ impl Core {
         }
     }
 
-    /// The cursor of a group over a log; made if there is none.
+    /// Returns a group's cursor over a log, creating it if necessary.
     pub(super) fn cursor_of(&mut self, group: QueueNumber, lane: Lane, stamp: &Stamp) -> QueueNumber {
         let known = self.queues.get(&group).and_then(QueueState::group);
         let known = known.and_then(|group| group.cursors.get(&lane.log).copied());
@@ -231,7 +231,8 @@ impl Core {
         number
     }
 
-    /// Works off what is due where a queue's, or a group's, messages come from. `false`: there is more than this batch may do.
+    /// Processes the due work of a queue, or of a group's logs and cursors. Returns `false` if the batch's
+    /// work limit is reached.
     pub(super) fn run_due_for(&mut self, number: QueueNumber, stamp: &Stamp) -> bool {
         if self.queues.get(&number).is_none_or(|queue| queue.group().is_none()) {
             return self.run_due(number, stamp);
@@ -245,7 +246,7 @@ impl Core {
         done
     }
 
-    /// Reads on where a queue's, or a group's, messages come from.
+    /// Refills the ready window of a queue, or of each of a group's cursors.
     pub(crate) fn refill_for(&mut self, number: QueueNumber) {
         if self.queues.get(&number).is_none_or(|queue| queue.group().is_none()) {
             return self.refill_ready(number);
@@ -257,7 +258,8 @@ impl Core {
         }
     }
 
-    /// Whether pages under way, or due rows that were not worked off yet, may bring messages to a call that reads a group like this.
+    /// Returns whether page reads in flight, or unprocessed due rows, may still yield messages for a group
+    /// request with these options.
     pub(super) fn group_may_gain(&self, number: QueueNumber, reading: &Reading) -> bool {
         let Some(group) = self.queues.get(&number) else { return false };
         if group.row.paused_at.is_some() || self.group_room(number, reading.in_flight_max) == 0 {
@@ -275,7 +277,7 @@ impl Core {
             || parts.any(|part| self.restir.contains(&part) || self.queues.get(&part).is_some_and(unread))
     }
 
-    /// Whether a queue, or a group, has a message that memory knows and its limits allow.
+    /// Returns whether a queue or group has a cached ready message that its limits allow it to lease.
     pub(super) fn has_something(&self, number: QueueNumber, now: Timestamp) -> bool {
         let Some(queue) = self.queues.get(&number) else { return false };
         if queue.group().is_none() {

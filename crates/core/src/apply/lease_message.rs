@@ -91,13 +91,13 @@ impl Core {
         Ok(own.is_some_and(|own| self.is_reserved(&own, now)))
     }
 
-    /// A handler of a deployment may have been told of a message of no partition.
+    /// Widens a deployment's read to unpartitioned messages, because one may have been pushed to its handler.
     fn reading_by_id(&self, reading: &Reading) -> Reading {
         let deployed = reading.partition.as_deref().is_some_and(|id| self.triggers.has_deployment(id));
         Reading { unpinned: reading.unpinned || deployed, pushes: false, ..reading.clone() }
     }
 
-    /// A message whose delay is over is promoted before anybody has it.
+    /// Promotes a message whose delay has ended, so that it is in the log before it is leased.
     fn visible_by_now(&mut self, row: DeliveryRow) -> DeliveryRow {
         if row.state == DeliveryState::Delayed {
             self.promote(row.sequence);
@@ -105,12 +105,13 @@ impl Core {
         self.rows.live(row.sequence).cloned().unwrap_or(row)
     }
 
-    /// A group's delivery of a message; `None`: it never had the message; `Some(None)`: it settled it, or it was purged.
+    /// Returns a group's delivery of a message: `None` if it was never delivered, `Some(None)` if it was
+    /// settled or purged.
     fn progress_with(&self, lane: Lane, row: &DeliveryRow) -> Result<Option<Option<DeliveryRow>>, Stop> {
         let number = row.log_number();
         let Some(state) = lane.cursor.and_then(|key| self.queues.get(&key)) else { return Ok(None) };
         let Role::Cursor { start, .. } = state.row.role else { return Ok(None) };
-        // What was there when the group was purged counts as if it had been handed out.
+        // Messages that a purge of the group skipped count as delivered.
         let purged = LogNumber(state.row.purged_through.0);
         let passed = number <= state.counters.position && (number > start || number <= purged);
         let is_redriven = row.state == DeliveryState::Completed;
@@ -130,7 +131,7 @@ impl Core {
         }
     }
 
-    /// A delivery that the group has: it can be taken if it is ready.
+    /// Picks a group's existing delivery for redelivery, if it is ready or due.
     fn take_again(&mut self, own: DeliveryRow, stamp: &Stamp) -> Result<Picked, Stop> {
         let (message, sequence) = (own.message_id(), own.sequence);
         if own.state == DeliveryState::Leased {
@@ -151,7 +152,7 @@ impl Core {
         } else if own.is_rescheduled() && own.due_at <= stamp.now {
             self.end_delay(sequence, stamp);
         }
-        // Its lease may have been the last that it had, or it waits after it.
+        // Ending the lease may have used up the last attempt or started a backoff.
         match self.rows.live(sequence).map(|row| (row.state, row.due_at)) {
             Some((DeliveryState::Delayed, until)) if until > stamp.now => {
                 Err(Rejection::MessageDelayed { message, until }.into())
@@ -165,9 +166,10 @@ impl Core {
         }
     }
 
-    /// A lease that nobody was told of goes to whoever asks for the message: the same hold, counted once.
+    /// Transfers a reserved lease to the client that fetches the message. It is the same lease, and counts as
+    /// one delivery.
     fn hand_over(&mut self, mut row: DeliveryRow, lease: &LeaseMessage, stamp: &Stamp) -> Grant {
-        // A look holds nothing: it is of now.
+        // A peek holds no lease, so it reports the current time.
         let leased_at = if lease.reading.look { stamp.now } else { row.leased_at };
         if !lease.reading.look {
             row.hold = Hold::Granted;
@@ -191,7 +193,7 @@ impl Core {
         }
     }
 
-    /// Whether a delivery is held by a lease that nobody was told of.
+    /// Returns whether a delivery has a valid reserved lease, which no client has fetched yet.
     fn is_reserved(&self, row: &DeliveryRow, now: Timestamp) -> bool {
         row.state == DeliveryState::Leased
             && row.hold == Hold::Reserved
@@ -213,8 +215,8 @@ impl Core {
         Ok(())
     }
 
-    /// The group takes a message that it never had: its position moves, if it is the next; otherwise a run remembers it. The answer
-    /// is the group's own delivery, written and ready.
+    /// Creates and returns a group's first delivery of a message, in the ready state. If the message is the
+    /// next in the log, the position advances. Otherwise a run records its offset.
     fn take_ahead(
         &mut self,
         group: QueueNumber,
@@ -251,7 +253,7 @@ impl Core {
         cursor.and_then(QueueState::cursor).map_or(0, |cursor| cursor.runs_len())
     }
 
-    /// Counts the messages that the group never had between its position and a number.
+    /// Counts the messages between a group's position and an offset that were never delivered to it.
     pub(super) fn fresh_between(&self, lane: Lane, position: LogNumber, number: LogNumber) -> u64 {
         let Some((log, _)) = self.log_of(lane.log) else { return 0 };
         let last = LogNumber(number.0.saturating_sub(1));
@@ -262,7 +264,7 @@ impl Core {
         log.live_within(position.next(), last).saturating_sub(taken)
     }
 
-    /// Runs of which nothing is left in the log need not be remembered.
+    /// Deletes the runs that have no messages left in the log.
     fn forget_dead_runs(&mut self, lane: Lane) {
         let Some((log, _)) = self.log_of(lane.log) else { return };
         let Some(key) = lane.cursor else { return };
@@ -291,18 +293,18 @@ impl Core {
         }
     }
 
-    /// Somebody asked for messages who is no trigger.
+    /// Records a lease request from a consumer other than a trigger.
     pub(super) fn polled(&mut self, number: QueueNumber, now: Timestamp) {
         if let Some(queue) = self.queues.get_mut(&number) {
             queue.polled_at = Some(now);
         }
     }
 
-    /// A consumer of a queue or group was here.
+    /// Records consumer activity on a queue or group.
     pub(super) fn seen(&mut self, number: QueueNumber, stamp: &Stamp) {
         let Some(queue) = self.queues.get_mut(&number) else { return };
         queue.consumer_seen_at = Some(stamp.now);
-        // A group that is only looked at for messages must not seem unused: that it is read is stored once a day.
+        // Persist this once a day, so that a group whose polls all return nothing does not appear unused.
         let is_group = queue.group().is_some();
         if is_group && stamp.now.since(queue.counters.consumer_seen_at) >= SEEN_STORED_EVERY {
             self.touch_counters_of(number);

@@ -74,14 +74,15 @@ impl Core {
         self.write_row(delivery);
     }
 
-    /// The queue or group from which a dead letter came. One that died where it is came from nowhere.
+    /// Returns the source queue or group of a dead letter, or `None` if it is still in its source.
     pub(super) fn home(&self, row: &DeliveryRow) -> Option<QueueNumber> {
         let home = self.number_of(&row.dead_letter.as_ref()?.queue)?;
         (home != row.queue).then_some(home)
     }
 }
 
-/// Of the own set, or come as one and not in anybody's hands.
+/// Returns whether a delivery is in its queue's dead-letter set, or arrived as a dead letter and is ready or
+/// delayed.
 pub(super) fn is_dead_letter(row: &DeliveryRow) -> bool {
     match row.state {
         DeliveryState::Dead => true,

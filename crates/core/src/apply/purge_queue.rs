@@ -44,7 +44,7 @@ impl Core {
         let purged = match role {
             Role::Queue | Role::Cursor { .. } => self.purge_part(number, states, through, stamp),
             Role::Group { .. } => self.purge_group(number, states, stamp),
-            // Nothing of a topic is ever dead.
+            // A topic has no dead letters of its own.
             _ if target == PurgeTarget::DeadLetters => 0,
             Role::Partition { .. } => self.purge_log(number, through, stamp),
             Role::Topic => {
@@ -59,7 +59,7 @@ impl Core {
         Ok(Outcome::Purged(purged))
     }
 
-    /// Removes the rows in these states that entered at or before a watermark: all that there are by now. Answers how many.
+    /// Purges the rows in these states up to a watermark, which covers all existing rows. Returns their number.
     fn purge_part(
         &mut self,
         number: QueueNumber,
@@ -111,7 +111,8 @@ impl Core {
         self.purge_part(log, states, through, stamp)
     }
 
-    /// Nothing that is there by now is handed out to a group any more, but for what it has in hand.
+    /// Purges a group's deliveries in these states, and its backlog if they include `Ready`. Active leases
+    /// are kept.
     fn purge_group(&mut self, group: QueueNumber, states: &[DeliveryState], stamp: &Stamp) -> u64 {
         let before = self.unfinished(group);
         for lane in self.lanes(group, None) {

@@ -13,21 +13,21 @@ use crate::stamp::Stamp;
 use crate::state::{Core, QueueState};
 use crate::time::Timestamp;
 
-/// How often all topics are looked at.
+/// The interval between scans of all topics.
 const EVERY: Duration = Duration::from_secs(3600);
-/// When they are looked at first: before an environment that is only opened now and then is closed again.
+/// The delay before the first scan. It is short so that a rarely opened environment is scanned before it closes.
 const FIRST: Duration = Duration::from_secs(10);
-/// Topics looked at in one batch.
+/// The most topics scanned in one batch.
 const TOPICS_PER_BATCH: usize = 16;
-/// Parts of topics removed in one batch.
+/// The most groups and partitions deleted in one batch.
 const REMOVED_PER_BATCH: usize = 64;
-/// A partition that is empty is kept for so long after its last message: for as long as a key of it may be remembered, and a
-/// deployment is likely to send again.
+/// How long an empty partition is kept after its last message. It must outlive its idempotency keys, and the
+/// period in which its deployment is likely to send again.
 const PARTITION_UNUSED_MAX: Duration = limits::GROUP_UNUSED_MAX;
 
 const _: () = assert!(PARTITION_UNUSED_MAX.as_millis() > limits::IDEMPOTENCY_WINDOW_MAX.as_millis());
 
-/// When topics are looked at again, and behind which.
+/// The progress of the scan: when it is next due, and the topic after which it resumes.
 #[derive(Debug)]
 pub(crate) struct Retirement {
     pub(crate) due_at: Timestamp,
@@ -35,7 +35,7 @@ pub(crate) struct Retirement {
 }
 
 impl Retirement {
-    /// Of an environment that is opened.
+    /// Returns the initial state for a newly opened environment.
     pub(crate) fn soon(now: Timestamp) -> Self {
         Self { due_at: now.plus(FIRST), after: None }
     }
@@ -46,7 +46,7 @@ impl Retirement {
 }
 
 impl Core {
-    /// Goes on with it, if it is time.
+    /// Continues the scan if it is due.
     pub(super) fn retire(&mut self, stamp: &Stamp) {
         if self.retirement.due_at > stamp.now {
             return;

@@ -30,14 +30,14 @@ use crate::time::Timestamp;
 /// How a lease ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Ended {
-    /// Its holder gave it back, to be tried again after the delay or the queue's backoff.
+    /// The holder nacked it. The message is retried after this delay, or else the queue's backoff.
     Nacked(Option<Duration>),
-    /// It ran out.
+    /// It expired.
     Lost,
 }
 
 impl Core {
-    /// Ends a lease whose work was not done. The delivery is leased or rescheduled.
+    /// Ends an unsuccessful attempt. The delivery must be leased or rescheduled.
     pub(super) fn end_attempt(&mut self, sequence: Sequence, ended: Ended, stamp: &Stamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         if self.leaves_for_good(&row, stamp.now) {
@@ -114,7 +114,7 @@ impl Core {
         self.write_row(row);
     }
 
-    /// A purged or expired message does not come back from its lease.
+    /// Deletes a message that was purged or expired while leased. Returns whether it did.
     pub(super) fn leaves_for_good(&mut self, row: &DeliveryRow, now: Timestamp) -> bool {
         let Some(queue) = self.queues.get_mut(&row.queue) else { return false };
         let purged = row.entered <= queue.row.purged_through;
@@ -131,7 +131,8 @@ impl Core {
         purged || expired
     }
 
-    /// A delivery out of attempts goes where its queue says. Never refused: a paused or full target takes it anyway.
+    /// Applies the `at_limit` policy to a delivery that is out of attempts. Cannot fail: a paused or full
+    /// dead-letter queue still accepts it.
     fn put_out(&mut self, mut row: DeliveryRow, reason: DeadReason, stamp: &Stamp) {
         self.note_finished(&row, row.order_at, stamp.now);
         let Some(queue) = self.queues.get_mut(&row.queue) else { return };
@@ -183,7 +184,7 @@ impl Core {
         self.erase_row(row.sequence, true);
     }
 
-    /// Puts a delivery into the own dead-letter set of its queue or group. A group's expires with its message.
+    /// Puts a delivery into its queue's or group's dead-letter set. A group's dead letter expires with its message.
     pub(super) fn keep_dead(&mut self, mut row: DeliveryRow, now: Timestamp) {
         row.state = DeliveryState::Dead;
         row.due_at = now;
@@ -208,7 +209,7 @@ impl Core {
         Sequence(log.counters.position.0)
     }
 
-    /// Puts a delivery into another queue, to start afresh there under the same id.
+    /// Moves a delivery to another queue. It keeps its ID, and its attempt counts are reset.
     pub(crate) fn move_row(&mut self, mut row: DeliveryRow, target: QueueNumber, now: Timestamp) {
         let entered = self.draw_sequence();
         let Some(queue) = self.queues.get_mut(&target) else { return };
@@ -221,7 +222,7 @@ impl Core {
         self.write_row(row);
     }
 
-    /// Puts a message that a group gives up into a queue, as a message of its own: in its topic it stays.
+    /// Copies a group's dead letter into a queue as a new message. The original stays in its topic.
     fn copy_out(&mut self, row: DeliveryRow, target: QueueNumber, stamp: &Stamp) {
         let sequence = self.draw_sequence();
         self.batch.copies.push(MessageCopy { from: row.message, to: sequence });
@@ -239,13 +240,14 @@ impl Core {
         }
     }
 
-    /// Takes a lease back as if it had never been granted, but for its generation. Answers whether it was held.
+    /// Revokes a lease as if it had never been granted, except that its generation stays used. Returns
+    /// whether it was held.
     pub(super) fn return_lease(&mut self, sequence: Sequence, now: Timestamp) -> bool {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return false };
         if row.state != DeliveryState::Leased {
             return false;
         }
-        // The sweep of a deleted queue may have passed the ready rows already.
+        // The sweep of a deleted queue may already have passed the ready rows, and would miss this one.
         if self.queues.get(&row.queue).is_none_or(|queue| queue.row.deleted) {
             return false;
         }
@@ -262,8 +264,9 @@ impl Core {
         true
     }
 
-    /// Ends a lease that a restored copy brought, uncounted: its holder knows nothing of this history. `false`: a transaction that saw
-    /// it before may be settling it, so it is over now and ends like all that need a claim.
+    /// Ends a lease from a restored copy without counting an attempt, since its holder belongs to the history
+    /// before the restore. Returns `false` if an earlier transaction may be settling it, or if it is a job's.
+    /// It is then only marked as expired, and ends like any other expired lease of its queue.
     pub(crate) fn end_void_lease(&mut self, sequence: Sequence, now: Timestamp) -> bool {
         let void_below = self.environment.leases_void_below;
         let Some(row) = self.rows.live(sequence).filter(|row| row.lease_generation < void_below) else {
@@ -277,7 +280,8 @@ impl Core {
         true
     }
 
-    /// Works off what is due in a queue, in due order. `false`: there is more than this batch may do.
+    /// Processes a queue's expired leases and ended delays in due order. Returns `false` if the batch's work
+    /// limit is reached.
     pub(super) fn run_due(&mut self, number: QueueNumber, stamp: &Stamp) -> bool {
         if self.jobs.is_job_queue(number) {
             self.jobs.tasks.add(Task::Due(number));
@@ -326,8 +330,8 @@ impl Core {
         }
     }
 
-    /// A delay is over. The place in the order is that of the due time, however late this runs, in the order that the queue
-    /// has by now.
+    /// Makes a delayed delivery ready. Its position follows the queue's current `order` policy, and uses its
+    /// due time however late this runs.
     pub(super) fn promote(&mut self, sequence: Sequence) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         let Some(queue) = self.queues.get(&row.queue) else { return };
@@ -344,7 +348,8 @@ fn retained_until(row: &DeliveryRow, spec: &QueueSpec, now: Timestamp) -> Timest
     by_retention.max(now.plus(limits::RETENTION_MIN))
 }
 
-/// Whether a delivery has another attempt, looked at when its lease has ended: a lower limit never ends a lease.
+/// Returns why a delivery has no attempts left, if it has none. This is checked only when a lease ends, so
+/// lowering the limit never ends a lease.
 fn out_of_attempts(row: &DeliveryRow, spec: &QueueSpec) -> Option<DeadReason> {
     let spent = spec.attempt_limit.is_some_and(|limit| match limit.counts {
         Counted::Deliveries => row.delivery_count >= limit.max,
@@ -357,7 +362,8 @@ fn out_of_attempts(row: &DeliveryRow, spec: &QueueSpec) -> Option<DeadReason> {
     lost.then_some(DeadReason::LeasesLost)
 }
 
-/// Ready at once, with all attempts. The generation goes on, so that no holder of before is taken for one of after.
+/// Makes a delivery ready and resets its attempt counts. The generation is kept, so an old lease cannot match
+/// a new one.
 pub(super) fn start_afresh(row: &mut DeliveryRow, spec: &QueueSpec, entered: Sequence, now: Timestamp) {
     row.entered = entered;
     row.state = DeliveryState::Ready;
@@ -375,7 +381,7 @@ fn make_available(row: &mut DeliveryRow, spec: &QueueSpec, at: Timestamp, wait: 
     row.state = if wait.is_zero() { DeliveryState::Ready } else { DeliveryState::Delayed };
 }
 
-/// The place in the ready order, from the time at which it is ready.
+/// Sets a delivery's sort key in the ready index. `due_at` must be the time at which it becomes ready.
 pub(super) fn take_place(row: &mut DeliveryRow, spec: &QueueSpec) {
     row.retried = spec.fresh_first && row.delivery_count > 0;
     row.order_at = match spec.order {
@@ -384,7 +390,7 @@ pub(super) fn take_place(row: &mut DeliveryRow, spec: &QueueSpec) {
     };
 }
 
-/// initial × factor^(failures − 1), at most `max`, times a random number from the jitter's range.
+/// Returns initial × factor^(failures − 1), capped at `max` and multiplied by a random factor in the jitter range.
 fn backoff(policy: Option<Backoff>, row: &DeliveryRow, stamp: &Stamp) -> Duration {
     let Some(policy) = policy else { return Duration::ZERO };
     let most = u64::try_from(policy.max.as_millis()).unwrap_or(u64::MAX);

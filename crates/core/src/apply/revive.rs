@@ -66,7 +66,7 @@ fn nothing() -> Outcome {
     Outcome::Revived { revived: Vec::new(), skipped: Vec::new() }
 }
 
-/// Whether one commit can move so many messages.
+/// Checks that the number of messages is within the limit for one commit.
 pub(super) fn check_messages(messages: &[MessageId]) -> Result<(), Rejection> {
     if messages.len() <= limits::MOVE_MESSAGES_MAX {
         return Ok(());
@@ -75,7 +75,7 @@ pub(super) fn check_messages(messages: &[MessageId]) -> Result<(), Rejection> {
     Err(Rejection::out_of_range("message_ids", messages.len(), limit))
 }
 
-/// Each message once, in the order in which they are named first.
+/// Iterates over the distinct messages, in order of first occurrence.
 pub(super) fn distinct(messages: &[MessageId]) -> impl Iterator<Item = MessageId> + '_ {
     let mut seen = BTreeSet::new();
     messages.iter().copied().filter(move |message| seen.insert(*message))

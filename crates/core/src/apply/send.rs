@@ -23,22 +23,22 @@ use crate::state::{Core, QueueState, Totals};
 use crate::time::Timestamp;
 use std::time::Duration;
 
-/// A send that passed its checks.
+/// A validated send.
 pub(super) enum SendPlan<'a> {
-    /// The same key was sent before.
+    /// A repeat of an earlier send with the same idempotency key.
     Repeated(Sent),
-    /// It has to be done.
+    /// A new send, whose messages must be stored.
     Fresh { queue: QueueNumber, send: &'a Send },
 }
 
-/// How the data of a message comes.
+/// How a message's payload arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Form {
-    /// Chunk by chunk from now on; how much it is may not be known.
+    /// In an upload that is starting. Its size may be unknown.
     Announced,
-    /// Chunk by chunk, all of it before now.
+    /// In an upload that is complete.
     Uploaded,
-    /// With the command.
+    /// Inline, with the command.
     Whole,
 }
 
@@ -49,7 +49,7 @@ impl Core {
         Ok(Outcome::Sent(self.carry_out_send(plan, stamp)))
     }
 
-    /// Whether the environment may hold what these sends bring. `freed` leaves in the same commit.
+    /// Checks these sends against the environment's quotas. `freed` is released in the same commit.
     pub(super) fn check_quotas(&self, plans: &[SendPlan<'_>], freed: Totals) -> Result<(), Rejection> {
         let mut held = self.totals;
         held.remove(freed);
@@ -59,7 +59,7 @@ impl Core {
         let mut keys = BTreeSet::new();
         for plan in plans {
             let SendPlan::Fresh { queue, send } = plan else { continue };
-            // The second send of one key in a settle is answered like the first.
+            // A repeated key within one settle returns the first send's response and stores nothing.
             if send.idempotency.as_ref().is_some_and(|own| !keys.insert((*queue, &own.key))) {
                 continue;
             }
@@ -76,7 +76,7 @@ impl Core {
         self.check_room(held, more)
     }
 
-    /// Whether the environment may hold so much more than what it holds.
+    /// Checks that adding `more` to `held` stays within the environment's quotas.
     pub(super) fn check_room(&self, mut held: Totals, more: Totals) -> Result<(), Rejection> {
         held.bytes += self.jobs.schedule_bytes;
         let exceeds = |held: u64, more: u64, limit: u64| more > 0 && held.saturating_add(more) > limit;
@@ -100,13 +100,13 @@ impl Core {
         Some(DedupKey { queue: Some(queue), key: key.into() })
     }
 
-    /// The remembered send that memory would have to know.
+    /// Returns the key of the send's idempotency row, if it is not cached.
     pub(super) fn missing_for_send(&self, send: &Send) -> Option<RowKey> {
         let key = self.dedup_key(send)?;
         (!self.dedup.contains_key(&key)).then_some(RowKey::Dedup(key))
     }
 
-    /// Checks a send; changes nothing.
+    /// Validates a send without changing anything.
     pub(super) fn plan_send<'a>(
         &self,
         send: &'a Send,
@@ -132,7 +132,7 @@ impl Core {
         Ok(SendPlan::Fresh { queue: queue.number(), send })
     }
 
-    /// What a name names, if it can be sent to.
+    /// Resolves a name to a queue, topic or partition that accepts sends.
     pub(super) fn destination(&self, name: &str) -> Result<&QueueState, Rejection> {
         let queue = self.queue_named(name);
         let queue = queue.ok_or_else(|| Rejection::QueueNotFound { name: name.into() })?;
@@ -153,7 +153,7 @@ impl Core {
         Ok(Some(Sent { ids: sent.ids(), repeated: true }))
     }
 
-    /// Does what was planned. Cannot fail.
+    /// Executes a validated send. Cannot fail.
     pub(super) fn carry_out_send(&mut self, plan: SendPlan<'_>, stamp: &Stamp) -> Sent {
         let (number, send) = match plan {
             SendPlan::Repeated(sent) => return sent,
@@ -215,7 +215,7 @@ impl Core {
     ) -> Duration {
         let queue = self.queues.get(&number);
         let retention = queue.and_then(|queue| queue.row.spec.retention);
-        // On a topic each message may have a retention of its own.
+        // In a topic, a message's time to live acts as its own retention.
         let own = own.filter(|_| queue.is_some_and(|queue| queue.row.role.is_log()));
         [retention, own].into_iter().flatten().fold(super::idempotency::window_max(key), Duration::min)
     }
@@ -245,7 +245,8 @@ pub(super) fn check_message(
     }
     let delay = message.delay.unwrap_or(spec.delay);
     let life = [spec.retention, message.time_to_live].into_iter().flatten().min();
-    // A topic takes a message that nobody will ever see, as the clients that it serves expect.
+    // A topic accepts a delay equal to the message's lifetime, because its clients expect that. Such a
+    // message is never delivered.
     if let Some(life) = life
         && (delay > life || delay == life && !is_log)
         && !delay.is_zero()
@@ -256,7 +257,8 @@ pub(super) fn check_message(
     Ok(())
 }
 
-/// What fits into one chunk is sent whole, so that data in many chunks is always more than a reader gets at once.
+/// Validates a payload's size. One that fits in a chunk must be sent inline, so an uploaded payload is always
+/// larger than a reader gets at once.
 fn check_data(data: &Data, settings: &CoreSettings, form: Form) -> Result<(), Rejection> {
     let chunk = u64::try_from(settings.chunk_bytes).unwrap_or(u64::MAX);
     let bytes = data.size_bytes();

@@ -26,7 +26,7 @@ use crate::state::{Beside, Core, Fate, Named, QueueState, Totals};
 use crate::time::Timestamp;
 
 impl Core {
-    /// What memory would have to know for a settle.
+    /// Returns the uncached rows that a settle needs.
     pub(super) fn missing_for_settle(&self, settle: &Settle) -> Vec<RowKey> {
         let leases = settle.settlements.iter().map(|settlement| &settlement.lease);
         let mut missing = self.missing_leases(leases);
@@ -65,7 +65,7 @@ impl Core {
             return Err(Rejection::LeaseStale { stale }.into());
         }
         self.check_quotas(&plans, self.freed(&settle.settlements, &stale))?;
-        // Last, because a claim is final: what is refused for another reason claims nothing.
+        // Checked last because a claim is final: a request that is rejected for another reason must claim nothing.
         let held = self.held_by_transactions(settle, &stale)?;
         if !held.is_empty() && (settle.require == Require::All || !plans.is_empty()) {
             let stale = held.into_iter().map(|stale| stale.lease).collect();
@@ -75,7 +75,7 @@ impl Core {
         Ok(self.carry_out_settle(settle, &stale, plans, stamp))
     }
 
-    /// Leases among those to be ended without an ack that somebody settles from beside the owner.
+    /// Returns the leases that this request would end without an ack, but that a SQL transaction is settling.
     fn held_by_transactions(&self, settle: &Settle, stale: &[Stale]) -> Result<Vec<Stale>, Stop> {
         let mut wanted = Vec::new();
         let mut held = Vec::new();
@@ -139,13 +139,14 @@ impl Core {
         Outcome::Settled { stale: in_order.collect(), sent }
     }
 
-    /// When the holder of a lease last asked, as far as memory knows and it said so.
+    /// Returns the client timestamp of the holder's latest request, if it sent one. This is kept only in memory.
     fn last_asked(&self, delivery: Sequence) -> Option<Timestamp> {
         let queue = self.rows.live(delivery).and_then(|row| self.queues.get(&row.queue));
         queue.and_then(QueueState::cursor).and_then(|cursor| cursor.asked.get(&delivery)).copied()
     }
 
-    /// Remembers when the holder of a lease that is still held asked. Whatever changes its row has forgotten that.
+    /// Records the client timestamp of a request, if the lease is still held. Any write to its row clears the
+    /// record.
     fn note_asked(&mut self, delivery: Sequence, asked_at: Option<Timestamp>) {
         let Some(asked_at) = asked_at else { return };
         let has_holder = |row: &&DeliveryRow| row.state == DeliveryState::Leased || row.is_rescheduled();
@@ -182,7 +183,7 @@ impl Core {
         }
     }
 
-    /// The leases that are not held any more, in request order. An extension past the longest hold is refused here.
+    /// Returns the stale leases in request order. Also rejects an extension beyond the maximum lease duration.
     fn stale_leases(&self, settlements: &[Settlement], now: Timestamp) -> Result<Vec<Stale>, Rejection> {
         let mut stale = Vec::new();
         for settlement in settlements {
@@ -208,8 +209,9 @@ impl Core {
         Ok(stale)
     }
 
-    /// Whether the lease was settled in a transaction of its holder, and this says nothing else: a worker whose handler did that knows
-    /// nothing of it, and acks or nacks as ever. That is answered once, and changes nothing.
+    /// Returns whether the holder already settled the lease from SQL, and this settlement does not contradict
+    /// that. A worker does not know that its handler did so, and acks or nacks as usual. That succeeds once
+    /// and changes nothing.
     fn is_settled_beside(&self, settlement: &Settlement) -> bool {
         let key = LeaseKey::named(&settlement.lease);
         match settlement.action {
@@ -240,7 +242,7 @@ impl Core {
         Err(Rejection::out_of_range("visibility_timeout", show_duration(timeout), limit))
     }
 
-    /// Whether a delivery is of the partition that the holder names.
+    /// Returns whether a delivery belongs to the partition that the holder names.
     fn suits(&self, row: &DeliveryRow, settlement: &Settlement) -> bool {
         let Some(partition) = &settlement.holder.partition else { return true };
         let Some(Role::Cursor { log, .. }) = self.queues.get(&row.queue).map(|queue| queue.row.role) else {
@@ -249,7 +251,7 @@ impl Core {
         let Some(log) = self.queues.get(&log) else { return false };
         match (log.row.role, Named::of(&log.row.name)) {
             (Role::Partition { .. }, Some(Named::Partition { id, .. })) => *id == **partition,
-            // Messages of none are pushed to a deployment, whose handlers name it.
+            // Unpartitioned messages are pushed to a deployment, whose handlers name it as their partition.
             _ => self.triggers.has_deployment(partition),
         }
     }
@@ -263,20 +265,20 @@ impl Core {
         let row = self.rows.live(delivery).filter(|row| row.message_id() == message);
         let own = row.filter(|row| self.is_cursor_of(row.queue, number) && self.suits(row, settlement));
         match own {
-            // A look has no hold.
+            // A peek holds no lease.
             None if generation == LeaseGeneration::default() => WhyStale::Returned,
             None => WhyStale::Unknown,
             Some(row) if row.state == DeliveryState::Leased && row.lease_generation != generation => {
                 WhyStale::Taken
             }
             Some(row) if row.state == DeliveryState::Leased && row.due_at <= now => WhyStale::Over,
-            // It ran out or was given back, and nobody got the message since.
+            // It expired or was nacked, and the message has not been leased since.
             Some(row) if row.lease_generation == generation => WhyStale::Over,
             Some(_) => WhyStale::Returned,
         }
     }
 
-    /// What the acks among these take out of the environment.
+    /// Returns the quota that the acks among these settlements free.
     fn freed(&self, settlements: &[Settlement], stale: &[Stale]) -> Totals {
         let mut freed = Totals::default();
         let mut done: BTreeSet<_> = stale.iter().map(|stale| stale.lease).collect();
@@ -293,8 +295,8 @@ impl Core {
         freed
     }
 
-    /// Leases that ran out a moment ago may be held by an open transaction, which is not known until it is asked for. To claim them is no
-    /// loss: nothing else becomes of them.
+    /// Requests the claims of leases that have just expired, to learn whether an open transaction holds them.
+    /// Claiming them is harmless, because they are about to end anyway.
     pub(super) fn know_who_holds<'a>(
         &self,
         leases: impl Iterator<Item = &'a LeaseRef>,
@@ -310,8 +312,9 @@ impl Core {
         if unknown.is_empty() { Ok(()) } else { Err(Stop::Needs(unknown.into_iter().collect())) }
     }
 
-    /// The delivery that a lease holds, if it still does: expired counts as over, taken by another or not, unless an open transaction
-    /// was found to hold it. That is looked at from time to time, and holds in between.
+    /// Returns the delivery of a lease that is still held. An expired lease is stale even if the message has
+    /// not been leased again, unless an open transaction was found to hold it. That result stays valid until
+    /// the next recheck.
     pub(super) fn held(&self, lease: &LeaseRef, queue: QueueNumber, now: Timestamp) -> Option<&DeliveryRow> {
         self.rows.live(lease.delivery).filter(|row| {
             row.state == DeliveryState::Leased
@@ -323,7 +326,7 @@ impl Core {
         })
     }
 
-    /// The work is done.
+    /// Completes a delivery: deletes it, or keeps it for the queue's `finished_retention`.
     pub(super) fn ack(&mut self, sequence: Sequence, now: Timestamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         self.note_finished(&row, row.order_at, now);
@@ -351,7 +354,7 @@ impl Core {
         let timeout = self.lease_timeout(row.queue, timeout);
         let start = self.jump.start(now, timeout);
         if row.leased_at <= now {
-            // A pending jump of the clock must not count towards the longest lease.
+            // A pending clock jump must not count towards the maximum lease duration.
             row.leased_at = row.leased_at.plus(start.since(now));
         }
         row.due_at = start.plus(timeout);
@@ -359,8 +362,9 @@ impl Core {
         self.write_row(row);
     }
 
-    /// The holder's call ended well. What it said by the end of its lease is when the message is wanted again; a message that it
-    /// never fetched is tried again like one whose push failed.
+    /// Handles a push whose handler returned successfully. If the handler moved the lease's deadline, the
+    /// message is redelivered at that time. If it never fetched the message, it is retried as if the push had
+    /// failed.
     fn end_call(&mut self, sequence: Sequence, stamp: &Stamp) {
         let Some(row) = self.rows.live(sequence) else { return };
         match row.hold {
@@ -397,20 +401,21 @@ impl Core {
         Ok(Outcome::LeaseHeld(self.held(lease, number, stamp.now).map(|row| row.due_at)))
     }
 
-    /// How long a lease lasts: as long as the call says, or else the queue.
+    /// Returns the requested visibility timeout, or else the queue's.
     pub(super) fn lease_timeout(&self, number: QueueNumber, wanted: Option<Duration>) -> Duration {
         let by_queue = || self.queues.get(&number).map(|queue| queue.row.spec.visibility_timeout);
         wanted.or_else(by_queue).unwrap_or(limits::LEASE_MIN)
     }
 }
 
-/// Whether its holder asked for something else later, by its own clock, that came earlier. An ack is never late.
+/// Returns whether a settlement arrived out of order: after one that its holder sent later, by the holder's
+/// clock. An ack is never late.
 fn comes_late(settlement: &Settlement, last: Option<Timestamp>) -> bool {
     let late = settlement.holder.asked_at.zip(last).is_some_and(|(asked_at, last)| last > asked_at);
     settlement.action != SettleAction::Ack && late
 }
 
-/// Two sends of one call under the same key must be the same send.
+/// Checks that the sends of one request that share a queue and idempotency key are identical.
 fn check_shared_keys(sends: &[Send]) -> Result<(), Rejection> {
     for (index, send) in sends.iter().enumerate() {
         let Some(idempotency) = &send.idempotency else { continue };
@@ -428,7 +433,8 @@ fn check_shared_keys(sends: &[Send]) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// How long a lease may last: a queue's for so long in all, a group's as long as its message lives.
+/// Returns the latest possible deadline of a lease: `LEASE_MAX` after the grant in a queue, or the message's
+/// expiry in a group.
 pub(super) fn longest_hold(row: &DeliveryRow) -> Timestamp {
     if row.is_progress() { row.expires_at } else { row.leased_at.plus(limits::LEASE_MAX) }
 }

@@ -63,7 +63,8 @@ impl Core {
         Ok(EventOutcome::Subscription(self.subscription_view(&row)))
     }
 
-    /// A queue that has been deleted since may stay named, so that the rest of the subscription can be changed.
+    /// Checks the topic and queue. A subscription may keep naming a deleted queue, so that its other fields
+    /// can be changed.
     fn check_endpoints(
         &self,
         spec: &SubscriptionSpec,

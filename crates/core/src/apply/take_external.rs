@@ -35,7 +35,7 @@ use crate::stamp::Stamp;
 use crate::state::{Beside, Core};
 use crate::time::Timestamp;
 
-/// A message that was refused can be looked up for so long at least.
+/// The minimum time for which a rejected message can be looked up.
 pub(super) const REFUSED_RETENTION_MIN: Duration = Duration::from_secs(24 * 3600);
 
 impl Core {
@@ -69,7 +69,7 @@ impl Core {
         Ok(Outcome::Done)
     }
 
-    /// Rows that a page needs, whether memory has them or not; claims come after these.
+    /// Returns the rows that a page needs, cached or not. Claims are requested after these.
     pub(super) fn rows_of_external<'a>(&'a self, page: &'a [External]) -> impl Iterator<Item = RowKey> + 'a {
         page.iter().filter_map(|external| match &external.command {
             ExternalCommand::Send(send) => {
@@ -84,7 +84,7 @@ impl Core {
         })
     }
 
-    /// The claim that a cancellation of a leased message needs.
+    /// Returns the claim that is needed to cancel a leased message.
     fn claim_for(&self, external: &External, now: Timestamp) -> Option<LeaseKey> {
         let ExternalCommand::Cancel(MessageRef { queue, message }) = &external.command else { return None };
         let row = self.shown(self.number_of(queue)?, *message, now)?;
@@ -107,7 +107,7 @@ impl Core {
         row.sent_at = message.sent_at;
         row.entered = entered;
         row.chunks = u32::from(send.content.content.data.held().len() > self.settings.inline_bytes);
-        // Its delay began when it was sent, its life begins now: nobody shall lose what nobody could see.
+        // The delay counts from the send, but the lifetime from now, so that a message cannot expire in the intake.
         let delay = send.content.delay.unwrap_or(queue.row.spec.delay);
         let visible_at = send.visible_at.unwrap_or_else(|| message.sent_at.plus(delay));
         let waits = visible_at > stamp.now && (send.visible_at.is_some() || !delay.is_zero());
@@ -121,7 +121,7 @@ impl Core {
         self.remember_external(number, send, stamp.now);
     }
 
-    /// What takes a message; a partition that there is not is made.
+    /// Resolves the destination of a send, creating its partition if necessary.
     fn destination_of(
         &mut self,
         send: &ExternalSend,
@@ -145,7 +145,7 @@ impl Core {
         }
         check_message(&send.content, &queue.row, &self.settings, Form::Whole)
             .map_err(|_| DeadReason::Refused)?;
-        // As with a delay: nobody would ever see it.
+        // As with too long a delay, the message would expire before it became visible.
         let life = [queue.row.spec.retention, send.content.time_to_live].into_iter().flatten().min();
         if life.zip(send.visible_at).is_some_and(|(life, visible_at)| visible_at >= stamp.now.plus(life)) {
             return Err(DeadReason::Refused);
@@ -170,7 +170,8 @@ impl Core {
         });
     }
 
-    /// A message that nobody will ever get. It is in no queue, so that it counts nowhere, and its sender can look it up.
+    /// Stores a rejected message so that its sender can look it up. It belongs to no queue, so it is never
+    /// delivered or counted.
     fn keep_refused(
         &mut self,
         send: &ExternalSend,
@@ -218,7 +219,7 @@ impl Core {
         self.end_claim(key);
     }
 
-    /// Nobody is there to be told of a limit: the lease then lasts as long as it may.
+    /// Extends a lease, capped at the maximum duration because the sender cannot receive an error.
     fn take_extension(&mut self, queue: &str, lease: &LeaseRef, by: Duration, now: Timestamp) {
         let Some(number) = self.number_of(queue) else { return };
         let Some(row) = self.held(lease, number, now) else { return };
@@ -236,7 +237,7 @@ impl Core {
         let claimed = row.state != DeliveryState::Leased
             || matches!(self.claims.get(LeaseKey::of(row)), None | Some(Claim::Free));
         let Some(queue) = self.queues.get(&row.queue) else { return };
-        // Groups may be reading what is in a log.
+        // A topic's message cannot be cancelled, because groups may be reading it.
         if finished || !claimed || queue.row.role.is_log() {
             return;
         }
@@ -268,7 +269,7 @@ impl Core {
         self.touch_queue(number);
     }
 
-    /// A message that was refused when it was taken in, as whoever sent it there looks for it.
+    /// Returns a message that was rejected at intake, looked up by the queue that it was sent to.
     pub(super) fn refused(&self, wanted: &MessageRef, now: Timestamp) -> Option<&crate::row::DeliveryRow> {
         let row = self.rows.live(wanted.message.sequence)?;
         let sent_to = &row.dead_letter.as_ref()?.queue;
@@ -280,7 +281,7 @@ impl Core {
 }
 
 impl crate::row::DeliveryRow {
-    /// What is kept of a message that no queue takes.
+    /// Builds the delivery row of a rejected message.
     fn refused(
         message: crate::id::MessageId,
         content: &crate::command::NewMessage,

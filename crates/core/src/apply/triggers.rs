@@ -16,9 +16,9 @@ use crate::spec::TriggerSpec;
 use crate::stamp::Stamp;
 use crate::state::Core;
 
-/// Most bytes of what a target's last try said that are kept.
+/// The maximum stored size of a target's last error.
 const ERROR_BYTES_MAX: usize = 1_024;
-/// Most bytes of a secret.
+/// The maximum size of a signing secret.
 const SECRET_BYTES_MAX: usize = 256;
 
 impl Core {
@@ -120,7 +120,7 @@ impl Core {
         Ok(Outcome::Secret(self.secret.clone()))
     }
 
-    /// Removes triggers; answers what they were.
+    /// Removes triggers and returns their rows.
     fn withdraw(&mut self, ids: &[Box<str>]) -> Vec<TriggerRow> {
         let gone = ids.iter().filter_map(|id| self.triggers.remove(id));
         let gone: Vec<_> = gone.collect();
@@ -129,14 +129,14 @@ impl Core {
     }
 
     fn triggers_changed(&mut self, changed: Vec<TriggerRow>) {
-        // Which deployment is the current one concerns the others too.
+        // The current deployment may have changed, which affects the triggers of every deployment.
         let mut concerned = changed;
         concerned.extend(self.triggers.iter().filter(|row| row.deployment.is_some()).cloned());
         self.follow_triggers(&concerned);
         self.batch.effects.push(Effect::TriggersChanged);
     }
 
-    /// Ids of triggers that these take the place of.
+    /// Returns the IDs of the triggers that `put` replaces.
     fn replaced(&self, put: &PutTriggers) -> Vec<Box<str>> {
         let deployment = put.deployment.as_deref().into_iter();
         let rows = deployment.flat_map(|deployment| self.triggers.of_deployment(deployment));
@@ -184,7 +184,7 @@ impl Core {
     }
 }
 
-/// Whether there can be a topic for which both are.
+/// Returns whether two topic patterns can match the same topic.
 fn overlap(one: &str, other: &str) -> bool {
     match (one.strip_suffix('*'), other.strip_suffix('*')) {
         (Some(one), Some(other)) => one.starts_with(other) || other.starts_with(one),

@@ -25,7 +25,8 @@ impl Core {
             if row.message_id() != lease.message || row.lease_generation != lease.generation {
                 continue;
             }
-            // Somebody got it after all, or had it before who took it by the message's id, and was told for how long it is held.
+            // An extension shows that a client has the lease and relies on its deadline, even if this
+            // response was lost.
             if row.hold == Hold::Extended {
                 continue;
             }
@@ -45,12 +46,12 @@ impl Core {
         Ok(Outcome::Undone(undone))
     }
 
-    /// Deliveries that memory would have to know to settle these leases.
+    /// Returns the uncached deliveries that are needed to settle these leases.
     pub(super) fn missing_leases<'a>(&self, leases: impl Iterator<Item = &'a LeaseRef>) -> Vec<RowKey> {
         self.rows_of_leases(leases).filter(|key| self.lacks(key)).collect()
     }
 
-    /// Deliveries that these leases name, as far as there can be any.
+    /// Returns the delivery keys of these leases, skipping sequences that were never allocated.
     pub(super) fn rows_of_leases<'a>(
         &self,
         leases: impl Iterator<Item = &'a LeaseRef>,

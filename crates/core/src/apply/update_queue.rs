@@ -30,7 +30,7 @@ impl Core {
         if update.etag.as_ref().is_some_and(|given| **given != *etag) {
             return Err(Rejection::EtagMismatch { current: etag }.into());
         }
-        // A dead-letter queue that was deleted since may stay named: other policies can be changed even so.
+        // The spec may keep naming a deleted dead-letter queue, so that other policies can still be changed.
         if current.queue.spec.at_limit != update.spec.at_limit {
             self.check_dead_letter_queue(&update.name, &update.spec)?;
         }
@@ -46,7 +46,7 @@ impl Core {
     }
 
     fn update_missing(&mut self, update: &UpdateQueue, stamp: &Stamp) -> Result<Outcome, Stop> {
-        // An etag names a queue that was seen: one that is made now is another.
+        // An etag refers to an existing queue, so it cannot match a newly created one.
         if !update.allow_missing || update.etag.is_some() {
             return Err(Rejection::QueueNotFound { name: update.name.clone() }.into());
         }
@@ -72,7 +72,7 @@ impl Core {
     }
 }
 
-/// Jobs have settings of their own, so only the limits on concurrent leases apply to a job queue.
+/// Checks that only the concurrency limits of a job queue change. Jobs have their own settings for the rest.
 fn check_job_queue_update(row: &QueueRow, update: &UpdateQueue) -> Result<(), Rejection> {
     let QueueSpec { concurrency_max, leased_max, .. } = update.spec;
     if update.spec != (QueueSpec { concurrency_max, leased_max, ..row.spec.clone() }) {
@@ -83,7 +83,7 @@ fn check_job_queue_update(row: &QueueRow, update: &UpdateQueue) -> Result<(), Re
     check_spec(&update.spec, limits::RETENTION_MAX)
 }
 
-/// The row as it will be, or `None` if it stays as it is.
+/// Returns the updated row, or `None` if nothing changes.
 pub(super) fn updated(row: &QueueRow, spec: QueueSpec, annotations: &str, stamp: &Stamp) -> Option<QueueRow> {
     let same_spec = row.spec == spec;
     if same_spec && *row.annotations == *annotations {

@@ -10,9 +10,9 @@ use crate::stamp::Stamp;
 use crate::state::{Core, QueueState};
 use crate::time::Timestamp;
 
-/// A consumer that asked within this time is taken to be there.
+/// How long after its last poll a consumer counts as absent.
 const CONSUMER_ABSENT_AFTER: Duration = Duration::from_secs(60);
-/// A transaction that holds a lease for so long beyond its end is told of.
+/// How long a transaction can hold a lease past its deadline before the queue's `why` reports it.
 const HELD_LONG: Duration = Duration::from_secs(10);
 
 impl Core {
@@ -21,12 +21,12 @@ impl Core {
         self.view(number, stamp)
     }
 
-    /// The queue, or other part, of a name.
+    /// Resolves a name to a queue, topic, group or partition.
     pub(super) fn existing(&self, name: &str) -> Result<QueueNumber, Rejection> {
         self.number_of(name).ok_or_else(|| Rejection::QueueNotFound { name: name.into() })
     }
 
-    /// The queue of a name, and no topic nor part of one.
+    /// Resolves a name to a queue, rejecting topics, groups and partitions.
     pub(super) fn existing_queue(&self, name: &str) -> Result<QueueNumber, Rejection> {
         let number = self.existing(name)?;
         if name.contains('/') {
@@ -35,7 +35,7 @@ impl Core {
         Ok(number)
     }
 
-    /// Returns the queue or group of a name.
+    /// Resolves a name to a queue or group.
     pub(super) fn existing_reader(&self, name: &str) -> Result<QueueNumber, Rejection> {
         let number = self.existing(name)?;
         if self.queues.get(&number).is_some_and(|queue| queue.row.role.is_log()) {
@@ -64,7 +64,7 @@ impl Core {
 }
 
 impl Core {
-    /// The first reason that applies, from what an operator did to what simply is.
+    /// Returns the delivery status: the first reason that applies, from a pause down to an empty queue.
     pub(super) fn why(&self, queue: &QueueState, counters: &CountersRow, stamp: &Stamp) -> Why {
         if let Some(since) = queue.row.paused_at {
             return Why::Paused { since };
@@ -90,7 +90,7 @@ impl Core {
                 let limit = u32::try_from(limit).unwrap_or(u32::MAX);
                 return Why::ConcurrencyFull { limit, until: lease_end() };
             }
-            // A log hands nothing out itself.
+            // A topic or partition delivers only through its groups.
             if queue.row.role.is_log() {
                 return Why::Delivering;
             }
@@ -125,8 +125,8 @@ impl Core {
         polled_at.max(fetched_at).is_some_and(|at| now.since(at) < CONSUMER_ABSENT_AFTER)
     }
 
-    /// Why the triggers of a group that has something ready push nothing, or that they do; `None`: it is no group, or nobody is to
-    /// push what is ready.
+    /// Returns the push status of a group that has ready messages, or `None` if it is not a group or no
+    /// trigger or deployment is responsible for them.
     fn why_not_pushed(&self, group: &QueueState, stamp: &Stamp) -> Option<Why> {
         let ready: Vec<_> = self.ready_lanes(group);
         let pushers: Vec<_> =
@@ -142,7 +142,7 @@ impl Core {
             let waiting = Why::TriggerStarts { trigger: starts.id.clone(), at: starts.starts_at() };
             return Some(if waits { waiting } else { Why::Delivering });
         }
-        // Messages of none are the current deployment's to push, if the group is fed at all.
+        // The current deployment pushes unpartitioned messages, if the group has any trigger.
         let current = self.triggers.current().filter(|_| self.is_fed(group));
         let owners: Option<Vec<_>> = ready.iter().map(|log| self.partition_of(*log).or(current)).collect();
         let deployment = owners?.first().copied()?;

@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 pub enum EvidenceCommand {
     /// Reads the health of a queue.
     Health(Box<str>),
-    /// Finds what became of a message.
+    /// Finds a message's current location or outcome.
     Locate(MessageRef),
     /// Reads the health of a page of queues, those that need attention first.
     Overview(OverviewQuery),
@@ -49,7 +49,7 @@ pub enum EvidenceOutcome {
     Trails(Vec<Trail>),
 }
 
-/// What is recorded about a delivery.
+/// The recorded history of a delivery.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 #[non_exhaustive]
 pub struct Trail {
@@ -78,11 +78,11 @@ pub enum Blocker {
     Parent(Box<str>, JobId, JobState),
 }
 
-/// What became of a message.
+/// A message's current location or outcome.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Whereabouts {
-    /// Nothing is known of it.
+    /// There is no record of it.
     Gone,
     /// It is among the queue's last lost messages.
     Lost(LostMessage),
@@ -97,7 +97,7 @@ pub enum Whereabouts {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Attention {
-    /// Messages are ready and nothing receives them.
+    /// Messages are ready and no consumer is receiving them.
     Stalled,
     /// Its last attempts have all failed, and it has more to do.
     Failing,
@@ -185,7 +185,7 @@ pub struct Overview {
     pub matched: usize,
     /// The number that were examined.
     pub examined: usize,
-    /// Whether these are all that there are.
+    /// Whether every queue and group was examined.
     pub complete: bool,
     /// Sums over those that match the search and kind, whether or not they need attention.
     pub totals: OverviewTotals,

@@ -425,7 +425,7 @@ pub struct NewSchedule {
     pub every_occurrence: bool,
     /// Allows one job in each window of this length, aligned to the Unix epoch. Default: 0, for no limit.
     pub min_interval: Span,
-    /// Also sends an occurrence that was this recently. Range: 0 to 60 s. Default: 0.
+    /// Also sends an occurrence up to this far in the past. Range: 0 to 60 s. Default: 0.
     pub look_back: Span,
     /// The job to send. It has no ID, and at most 256 KiB of data.
     pub job: NewJob,

@@ -25,7 +25,7 @@ impl JobId {
         Self((u128::from(at.as_millis().unsigned_abs()) & ((1 << 48) - 1)) << 80)
     }
 
-    /// Returns the text with which the IDs that are generated at a time begin.
+    /// Returns the text prefix of the IDs that are generated at a time.
     pub(crate) fn prefix_at(at: Timestamp) -> String {
         Self::first_at(at).to_string().chars().take("00000000-0000-".len()).collect()
     }

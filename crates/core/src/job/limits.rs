@@ -62,5 +62,5 @@ pub const STEPS_MAX: usize = 10_000;
 pub const RERUNS_MAX: u32 = 10;
 /// The default cap on a retry delay that grows by `retry_factor_permille`.
 pub const FACTOR_DELAY_MAX: Span = Span::seconds(24 * 3600);
-/// How long an overdue lease is prolonged at a time while storage is exhausted.
+/// The length of each extension of an overdue lease while storage is exhausted.
 pub const HELD_WITHOUT_SPACE: Span = Span::seconds(30);

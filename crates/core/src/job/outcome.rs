@@ -142,7 +142,7 @@ pub struct SentJob {
 pub struct Refusal {
     /// The rule that the job would break.
     pub reason: RefusalReason,
-    /// The job that is in the way.
+    /// The conflicting job.
     pub existing: JobId,
 }
 

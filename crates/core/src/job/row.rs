@@ -81,7 +81,7 @@ pub struct JobRow {
     pub settings: JobSettings,
     /// The earliest time of its next attempt.
     pub start_at: Timestamp,
-    /// When it is deleted if it is still waiting. For a blocked job it moves on while a parent can complete.
+    /// When it is deleted if it is still waiting. For a blocked job this is postponed while a parent can complete.
     pub keep_until: Timestamp,
     /// Whether it waits in the retry state instead of created.
     #[serde(skip_serializing_if = "is_default")]
@@ -285,7 +285,7 @@ impl ScheduleRow {
         self.last_at.max(self.skipped.map(|skipped| skipped.last_at))
     }
 
-    /// Returns what it counts towards the environment's byte quota.
+    /// Returns its size for the environment's byte quota.
     pub(crate) fn size_bytes(&self) -> u64 {
         let NewSchedule { key, expression, job, annotations, .. } = &self.spec;
         let annotations: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();

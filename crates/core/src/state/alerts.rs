@@ -1,4 +1,4 @@
-//! The in-memory state of alerts: the outbox, its timetable, and the changes that rules have yet to see.
+//! The in-memory state of alerts: the outbox, its retry schedule, and the changes that rules have yet to check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -78,7 +78,7 @@ impl Core {
         std::mem::take(&mut self.alerts.dispatches)
     }
 
-    /// Has every backlog checked.
+    /// Schedules a check of every backlog.
     pub(crate) fn check_all_backlogs(&mut self) {
         self.queues.keys().for_each(|queue| self.alerts.note_changed(*queue, self.environment.stamp));
     }

@@ -15,7 +15,7 @@ use crate::state::hash::NumberMap;
 /// A batch's queue and number.
 pub(crate) type BatchKey = (QueueNumber, u64);
 
-/// What became of a batch's message.
+/// The outcome of a batch's message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fate {
     Acked,

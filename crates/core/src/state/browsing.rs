@@ -23,18 +23,18 @@ use crate::time::Timestamp;
 #[derive(Clone, Copy, Debug)]
 struct Source {
     queue: QueueNumber,
-    /// The cursor of the group for which a log's ready messages are read. What it has passed is left out.
+    /// The group's cursor, when reading a log's ready messages. Messages that it has passed are omitted.
     cursor: Option<QueueNumber>,
 }
 
-/// A call that waits for its next page.
+/// A request that is waiting for its next page.
 #[derive(Debug)]
 pub(crate) struct Browsing {
-    /// The queue, topic or group that the call names.
+    /// The requested queue, topic or group.
     owner: QueueNumber,
     browse: Browse,
     source: Source,
-    /// The page begins behind this.
+    /// The exclusive start of the page.
     after: Option<Cursor>,
     /// The messages of `source` so far.
     found: Vec<DeliveryRow>,
@@ -47,7 +47,7 @@ pub(crate) struct Browsing {
 }
 
 impl Browsing {
-    /// Merges the messages of a source that has been read. `more`: it has further ones.
+    /// Merges the messages of a source that has been read. `more` says whether it has further ones.
     fn merge(&mut self, more: bool, bytes: (u64, u64)) {
         let end = self.found.last().map(Cursor::of).filter(|_| more);
         self.more_after = self.more_after.into_iter().chain(end).min();
@@ -77,7 +77,7 @@ impl Browsing {
         }
     }
 
-    /// Whether a row belongs to the page that ends with `edge`; `None`: with the order.
+    /// Returns whether a row belongs to the page that ends at `edge`, or with `None` at the end of the index.
     fn is_on_page(&self, row: &DeliveryRow, edge: Option<Cursor>) -> bool {
         let place = Cursor::of(row);
         row.queue == self.source.queue
@@ -90,7 +90,7 @@ impl Browsing {
         let gone = !queue.shows(row, now) && !planted!(BrowseShowsGone);
         !gone
             && self.browse.until.is_none_or(|until| row.due_at < until)
-            // It was met on an earlier page and has changed its place since.
+            // Skip a row that appeared on an earlier page and has since moved.
             && !self.found.iter().any(|found| found.sequence == row.sequence)
     }
 
@@ -105,7 +105,7 @@ impl Browsing {
         fits.count().max(1)
     }
 
-    /// Whether nothing behind this place is wanted.
+    /// Returns whether the requested range ends before anything after this position.
     fn ends_before(&self, place: Cursor) -> bool {
         match (place, self.browse.until) {
             (Cursor::Due(key), Some(until)) => key.due_at >= until,
@@ -115,7 +115,7 @@ impl Browsing {
 }
 
 impl Cursor {
-    /// The place of a delivery in the order of its state.
+    /// Returns a delivery's position in the index of its state.
     #[must_use]
     pub fn of(row: &DeliveryRow) -> Self {
         match row.state {
@@ -126,7 +126,7 @@ impl Cursor {
 }
 
 impl Core {
-    /// Starts a call. Returns its outcome if there is nothing to read.
+    /// Starts a request. Returns its outcome if there is nothing to read.
     pub(crate) fn begin_browse(
         &mut self,
         owner: QueueNumber,
@@ -164,7 +164,7 @@ impl Core {
         sources
     }
 
-    /// Asks for the first page of the next source, or returns the outcome if there is none.
+    /// Requests the first page of the next source, or returns the outcome if there is none.
     fn read_next_source(
         &mut self,
         waiter: WaiterId,
@@ -180,7 +180,7 @@ impl Core {
                 contents: browse.contents,
             }));
         };
-        // Sequences start at 1: this lies before all that is due at that time.
+        // Sequences start at 1, so this key precedes every row due at that time.
         let from = browsing.browse.from.map(|due_at| Cursor::Due(DueKey { due_at, ..DueKey::default() }));
         let passed = source.cursor.and_then(|cursor| self.queues.get(&cursor)).map(|cursor| {
             let due_at = Timestamp::from_millis(cursor.counters.position.0.cast_signed());
@@ -192,14 +192,14 @@ impl Core {
         None
     }
 
-    /// Asks for the next page of a call.
+    /// Requests the next page.
     fn read_on(&mut self, waiter: WaiterId, browsing: Browsing, limit: usize) {
         let scan = browsing.scan(limit);
         self.batch.scans.push(WantedScan { ticket: ScanTicket::Browse(waiter), scan });
         self.browses.insert(waiter, browsing);
     }
 
-    /// A page of a call came: answers it, or asks for the next.
+    /// Merges a page, then completes the request or reads the next page.
     pub(super) fn absorb_browsed(&mut self, waiter: WaiterId, page: Page, stamp: &Stamp) {
         let Some(browsing) = self.browses.remove(&waiter) else { return };
         let outcome = if self.queues.get(&browsing.owner).is_none_or(|queue| queue.row.deleted) {
@@ -241,7 +241,7 @@ impl Core {
         self.read_next_source(waiter, browsing, stamp)
     }
 
-    /// The rows of a page as they are now, in order.
+    /// Returns a page's rows in order, with newer in-memory changes applied.
     fn lay_over(
         &self,
         page: Page,

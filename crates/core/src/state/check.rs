@@ -6,7 +6,7 @@ use crate::id::{LogNumber, QueueNumber, Sequence};
 use crate::row::{CountersRow, DeliveryRow, DeliveryState, ReadyKey, Role, UploadRow};
 use crate::state::{Core, QueueState, Totals};
 
-/// Something that must never be.
+/// A broken invariant.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation(pub String);
 
@@ -19,18 +19,18 @@ macro_rules! demand {
 }
 
 impl Core {
-    /// Checks that memory knows every stored row of an upload that it has to know.
+    /// Checks that every stored upload row within the window is cached.
     ///
     /// # Errors
-    /// A [`Violation`]: chunks that nobody would ever remove.
+    /// A [`Violation`] if chunks would never be deleted.
     pub fn check_uploads(&self, stored: &[UploadRow]) -> Result<(), Violation> {
         let unknown = self.unknown_upload(stored);
         demand!(unknown.is_none(), "the chunks of {unknown:?} are nobody's, and nobody will remove them");
         Ok(())
     }
 
-    /// Checks the invariants against all deliveries of the environment, as they are after every applied command:
-    /// those stored, with everything laid over them that is not committed yet.
+    /// Checks the invariants against all of the environment's deliveries: the stored ones, overlaid with
+    /// uncommitted changes.
     ///
     /// # Errors
     /// The first [`Violation`] found.
@@ -96,7 +96,7 @@ impl Core {
         Ok(())
     }
 
-    /// The bits of a log's segments are those of its ready messages, each of which has a number of its own.
+    /// Checks that each log's bitmaps match its ready messages, and that their offsets are unique.
     fn check_logs(&self, rows: &BTreeMap<Sequence, DeliveryRow>) -> Result<(), Violation> {
         let mut ready: BTreeMap<QueueNumber, BTreeSet<LogNumber>> = BTreeMap::new();
         for row in rows.values().filter(|row| row.state == DeliveryState::Ready) {
@@ -129,7 +129,7 @@ impl Core {
         Ok(())
     }
 
-    /// What a group has before it is what it never had: no delivery, not in a run, behind its position.
+    /// Checks each group's ready count: its ready retries plus the messages that it has never received.
     fn check_groups(&self, rows: &BTreeMap<Sequence, DeliveryRow>) -> Result<(), Violation> {
         for group in self.queues.values().filter(|queue| !queue.row.deleted) {
             let Role::Group { topic } = group.row.role else { continue };
@@ -153,7 +153,7 @@ impl Core {
         Ok(())
     }
 
-    /// No call waits for what is there. What a batch could not finish, the next tick goes on with.
+    /// Checks that no waiter could be served, except in queues whose work the batch left to the next tick.
     fn check_waiting(&self) -> Result<(), Violation> {
         let now = self.environment.stamp;
         for queue in self.queues.values() {
@@ -190,7 +190,7 @@ impl Core {
         Ok(())
     }
 
-    /// Whether a group never had a message of a log.
+    /// Returns whether a log's message has yet to be delivered to a group.
     fn is_fresh(&self, group: &QueueState, row: &DeliveryRow) -> bool {
         let cursor = group.group().and_then(|group| group.cursors.get(&row.queue));
         let Some(state) = cursor.and_then(|cursor| self.queues.get(cursor)) else { return true };
@@ -208,19 +208,19 @@ impl Core {
         rows
     }
 
-    /// Delivery rows in memory.
+    /// Returns the number of cached delivery rows.
     #[must_use]
     pub fn resident_rows(&self) -> usize {
         self.rows.map.len()
     }
 
-    /// Remembered calls in memory, and those known not to be.
+    /// Returns the number of cached idempotency keys, including those cached as absent.
     #[must_use]
     pub fn resident_calls(&self) -> usize {
         self.dedup.len()
     }
 
-    /// Walks that are owed to remove what is gone.
+    /// Returns the number of pending per-queue sweeps.
     #[must_use]
     pub fn owed_walks(&self) -> usize {
         self.sweeps.owed_walks()

@@ -12,10 +12,10 @@ use crate::id::QueueNumber;
 use crate::row::DeliveryRow;
 use crate::time::Timestamp;
 
-/// So many leases are remembered that were settled from beside, the last ones: their holders ack or nack them a moment later.
+/// The number of recent SQL settlements to remember, because their holders ack or nack them shortly afterwards.
 const SETTLED_MAX: usize = 10_000;
 
-/// How a lease was settled from beside.
+/// How a lease was settled from SQL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Beside {
     Completed,
@@ -25,14 +25,14 @@ pub(crate) enum Beside {
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     known: BTreeMap<LeaseKey, Claim>,
-    /// Of leases that ran out, and were not free when that was asked for: their next look is not written yet. However many there are,
-    /// and whatever a batch may do, none is asked for twice.
+    /// Claims on expired leases that were not free, until their recheck is scheduled. Keeping them across batches
+    /// avoids reading any twice, even if there are more than one batch can process.
     due: BTreeMap<LeaseKey, Claim>,
-    /// Leases that ran out and were found to be held: of which queue or group, and since when.
+    /// Expired leases that a transaction holds, each with its queue or group and its expiry time.
     held: BTreeMap<LeaseKey, (QueueNumber, Timestamp)>,
-    /// Leases that were settled from beside lately, and that their holders have not settled otherwise.
+    /// Leases recently settled from SQL that their holders have not yet acked or nacked through the API.
     settled: BTreeMap<LeaseKey, Beside>,
-    /// The same, in the order in which they are forgotten.
+    /// The keys of `settled`, in eviction order.
     settled_order: VecDeque<LeaseKey>,
 }
 
@@ -45,46 +45,46 @@ impl Claims {
         self.known.contains_key(&key)
     }
 
-    /// An answer came.
+    /// Caches the result of a claim.
     pub(crate) fn admit(&mut self, key: LeaseKey, claim: Claim) {
         self.known.insert(key, claim);
     }
 
-    /// The answer to what was asked because the lease ran out.
+    /// Caches the result of a claim on an expired lease.
     pub(crate) fn admit_due(&mut self, key: LeaseKey, claim: Claim) {
         if claim != Claim::Free {
             self.due.insert(key, claim);
         }
     }
 
-    /// Of a lease that ran out.
+    /// Returns the cached claim on an expired lease.
     pub(crate) fn of_due(&self, key: LeaseKey) -> Option<Claim> {
         self.get(key).or_else(|| self.due.get(&key).copied())
     }
 
-    /// It goes on until the next look.
+    /// Records that a transaction holds an expired lease, which continues until its recheck.
     pub(crate) fn note_held(&mut self, key: LeaseKey, reader: QueueNumber, since: Timestamp) {
         self.due.remove(&key);
         self.held.entry(key).or_insert((reader, since));
     }
 
-    /// It ran out, and when that was looked at last it was held.
+    /// Returns whether a transaction held this expired lease at the last check.
     pub(crate) fn is_held(&self, key: LeaseKey) -> bool {
         self.held.contains_key(&key)
     }
 
-    /// The same, or its next look is not written yet.
+    /// Returns whether a transaction has claimed the lease, even if its recheck is not scheduled yet.
     pub(crate) fn is_anothers(&self, key: LeaseKey) -> bool {
         self.is_held(key) || self.of_due(key).is_some_and(|claim| claim != Claim::Free)
     }
 
-    /// Its holder has it for longer: it is not held beyond its end.
+    /// Records that a lease was extended, so it is no longer overdue.
     pub(crate) fn note_extended(&mut self, key: LeaseKey) {
         self.due.remove(&key);
         self.held.remove(&key);
     }
 
-    /// Its holder settled it in a transaction, which was taken in.
+    /// Records an applied settlement from SQL.
     pub(crate) fn note_settled(&mut self, key: LeaseKey, how: Beside) {
         self.settled.insert(key, how);
         self.settled_order.push_back(key);
@@ -95,29 +95,29 @@ impl Claims {
         }
     }
 
-    /// Its holder has said so otherwise as well.
+    /// Forgets a settlement from SQL once its holder has also settled the lease through the API.
     pub(crate) fn forget_settled(&mut self, key: LeaseKey) {
         self.settled.remove(&key);
     }
 
-    /// How its holder settled it in a transaction, and has not said so otherwise yet, as far as memory knows.
+    /// Returns how a lease was recently settled from SQL, unless its holder has since settled it through the API.
     pub(crate) fn settled(&self, key: LeaseKey) -> Option<Beside> {
         self.settled.get(&key).copied()
     }
 
-    /// The lease has ended.
+    /// Forgets the claim on a lease that has ended.
     pub(crate) fn forget(&mut self, key: LeaseKey) {
         self.known.remove(&key);
         self.due.remove(&key);
         self.held.remove(&key);
     }
 
-    /// The batch is sealed.
+    /// Discards the results that can still change. Called when the batch is sealed.
     pub(crate) fn end_batch(&mut self) {
         self.known.retain(|_, claim| *claim == Claim::Free);
     }
 
-    /// Since when the lease of a queue or group is held that is held longest beyond its end, if that is so long.
+    /// Returns the earliest expiry among a queue's or group's held leases, if it was at least `long` ago.
     pub(crate) fn held_since(
         &self,
         reader: QueueNumber,
@@ -130,12 +130,12 @@ impl Claims {
 }
 
 impl LeaseKey {
-    /// Of a lease as its holder names it.
+    /// Returns the key of a lease reference.
     pub(crate) fn named(lease: &LeaseRef) -> Self {
         Self { delivery: lease.delivery, generation: lease.generation }
     }
 
-    /// Of a delivery that is leased.
+    /// Returns the key of a delivery's lease.
     pub(crate) fn of(row: &DeliveryRow) -> Self {
         Self { delivery: row.sequence, generation: row.lease_generation }
     }

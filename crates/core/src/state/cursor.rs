@@ -17,24 +17,24 @@ use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
 pub(crate) struct Cursor {
-    /// First and last number of each run.
+    /// The first and last offset of each run.
     runs: BTreeMap<LogNumber, LogNumber>,
-    /// Messages of the log behind the position, as the store had them: all up to `known`.
+    /// The log's messages after the position, as read from the store. It is complete up to `known`.
     pub(crate) page: VecDeque<DeliveryRow>,
     pub(crate) known: LogNumber,
-    /// A page is under way; what counts resets is `era`.
+    /// Whether a read is in flight. `era` counts resets, so that a stale page is ignored.
     pub(crate) scanning: bool,
     pub(crate) era: u32,
-    /// When the holders of leases asked last, by their own clocks.
+    /// The client timestamp of each lease holder's last request.
     pub(crate) asked: BTreeMap<Sequence, Timestamp>,
 }
 
-/// How runs change.
+/// A change to a cursor's runs.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct RunChange {
-    /// First numbers of those that are no more.
+    /// The first offsets of the removed runs.
     pub(crate) removed: Vec<LogNumber>,
-    /// The run that is new, or longer.
+    /// The new or extended run.
     pub(crate) put: Option<(LogNumber, LogNumber)>,
 }
 
@@ -51,17 +51,17 @@ impl Cursor {
         self.runs.len()
     }
 
-    /// Whether a number is in a run.
+    /// Returns whether an offset is in a run.
     pub(crate) fn in_run(&self, number: LogNumber) -> bool {
         self.runs.range(..=number).next_back().is_some_and(|(_, last)| *last >= number)
     }
 
-    /// The last number of the run that begins with a number.
+    /// Returns the last offset of the run that starts at `first`.
     pub(crate) fn run_from(&self, first: LogNumber) -> Option<LogNumber> {
         self.runs.get(&first).copied()
     }
 
-    /// The run that a number would make or join.
+    /// Returns the change that adds an offset, merging it with adjacent runs.
     pub(crate) fn run_with(&self, number: LogNumber) -> RunChange {
         let mut change = RunChange::default();
         let (mut first, mut last) = (number, number);
@@ -91,8 +91,8 @@ impl Cursor {
         }
     }
 
-    /// The position has moved: first numbers of the runs that it passed, and that are forgotten with this. A run that begins behind
-    /// the start stays.
+    /// Removes the runs that the position has passed and returns their first offsets. Runs that begin at or before
+    /// `start` are kept.
     pub(crate) fn pass_runs(&mut self, start: LogNumber, position: LogNumber) -> Vec<LogNumber> {
         let passed: Vec<_> = self.runs.range(start.next()..=position).map(|(first, _)| *first).collect();
         for first in &passed {
@@ -101,7 +101,7 @@ impl Cursor {
         passed
     }
 
-    /// Forgets the page; what was asked for is ignored when it comes.
+    /// Discards the page and invalidates any read in flight.
     pub(crate) fn reset_page(&mut self) {
         self.page.clear();
         self.known = LogNumber::default();
@@ -109,7 +109,7 @@ impl Cursor {
         self.era += 1;
     }
 
-    /// The position is here: what lies before it leaves the page.
+    /// Removes the messages up to `position` from the page.
     pub(crate) fn drop_before(&mut self, position: LogNumber) {
         while self.page.front().is_some_and(|row| row.log_number() <= position) {
             self.page.pop_front();

@@ -1,4 +1,4 @@
-//! The fan-outs in progress, oldest first, with running totals of the copies that they still owe.
+//! The fan-outs in progress, oldest first, with running totals of their pending copies.
 
 use std::collections::BTreeMap;
 

@@ -13,15 +13,15 @@ use crate::time::Timestamp;
 
 #[derive(Debug, Default)]
 pub(crate) struct Group {
-    /// Cursors by log, of logs that something was handed out of.
+    /// The cursor over each log from which the group has received a message.
     pub(crate) cursors: BTreeMap<QueueNumber, QueueNumber>,
-    /// Acks of the last minutes, oldest first.
+    /// Recent acks, oldest first.
     acked: VecDeque<(Timestamp, Sequence)>,
     acked_as: BTreeMap<Sequence, (LeaseGeneration, Timestamp)>,
 }
 
 impl Group {
-    /// A lease was acked. At most `most` acks are remembered.
+    /// Records an ack, keeping at most `most`.
     pub(crate) fn note_ack(&mut self, row: &DeliveryRow, now: Timestamp, most: usize) {
         let old = |at: Timestamp| at.plus(limits::ACK_REMEMBERED_FOR) <= now;
         while let Some(&(at, sequence)) = self.acked.front()
@@ -34,14 +34,14 @@ impl Group {
         self.acked_as.insert(row.sequence, (row.lease_generation, now));
     }
 
-    /// Whether a delivery was acked lately under this generation.
+    /// Returns whether a delivery was recently acked with this generation.
     pub(crate) fn was_acked(&self, delivery: Sequence, generation: LeaseGeneration, now: Timestamp) -> bool {
         let acked = self.acked_as.get(&delivery).filter(|(own, _)| *own == generation);
         acked.is_some_and(|(_, at)| at.plus(limits::ACK_REMEMBERED_FOR) > now)
     }
 }
 
-/// A name, taken apart.
+/// A parsed resource name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Named<'a> {
     Queue(&'a str),
@@ -51,7 +51,7 @@ pub(crate) enum Named<'a> {
 }
 
 impl<'a> Named<'a> {
-    /// What a name names, if its parts are such as can be: their ids are not looked at.
+    /// Parses a name's structure without validating its IDs.
     pub(crate) fn of(name: &'a str) -> Option<Self> {
         let mut parts = name.split('/');
         match (parts.next()?, parts.next(), parts.next(), parts.next(), parts.next()) {
@@ -67,7 +67,7 @@ impl<'a> Named<'a> {
 }
 
 impl Core {
-    /// The number that a name stands for.
+    /// Returns the number of the resource with this name.
     pub(crate) fn number_of(&self, name: &str) -> Option<QueueNumber> {
         let family = |topic: &str| Some(&self.queues.get(self.topics.get(topic)?)?.log()?.family);
         match Named::of(name)? {
@@ -85,7 +85,7 @@ impl Core {
         self.names.values().chain(groups).filter_map(|number| self.queues.get(number))
     }
 
-    /// A queue, or another part, is found by its name from now on.
+    /// Adds a resource to the name indexes.
     pub(super) fn enter_name(&mut self, row: &QueueRow) {
         match (row.role, Named::of(&row.name)) {
             (Role::Queue, Some(Named::Queue(id))) => {
@@ -113,7 +113,7 @@ impl Core {
         }
     }
 
-    /// A queue, or another part, is not found by its name any more.
+    /// Removes a resource from the name indexes.
     pub(crate) fn leave_name(&mut self, row: &QueueRow) {
         match (row.role, Named::of(&row.name)) {
             (Role::Queue, Some(Named::Queue(id))) => {
@@ -142,7 +142,7 @@ impl Core {
         }
     }
 
-    /// What belongs to a queue, a topic, a partition or a group and goes with it, itself first.
+    /// Returns a resource followed by the groups, partitions and cursors that are deleted with it.
     pub(crate) fn household(&self, number: QueueNumber) -> Vec<QueueNumber> {
         let mut all = vec![number];
         let Some(queue) = self.queues.get(&number) else { return all };
@@ -160,7 +160,7 @@ impl Core {
         all
     }
 
-    /// The cursors of all groups over a log.
+    /// Returns the cursors of all groups over a log.
     pub(crate) fn cursors_over(&self, number: QueueNumber) -> Vec<QueueNumber> {
         let topic = match self.queues.get(&number).map(|queue| queue.row.role) {
             Some(Role::Partition { topic }) => topic,
@@ -172,7 +172,7 @@ impl Core {
         groups.filter_map(cursor).collect()
     }
 
-    /// Whether what it belongs to is deleted, or gone by now: then it is as well, whatever its own row says.
+    /// Returns whether its parent is deleted or missing. It then counts as deleted, regardless of its own row.
     pub(super) fn is_orphan(&self, row: &QueueRow) -> bool {
         let lives = |number: QueueNumber| self.queues.get(&number).is_some_and(|queue| !queue.row.deleted);
         match row.role {
@@ -182,7 +182,7 @@ impl Core {
         }
     }
 
-    /// What has the policies of this: a topic's partitions, a group's cursors.
+    /// Returns the resources that inherit this one's policies: a topic's partitions or a group's cursors.
     pub(crate) fn followers(&self, number: QueueNumber) -> Vec<QueueNumber> {
         let Some(queue) = self.queues.get(&number) else { return Vec::new() };
         let partitions = queue.log().into_iter().flat_map(|log| log.family.partitions.values());
@@ -190,7 +190,7 @@ impl Core {
         partitions.chain(cursors).copied().collect()
     }
 
-    /// Takes over the policies of what it follows.
+    /// Copies a resource's policies from its parent.
     pub(crate) fn follow(&mut self, number: QueueNumber) {
         let leader = match self.queues.get(&number).map(|queue| queue.row.role) {
             Some(Role::Partition { topic }) => topic,
@@ -205,7 +205,7 @@ impl Core {
         }
     }
 
-    /// The groups, or the queue, whose waiting calls a change of this concerns.
+    /// Returns the queue or the groups whose waiters are affected by a change to this resource.
     pub(crate) fn readers_of(&self, number: QueueNumber) -> Vec<QueueNumber> {
         let Some(queue) = self.queues.get(&number) else { return Vec::new() };
         let waiting = |topic: &QueueNumber| {
@@ -220,7 +220,7 @@ impl Core {
         }
     }
 
-    /// The group that a cursor is of, or the number itself.
+    /// Returns a cursor's group, or `number` itself for any other resource.
     pub(crate) fn reader_of(&self, number: QueueNumber) -> QueueNumber {
         match self.queues.get(&number).map(|queue| queue.row.role) {
             Some(Role::Cursor { group, .. }) => group,
@@ -228,14 +228,14 @@ impl Core {
         }
     }
 
-    /// Whether a number is a cursor of a group, and not one that is deleted.
+    /// Returns whether `number` is a cursor of `group` and is not deleted.
     pub(crate) fn is_cursor_of(&self, number: QueueNumber, group: QueueNumber) -> bool {
         self.reader_of(number) == group
             && number != group
             && self.queues.get(&number).is_some_and(|cursor| !cursor.row.deleted)
     }
 
-    /// Exact counts: a topic's over all its logs, a group's over all its cursors and what lies before them.
+    /// Returns exact counts. A topic's cover all its logs, and a group's its cursors and undelivered messages.
     pub(crate) fn counters_of(&self, queue: &QueueState) -> CountersRow {
         let mut sum = queue.counters;
         match queue.row.role {
@@ -249,11 +249,11 @@ impl Core {
                 let cursors = cursors.filter_map(|number| self.queues.get(number));
                 cursors.for_each(|cursor| add_counters(&mut sum, &cursor.counters));
                 sum.ready += self.fresh_count(queue, topic);
-                // What is not visible yet will come to every group.
+                // Every group will receive the delayed messages.
                 let lanes = self.lanes_of(queue, topic, None);
                 let logs = lanes.iter().filter_map(|lane| self.queues.get(&lane.log));
                 sum.delayed += logs.map(|log| log.counters.delayed).sum::<u64>();
-                // A group sends nothing: what was sent to it is what its topic got.
+                // Each cursor has its own position; the group has none.
                 sum.position = LogNumber::default();
             }
             Role::Queue | Role::Partition { .. } | Role::Cursor { .. } => {}
@@ -261,12 +261,12 @@ impl Core {
         sum
     }
 
-    /// Messages of a topic that were never handed out to a group, and lie before it.
+    /// Returns the number of a topic's messages that a group has yet to receive for the first time.
     fn fresh_count(&self, group: &QueueState, topic: QueueNumber) -> u64 {
         self.lanes_of(group, topic, None).iter().map(|lane| self.fresh_in(lane)).sum()
     }
 
-    /// Those of one log.
+    /// Returns that number for one log.
     pub(super) fn fresh_in(&self, lane: &Lane) -> u64 {
         let Some((log, last)) = self.log_of(lane.log) else { return 0 };
         let all = self.queues.get(&lane.log).map_or(0, |log| log.counters.ready);
@@ -280,7 +280,7 @@ impl Core {
         log.live_behind(position, last, all) - taken
     }
 
-    /// The logs in which a group has something ready.
+    /// Returns the logs in which a group has ready messages.
     pub(crate) fn ready_lanes(&self, group: &QueueState) -> Vec<QueueNumber> {
         let Role::Group { topic } = group.row.role else { return Vec::new() };
         let again = |lane: &Lane| {

@@ -6,7 +6,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::stamp::mix;
 
-/// Hashes what is written as one number.
+/// A hasher for integer keys.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct NumberHasher(u64);
 

@@ -3,7 +3,7 @@
 //! A first failure is written without a read, and a later one usually finds its entry cached. Otherwise the change
 //! waits for a read and joins a later commit, because a lease's expiry cannot wait. A crash can lose such a change.
 //!
-//! Invariant: a history is deleted with its delivery. [`Core::may_have_history`] tells from the row alone, so that
+//! Invariant: a history is deleted with its delivery. [`Core::may_have_history`] decides from the row alone, so
 //! a message that never failed costs nothing.
 
 use std::collections::{BTreeMap, BTreeSet};

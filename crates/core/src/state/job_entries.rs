@@ -52,7 +52,7 @@ impl JobEntries {
         self.next_serial
     }
 
-    /// Returns whether the slot before `key` vouches that nothing lies between them.
+    /// Returns whether `key` lies in a gap that is known to be empty.
     fn is_in_empty_gap(&self, key: &JobKey) -> bool {
         self.slots.range::<JobKey, _>(..key).next_back().is_some_and(|(_, slot)| slot.gap_empty)
     }
@@ -134,7 +134,7 @@ impl JobEntries {
         Some(slot)
     }
 
-    /// Caches what a read found at a key, unless the cache knows better.
+    /// Caches the result of a read, unless the key's state is already known.
     fn admit(&mut self, key: &JobKey, value: Option<JobValue>) {
         if !self.slots.contains_key(key) {
             let (gap_empty, stored) = (self.is_in_empty_gap(key), value.is_some());

@@ -25,11 +25,11 @@ pub(crate) struct Jobs {
     pub(crate) queues: BTreeMap<QueueNumber, Arc<JobQueueRow>>,
     pub(crate) entries: JobEntries,
     pub(crate) tasks: Tasks,
-    /// Unanswered commands, with their arrival times.
+    /// Unfinished commands, with their arrival times.
     pub(crate) calls: BTreeMap<WaiterId, (Arc<JobCommand>, Timestamp)>,
     /// The deadline of each waiting fetch, by queue and arrival.
     pub(crate) fetches: BTreeMap<(QueueNumber, WaiterId), Timestamp>,
-    /// The times at which a queue is stirred.
+    /// The times at which a queue's waiting fetches and watches are rechecked.
     pub(crate) deadlines: BTreeSet<(Timestamp, QueueNumber, WaiterId)>,
     pub(crate) roster: Roster,
     pub(crate) holders: Holders,
@@ -71,7 +71,7 @@ impl Jobs {
         own.map(|((_, id), deadline)| (*id, *deadline))
     }
 
-    /// Has a queue's waiting fetches and watches look again.
+    /// Schedules a recheck of a queue's waiting fetches and watches.
     pub(crate) fn stir(&mut self, queue: QueueNumber) {
         if self.fetches_on(queue).next().is_some() {
             self.tasks.add(Task::Serve(queue));
@@ -81,7 +81,7 @@ impl Jobs {
         }
     }
 
-    /// Leaves jobs to a woken worker, and stirs the queue when that ends.
+    /// Reserves jobs for a woken worker, and rechecks the queue when the reservation ends.
     pub(crate) fn reserve(
         &mut self,
         queue: QueueNumber,
@@ -118,7 +118,7 @@ impl Jobs {
         }
     }
 
-    /// Stirs a queue for an entry of `deadlines`, and removes the entry with its reservation.
+    /// Removes an entry of `deadlines` with its reservation, and rechecks its queue.
     pub(crate) fn end_deadline(&mut self, at: Timestamp, queue: QueueNumber, call: WaiterId) {
         self.deadlines.remove(&(at, queue, call));
         self.roster.reservations.remove(&(queue, at, call));

@@ -20,14 +20,14 @@ use crate::state::log::Log;
 use crate::state::{Core, QueueState, ScanTicket, WantedScan};
 use crate::time::Timestamp;
 
-/// A log, and the group's cursor over it once something of it was handed out.
+/// A log and the group's cursor over it, which is created on the first delivery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Lane {
     pub(crate) log: QueueNumber,
     pub(crate) cursor: Option<QueueNumber>,
 }
 
-/// A message that can be handed out.
+/// A message that can be delivered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Pick {
     pub(crate) lane: Lane,
@@ -36,18 +36,18 @@ pub(crate) struct Pick {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Picked {
-    /// It came back: the group's delivery.
+    /// A redelivery, with the group's delivery.
     Again(Sequence),
-    /// It was never handed out: the topic's delivery.
+    /// A first delivery, with the topic's row.
     Fresh(Box<DeliveryRow>),
 }
 
-/// What a group could be handed out.
+/// The messages that can be delivered to a group.
 #[derive(Debug, Default)]
 pub(crate) struct Picks {
-    /// In order.
+    /// The messages, in delivery order.
     pub(crate) picks: Vec<Pick>,
-    /// One that came back and whose time is over: it has to leave before more can be seen.
+    /// An expired retry that must be removed before the merge can continue.
     pub(crate) expired: Option<Sequence>,
     /// Lanes whose next page has to be read.
     pub(crate) unread: Vec<Lane>,
@@ -56,7 +56,7 @@ pub(crate) struct Picks {
 /// The key for merging lanes. An undone delivery sorts before messages that became visible at the same time.
 type MergeKey = (bool, Timestamp, bool, u64);
 
-/// Messages of one log behind a position.
+/// An iterator over a log's undelivered messages after a position.
 struct Fresh<'a> {
     core: &'a Core,
     log: &'a QueueState,
@@ -81,7 +81,7 @@ impl<'a> Iterator for Fresh<'a> {
 
     fn next(&mut self) -> Option<&'a DeliveryRow> {
         while let Some(row) = self.page.next() {
-            // What memory says of it counts.
+            // A cached row overrides the page.
             let known = self.core.rows.get(row.sequence).map(|resident| resident.row.as_ref());
             let row = known.unwrap_or(Some(row));
             if let Some(row) = row.filter(|row| self.is_wanted(row)) {
@@ -97,30 +97,30 @@ impl<'a> Iterator for Fresh<'a> {
     }
 }
 
-/// The heads of one lane.
+/// The next retry and the next new message of one lane.
 struct Heads<'a> {
     lane: Lane,
     again: Peekable<Box<dyn Iterator<Item = &'a ReadyKey> + 'a>>,
     fresh: Peekable<Fresh<'a>>,
-    /// Behind what is known of the log lies what is not.
+    /// Whether more of the log must be read after the cached messages.
     unread: bool,
 }
 
-/// Rows of the pages that a group that is far behind holds, shared by its lanes.
+/// The page size of a lagging group, divided among its lanes.
 const LOG_PAGE_ROWS: usize = 256;
-/// But at least so many of each.
+/// The minimum page size per lane.
 const LOG_PAGE_ROWS_MIN: usize = 16;
 
 const NO_ROWS: &VecDeque<DeliveryRow> = &VecDeque::new();
 
 impl Core {
-    /// The log of a number, and its last number.
+    /// Returns a log and its last offset.
     pub(crate) fn log_of(&self, number: QueueNumber) -> Option<(&Log, LogNumber)> {
         let queue = self.queues.get(&number)?;
         Some((queue.log()?, queue.counters.position))
     }
 
-    /// Where a group reads: one partition, or the topic and all partitions.
+    /// Returns a group's lanes: one partition, or the topic and all its partitions.
     pub(crate) fn lanes_of(
         &self,
         group: &QueueState,
@@ -135,7 +135,7 @@ impl Core {
         }
     }
 
-    /// Where the group of a number reads.
+    /// Returns the lanes of the group with this number.
     pub(crate) fn lanes(&self, number: QueueNumber, partition: Option<&str>) -> Vec<Lane> {
         match self.queues.get(&number) {
             Some(group) => match group.row.role {
@@ -146,11 +146,11 @@ impl Core {
         }
     }
 
-    /// Where a call reads the group of a number.
+    /// Returns the lanes that a request with these options reads.
     pub(crate) fn lanes_read(&self, number: QueueNumber, reading: &Reading) -> Vec<Lane> {
         let mut lanes = self.lanes(number, reading.partition.as_deref());
         if reading.pushes && reading.partition.is_none() {
-            // A trigger of no deployment leaves to deployments what is theirs.
+            // A standalone trigger skips the lanes that a deployment's trigger serves.
             let theirs = |lane: &Lane| {
                 self.trigger_over(number, lane.log).is_some_and(|trigger| trigger.deployment.is_some())
             };
@@ -173,7 +173,7 @@ impl Core {
         let position = state.map(|state| state.counters.position).unwrap_or_default();
         let cursor = state.and_then(QueueState::cursor);
         let known = cursor.map(|cursor| cursor.known).unwrap_or_default().max(position);
-        // What lies between the page and the tail has to be read, if there is anything.
+        // Any messages between the page and the cached tail must be read first.
         let reaches = known >= entries.from() || !entries.any_within(known.next(), entries.from());
         Some(Fresh {
             core: self,
@@ -197,12 +197,12 @@ impl Core {
         Some(Heads { lane, again: again.peekable(), fresh: fresh.peekable(), unread })
     }
 
-    /// The first messages that could be handed out to a group, at most so many.
+    /// Returns up to `most` messages that can be delivered to a group, in order.
     pub(crate) fn picks(&self, lanes: &[Lane], order: Order, most: usize, now: Timestamp) -> Picks {
         let mut heads: Vec<_> = lanes.iter().filter_map(|lane| self.heads(*lane, now)).collect();
         let mut found = Picks::default();
         let mut line = BinaryHeap::new();
-        // What is to be read may have to go before all others.
+        // An unread message may sort before all others, so the merge stops when a lane needs a read.
         let mut halted = false;
         for (heads, at) in heads.iter_mut().zip(0usize..) {
             halted |= heads.is_halted();
@@ -236,7 +236,7 @@ impl Core {
         found
     }
 
-    /// Asks for the page of the log that lies behind what a cursor knows. `lanes`: among how many the group reads.
+    /// Requests the next page of a cursor's log. `lanes` is the number of lanes that share the page size.
     pub(crate) fn read_log(&mut self, lane: Lane, lanes: usize) {
         let share = (LOG_PAGE_ROWS / lanes.max(1)).max(LOG_PAGE_ROWS_MIN);
         let size = lane.cursor.map_or(1, |cursor| self.window_size(cursor));
@@ -271,7 +271,7 @@ impl Core {
         }
         cursor.scanning = false;
         let last = page.deliveries.last().map(DeliveryRow::log_number).unwrap_or_default();
-        // What the page did not see lies in the tail.
+        // Messages that the scan did not see are in the cached tail.
         cursor.known = cursor.known.max(if page.end { last.max(from) } else { last });
         cursor.page.extend(page.deliveries);
         cursor.drop_before(position);
@@ -280,7 +280,7 @@ impl Core {
 }
 
 impl Heads<'_> {
-    /// What comes next of its log has to be read.
+    /// Returns whether the log's next message has yet to be read.
     fn is_halted(&mut self) -> bool {
         self.unread && self.fresh.peek().is_none()
     }

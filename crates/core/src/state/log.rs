@@ -16,24 +16,24 @@ use crate::row::SegmentRow;
 #[derive(Debug, Default)]
 pub(crate) struct Log {
     tail: BTreeMap<LogNumber, Sequence>,
-    /// The tail holds what lies above.
+    /// The offset above which the tail is cached.
     from: LogNumber,
     segments: BTreeMap<u64, [u64; SegmentRow::WORDS]>,
     touched: BTreeSet<u64>,
-    /// Those of a topic.
+    /// The groups and partitions, if this is a topic.
     pub(crate) family: Family,
 }
 
-/// What belongs to a topic, by id.
+/// A topic's groups and partitions, by ID.
 #[derive(Debug, Default)]
 pub(crate) struct Family {
     pub(crate) groups: BTreeMap<Box<str>, QueueNumber>,
     pub(crate) partitions: BTreeMap<Box<str>, QueueNumber>,
-    /// Groups with calls that wait.
+    /// The groups that have waiters.
     pub(crate) waiting: BTreeSet<QueueNumber>,
 }
 
-/// Segment and bit of a number.
+/// Returns the segment, word and bit mask of an offset.
 fn place_of(number: LogNumber) -> (u64, usize, u64) {
     let at = number.0.saturating_sub(1);
     let within = at % SegmentRow::NUMBERS;
@@ -44,7 +44,7 @@ fn count(words: &[u64; SegmentRow::WORDS]) -> u64 {
     words.iter().map(|word| u64::from(word.count_ones())).sum()
 }
 
-/// The bits of a segment whose numbers lie within `first` to `last`.
+/// Counts a segment's set bits for the offsets from `first` to `last`.
 fn count_within(index: u64, words: &[u64; SegmentRow::WORDS], first: LogNumber, last: LogNumber) -> u64 {
     let base = index * SegmentRow::NUMBERS + 1;
     if first.0 <= base && last.0 >= base + SegmentRow::NUMBERS - 1 {
@@ -61,7 +61,7 @@ fn count_within(index: u64, words: &[u64; SegmentRow::WORDS], first: LogNumber, 
 }
 
 impl Log {
-    /// One whose last message has the number `last`, none of them in memory.
+    /// Creates a log whose last offset is `last`, with nothing cached.
     pub(crate) fn stored(last: LogNumber) -> Self {
         Self { from: last, ..Self::default() }
     }
@@ -85,13 +85,13 @@ impl Log {
         self.touched.insert(index);
     }
 
-    /// A message becomes the last of the log.
+    /// Appends a message.
     pub(crate) fn append(&mut self, number: LogNumber, sequence: Sequence) {
         self.set_live(number, true);
         self.tail.insert(number, sequence);
     }
 
-    /// A message leaves for good.
+    /// Removes a message permanently.
     pub(crate) fn remove(&mut self, number: LogNumber) {
         self.set_live(number, false);
         self.tail.remove(&number);
@@ -105,12 +105,12 @@ impl Log {
         self.tail.contains_key(&number)
     }
 
-    /// Above this number memory has everything.
+    /// Returns the offset above which every message is cached.
     pub(crate) fn from(&self) -> LogNumber {
         self.from
     }
 
-    /// What memory holds above a number, in order.
+    /// Iterates over the cached messages after an offset, in order.
     pub(crate) fn behind(&self, number: LogNumber) -> impl Iterator<Item = (LogNumber, Sequence)> + '_ {
         self.tail.range((Excluded(number), Unbounded)).map(|(number, sequence)| (*number, *sequence))
     }
@@ -123,7 +123,7 @@ impl Log {
         self.tail.len()
     }
 
-    /// Lets go of the oldest messages in memory until `entries` are left or one has to stay. Answers those that went.
+    /// Evicts and returns the oldest messages, until `entries` remain or `stays` keeps one.
     pub(crate) fn trim(&mut self, entries: usize, mut stays: impl FnMut(Sequence) -> bool) -> Vec<Sequence> {
         let mut gone = Vec::new();
         while self.tail.len() > entries
@@ -138,7 +138,7 @@ impl Log {
         gone
     }
 
-    /// Messages from `first` to `last`, both included, that are still there.
+    /// Counts the live messages from `first` to `last`, inclusive.
     pub(crate) fn live_within(&self, first: LogNumber, last: LogNumber) -> u64 {
         if first > last {
             return 0;
@@ -147,7 +147,8 @@ impl Log {
         segments.map(|(index, words)| count_within(*index, words, first, last)).sum()
     }
 
-    /// Whether any message from `first` to `last`, both included, is still there. Stops at the first: no segment is empty.
+    /// Returns whether any message from `first` to `last`, inclusive, is live. It stops early, as no segment
+    /// is empty.
     pub(crate) fn any_within(&self, first: LogNumber, last: LogNumber) -> bool {
         if first > last {
             return false;
@@ -156,7 +157,7 @@ impl Log {
         segments.any(|(index, words)| count_within(*index, words, first, last) > 0)
     }
 
-    /// Messages behind `position` that are still there; `all` are in the log. Counts from the nearer end.
+    /// Counts the live messages after `position`, from the nearer end. `all` is the log's total.
     pub(crate) fn live_behind(&self, position: LogNumber, last: LogNumber, all: u64) -> u64 {
         let at = place_of(position).0;
         let begins = self.segments.first_key_value().map_or(at, |(index, _)| *index);
@@ -166,20 +167,20 @@ impl Log {
         self.live_within(position.next(), last)
     }
 
-    /// Whether one message is still there.
+    /// Returns whether the message at an offset is live.
     pub(crate) fn is_live(&self, number: LogNumber) -> bool {
         let (index, word, bit) = place_of(number);
         self.segments.get(&index).and_then(|words| words.get(word)).is_some_and(|word| word & bit != 0)
     }
 
-    /// All messages are gone. Answers those that memory held.
+    /// Removes all messages and returns those that were cached.
     pub(crate) fn clear(&mut self) -> Vec<Sequence> {
         self.segments.clear();
         self.touched.clear();
         std::mem::take(&mut self.tail).into_values().collect()
     }
 
-    /// Segments changed since the last call: those that are, and the places of those that are no more.
+    /// Returns the segments written and the keys of those removed since the last call.
     pub(crate) fn take_touched(&mut self, log: QueueNumber) -> (Vec<SegmentRow>, Vec<(QueueNumber, u64)>) {
         let (mut put, mut removed) = (Vec::new(), Vec::new());
         for index in std::mem::take(&mut self.touched) {

@@ -110,7 +110,7 @@ impl Core {
         }
     }
 
-    /// Returns the place of a delivery that groups could have read, if it is one.
+    /// Returns the log position of a delivery that groups could have read, if it is one.
     pub(super) fn place_in_log(&self, row: &DeliveryRow) -> Option<ExpiredInLog> {
         let log = self.queues.get(&row.queue).filter(|log| log.row.role.is_log() && !log.is_gone(row))?;
         (row.state == DeliveryState::Ready).then(|| (log.number(), row.log_number(), row.message_id()))

@@ -16,7 +16,7 @@ use crate::state::window::{OrderKey, Window};
 use crate::state::window_sizes::Consumption;
 use crate::time::Timestamp;
 
-/// What a queue's state holds beyond that of a queue, by its role.
+/// The role-specific part of a queue's state.
 #[derive(Debug)]
 pub(crate) enum Part {
     None,
@@ -35,28 +35,28 @@ pub(crate) struct QueueState {
     pub(crate) leased: Window<DueKey>,
     pub(super) consumption: Consumption,
     pub(crate) waiters: Waiters,
-    /// Waiters past their deadline that a page under way may still serve.
+    /// Waiters past their deadline that a read in flight may still serve.
     pub(crate) overdue: BTreeSet<WaiterId>,
-    /// When it has to be looked at; may be earlier than needed, never later.
+    /// When it next has due work. It may be earlier than needed, but never later.
     pub(crate) next_wake: Option<Timestamp>,
-    /// When a lease call last came; later than the counters' copy, which is only written along with them.
+    /// The time of the last lease request. The copy in the counters can lag, as it is written only with them.
     pub(crate) consumer_seen_at: Option<Timestamp>,
-    /// The same of calls that were not for pushes; after an opening, of any.
+    /// The same, excluding triggers' requests. On open, it starts from the last request of any kind.
     pub(crate) polled_at: Option<Timestamp>,
-    /// Deliveries whose leases ran out, and that wait for an answer to their claims.
+    /// Deliveries whose expired leases are waiting for the results of their claims.
     pub(crate) claims_asked: BTreeSet<Sequence>,
     pub(crate) row_touched: bool,
     pub(crate) counters_touched: bool,
 }
 
 impl QueueState {
-    /// A queue that was just made.
+    /// Creates the state of a new queue.
     pub(crate) fn new(row: QueueRow) -> Self {
         let counters = CountersRow { queue: row.number, ..CountersRow::default() };
         Self::stored(row, counters)
     }
 
-    /// A queue as it was stored. An order with nothing in it is known without reading.
+    /// Creates the state of a stored queue. An index whose count is zero needs no read.
     pub(crate) fn stored(row: QueueRow, mut counters: CountersRow) -> Self {
         if planted!(CounterNotRestored) {
             counters.ready = 0;
@@ -123,7 +123,7 @@ impl QueueState {
         number <= self.counters.position || self.cursor().is_some_and(|cursor| cursor.in_run(number))
     }
 
-    /// One more message was sent to it.
+    /// Counts one sent message.
     pub(crate) fn note_sent(&mut self, now: Timestamp) {
         self.counters.total_sent += 1;
         if self.row.role.is_log() {
@@ -131,17 +131,17 @@ impl QueueState {
         }
     }
 
-    /// What it adds to the environment's totals.
+    /// Returns its contribution to the environment's totals.
     pub(crate) fn totals(&self) -> Totals {
         if self.row.role.is_cursor() { Totals::default() } else { Totals::of(&self.counters) }
     }
 
-    /// Whether a stored row is gone by a purge or because the queue is: it is only waiting to be removed.
+    /// Returns whether a stored row was purged or its queue deleted, so that it only awaits removal.
     pub(crate) fn is_gone(&self, row: &DeliveryRow) -> bool {
         self.row.is_gone(row)
     }
 
-    /// Whether a row is there for those who look: not gone, and not over unless somebody holds it.
+    /// Returns whether a peek shows a row: it is not purged or deleted, and is either unexpired or leased.
     pub(crate) fn shows(&self, row: &DeliveryRow, now: Timestamp) -> bool {
         !self.is_gone(row) && (row.state == DeliveryState::Leased || row.expires_at > now)
     }
@@ -158,7 +158,7 @@ impl QueueState {
         }
     }
 
-    /// The counter of a state.
+    /// Returns the message counter of a state.
     pub(crate) fn count_mut(&mut self, state: DeliveryState) -> &mut u64 {
         match state {
             DeliveryState::Cancelled => &mut self.counters.cancelled,
@@ -170,7 +170,7 @@ impl QueueState {
         }
     }
 
-    /// The bytes among which those of a state are counted.
+    /// Returns the byte counter that includes a state.
     fn bytes_mut(&mut self, state: DeliveryState) -> &mut u64 {
         match state {
             DeliveryState::Cancelled | DeliveryState::Completed => &mut self.counters.finished_bytes,
@@ -180,7 +180,7 @@ impl QueueState {
         }
     }
 
-    /// Puts a row into the order of its state. Answers the time at which it is due, if memory must remember that.
+    /// Counts a row and adds it to the index of its state. Returns its due time if it is delayed or leased.
     pub(crate) fn link(&mut self, row: &DeliveryRow) -> Option<Timestamp> {
         *self.count_mut(row.state) += 1;
         *self.bytes_mut(row.state) += row.size_bytes;
@@ -204,7 +204,7 @@ impl QueueState {
         }
     }
 
-    /// Takes a row out of the order of its state.
+    /// Removes a row from the counters and the index of its state.
     ///
     /// Invariant: a count never goes below zero; a row is unlinked once for each time it was linked.
     pub(crate) fn unlink(&mut self, row: &DeliveryRow) {
@@ -236,7 +236,7 @@ impl QueueState {
         }
     }
 
-    /// The store has this for the beginning of one of its orders.
+    /// Loads the stored low-water mark of one of its indexes.
     pub(crate) fn begin_at(&mut self, order: StoredOrder, after: ReadyKey) {
         match order {
             StoredOrder::Ready(_) => self.ready.begin_at(after),
@@ -246,7 +246,7 @@ impl QueueState {
         }
     }
 
-    /// The beginnings of its orders that the store has to write.
+    /// Returns the low-water marks that the store must write.
     pub(crate) fn moved_marks(&mut self, pace: usize) -> impl Iterator<Item = LowWater> + use<> {
         let number = self.number();
         let due = |state, key: DueKey| (StoredOrder::Due(number, state), ReadyKey::from(key));
@@ -256,7 +256,7 @@ impl QueueState {
         [ready, delayed, leased].into_iter().flatten().map(|(order, after)| LowWater { order, after })
     }
 
-    /// Whether a row's key is inside the window of its state.
+    /// Returns whether a row's key is inside the window of its state.
     pub(crate) fn holds(&self, row: &DeliveryRow) -> bool {
         match row.state {
             DeliveryState::Ready => match &self.part {
@@ -269,7 +269,7 @@ impl QueueState {
         }
     }
 
-    /// The change of a row behind the edge is durable.
+    /// Drops the key of a row beyond the edge once its change is durable.
     pub(crate) fn forget_aside(&mut self, row: &DeliveryRow) {
         match row.state {
             DeliveryState::Ready if self.row.role.is_log() => {}
@@ -280,10 +280,10 @@ impl QueueState {
         }
     }
 
-    /// A row that a cut window no longer holds, but whose change is not durable yet.
+    /// Keeps the key of a row that was trimmed from its window before its change is durable.
     pub(crate) fn keep_aside(&mut self, row: &DeliveryRow) {
         match row.state {
-            // What a log lets go of is durable.
+            // A log evicts only durable rows.
             DeliveryState::Ready if self.row.role.is_log() => {}
             DeliveryState::Ready => self.ready.insert(row.ready_key()),
             DeliveryState::Delayed => self.delayed.insert(row.due_key()),
@@ -292,19 +292,19 @@ impl QueueState {
         }
     }
 
-    /// How many leases may be held at once. More are held only after a limit was lowered, until they end.
+    /// Returns the limit on concurrent leases. After it is lowered, existing leases can exceed it until they end.
     pub(crate) fn leased_limit(&self) -> u64 {
         let concurrency = self.row.spec.concurrency_max.map_or(u64::MAX, u64::from);
         concurrency.min(u64::from(self.row.spec.leased_max))
     }
 
-    /// How many more leases the queue's limits allow.
+    /// Returns how many more leases the queue's limits allow.
     pub(crate) fn room(&self) -> u64 {
         self.leased_limit().saturating_sub(self.counters.leased)
     }
 
-    /// The earliest time at which a row in memory is due, or a call has waited long enough for more than is there.
-    /// `leases`: they end by time.
+    /// Returns the earliest time at which a cached row is due or a batch waiter's `max_wait` ends. Lease expiry is
+    /// included only if `leases` is set.
     pub(crate) fn first_due(&self, leases: bool) -> Option<Timestamp> {
         let delayed = self.delayed.first().map(|key| key.due_at);
         let mut leased = self.leased.iter().filter(|key| !self.claims_asked.contains(&key.sequence));

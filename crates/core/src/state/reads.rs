@@ -14,21 +14,21 @@ use crate::state::timed::TimedSweep;
 use crate::state::{Core, Task};
 use crate::time::Timestamp;
 
-/// Rows of the first page of a window that nothing was read of; a queue that is only counted stays small.
+/// The size of a window's first page, which is small so that a queue that is only monitored uses little memory.
 const FIRST_PAGE_ROWS: usize = 64;
-/// Rows of every later page, at most.
+/// The maximum size of later pages.
 const PAGE_ROWS: usize = 1_000;
 
-/// A page that memory asks for.
+/// A scan that the core requests from the store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WantedScan {
-    /// To be handed back with the page.
+    /// The ticket to pass back with the page.
     pub ticket: ScanTicket,
-    /// What to read.
+    /// The scan.
     pub scan: Scan,
 }
 
-/// What a page is for.
+/// The purpose of a scan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ScanTicket {
     /// The window of a queue's deliveries in a state.
@@ -37,56 +37,56 @@ pub enum ScanTicket {
         queue: QueueNumber,
         /// The state.
         state: DeliveryState,
-        /// Tells a page that was asked for before the window was reset.
+        /// The window's reset count, which identifies a page requested before a reset.
         era: u32,
     },
     /// Expired messages.
     Expiry,
     /// Expired idempotency keys.
     DedupExpiry,
-    /// The first of the owed sweeps.
+    /// The first pending per-queue sweep.
     Owed,
-    /// A call that looks at messages.
+    /// A peek request.
     Browse(WaiterId),
-    /// Chunks of nobody.
+    /// Orphaned chunks.
     Uploads,
-    /// The log before a group's position.
+    /// The log ahead of a group's position.
     Log {
         /// The cursor.
         cursor: QueueNumber,
-        /// Tells a page that was asked for before the position was set anew.
+        /// The cursor's reset count, which identifies a page requested before the position was reset.
         era: u32,
     },
 }
 
 impl ScanTicket {
-    /// A sweep can wait while commands do not.
+    /// Returns whether this is a background sweep, which can yield to commands.
     #[must_use]
     pub fn is_sweep(&self) -> bool {
         !matches!(self, Self::Window { .. } | Self::Browse(_) | Self::Log { .. })
     }
 }
 
-/// A walk through one queue.
+/// A pending sweep of one queue.
 #[derive(Debug)]
 struct OwedSweep {
     queue: QueueNumber,
     kind: OwedKind,
-    /// The states still to walk through, the present one first.
+    /// The states left to scan, starting with the current one.
     states: Vec<DeliveryState>,
     after_ready: Option<ReadyKey>,
     after_due: Option<DueKey>,
-    /// Reads must see this commit: the one that made the rows gone.
+    /// The commit that purged or deleted the rows. The sweep's reads must see it.
     not_before: CommitSequence,
-    /// Its first page was asked for.
+    /// Whether its first page has been requested.
     begun: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum OwedKind {
-    /// Rows that a purge or a deletion left.
+    /// The rows of a purged or deleted queue.
     Gone,
-    /// Leases that a restored copy brought.
+    /// The leases in a restored copy.
     Void,
 }
 
@@ -96,7 +96,8 @@ pub(crate) struct Sweeps {
     dedup: TimedSweep,
     owed: VecDeque<OwedSweep>,
     owed_scanning: bool,
-    /// Void leases were left that end only once they are claimed: until the next opening they are told by their generation.
+    /// Whether void leases remain that cannot end until claimed. Until the next opening, their generation
+    /// identifies them.
     void_left: bool,
 }
 
@@ -120,7 +121,7 @@ impl Sweeps {
         }
     }
 
-    /// The store has this for the beginning of an order.
+    /// Loads the stored low-water mark of an index.
     pub(crate) fn begin_at(&mut self, order: StoredOrder, after: ReadyKey) {
         match order {
             StoredOrder::Expiry => self.expiry.begin_at(after.into()),
@@ -129,23 +130,23 @@ impl Sweeps {
         }
     }
 
-    /// Every page sees these commits.
+    /// Records that every read sees the commits up to `settled`.
     pub(crate) fn settle(&mut self, settled: CommitSequence) {
         self.expiry.settle(settled);
         self.dedup.settle(settled);
     }
 
-    /// The beginnings of orders that the store has to write; they are looked for once so many rows have left.
+    /// Returns the low-water marks that the store must write. A mark is raised after `pace` rows are removed.
     pub(crate) fn moved_marks(&mut self, pace: usize) -> impl Iterator<Item = LowWater> + use<> {
         [self.expiry.moved_mark(pace), self.dedup.moved_mark(pace)].into_iter().flatten()
     }
 
-    /// A message has left.
+    /// Counts a removed message.
     pub(crate) fn note_message_left(&mut self, pace: usize) {
         self.expiry.note_left(pace);
     }
 
-    /// A remembered call is forgotten.
+    /// Counts a removed idempotency record.
     pub(crate) fn note_dedup_left(&mut self, pace: usize) {
         self.dedup.note_left(pace);
     }
@@ -157,7 +158,7 @@ impl Sweeps {
         states: &[DeliveryState],
         not_before: CommitSequence,
     ) {
-        // One that has not begun can take this in: a queue that is purged every second owes one walk and not one a second.
+        // Merge into a sweep that has not begun, so that a queue purged every second does not accumulate sweeps.
         let waiting =
             self.owed.iter_mut().find(|owed| owed.queue == queue && owed.kind == kind && !owed.begun);
         if let Some(owed) = waiting {
@@ -183,7 +184,7 @@ impl Sweeps {
         self.begin(queue, OwedKind::Gone, &ALL_STATES, CommitSequence::default());
     }
 
-    /// A purge made rows in these states gone.
+    /// Schedules a sweep of the purged rows in these states.
     pub(crate) fn begin_purged(
         &mut self,
         queue: QueueNumber,
@@ -205,7 +206,7 @@ impl Sweeps {
         self.owed.len()
     }
 
-    /// `walks`: those through queues may begin.
+    /// Returns when a sweep is next due. Per-queue sweeps are included only if `walks` is set.
     pub(crate) fn next_due(&self, settled: CommitSequence, walks: bool) -> Option<Timestamp> {
         let timed = [&self.expiry, &self.dedup]
             .into_iter()
@@ -216,12 +217,12 @@ impl Sweeps {
         timed.chain(owed.map(|_| Timestamp::ZERO)).min()
     }
 
-    /// A message written by `commit` expires then.
+    /// Records that a message written by `commit` expires at `at`.
     pub(crate) fn note_expiry(&mut self, at: Timestamp, commit: CommitSequence) {
         self.expiry.note(at, commit);
     }
 
-    /// An idempotency key written by `commit` expires then.
+    /// Records that an idempotency key written by `commit` expires at `at`.
     pub(crate) fn note_dedup_expiry(&mut self, at: Timestamp, commit: CommitSequence) {
         self.dedup.note(at, commit);
     }
@@ -233,17 +234,18 @@ impl Core {
         most.min(self.settings.window_entries.max(1))
     }
 
-    /// An order's mark is raised once so many rows have left it: a scan that begins at the mark passes over about so many.
+    /// Returns the number of removals after which a low-water mark is raised. A scan from the mark skips
+    /// about that many.
     pub(crate) fn mark_pace(&self) -> usize {
         (self.settings.window_entries / 10).max(1)
     }
 
-    /// The beginning of an order over all queues is looked for once so many rows have left it.
+    /// Returns the number of removals after which the mark of an environment-wide index is recomputed.
     pub(crate) fn wide_mark_pace(&self) -> usize {
         self.settings.window_entries.saturating_mul(10).max(1)
     }
 
-    /// Reads on if few ready messages are left in memory.
+    /// Refills the ready window if it is running low.
     pub(crate) fn refill_ready(&mut self, number: QueueNumber) {
         let size = self.window_size(number);
         let low = (size / 2).max(1);
@@ -258,7 +260,7 @@ impl Core {
         self.batch.scans.push(WantedScan { ticket, scan: Scan::Ready { queue: number, after, limit } });
     }
 
-    /// Reads on if few due times are left in memory.
+    /// Refills the due-time windows that are running low.
     pub(crate) fn refill_due(&mut self, number: QueueNumber) {
         let size = self.window_size(number);
         let low = (size / 2).max(1);
@@ -277,7 +279,7 @@ impl Core {
         }
     }
 
-    /// Asks for the next page of each sweep that has work.
+    /// Requests the next page of each sweep that has work.
     pub(crate) fn start_sweeps(&mut self, now: Timestamp) {
         let limit = self.due_allowance();
         let settled = self.rows.settled;
@@ -313,7 +315,7 @@ impl Core {
         }
     }
 
-    /// Rows that were read by key. Memory wins where it has them.
+    /// Caches the results of point reads. Rows that are already cached take precedence.
     pub fn absorb_rows(&mut self, rows: ReadRows) {
         for (sequence, row) in rows.deliveries {
             self.rows.admit(sequence, row);
@@ -338,7 +340,7 @@ impl Core {
         }
     }
 
-    /// A page came. It is part of the batch being applied.
+    /// Merges the page of a scan, as part of the current batch.
     pub fn absorb(&mut self, ticket: ScanTicket, page: Page, stamp: &Stamp) {
         self.set_stamp(stamp);
         self.window_sizes.rows_seen += page.deliveries.len();
@@ -381,7 +383,7 @@ impl Core {
                 }
                 self.rows.admit(sequence, Some(row));
             }
-            // What memory says of the row counts: it may have left this order since the page was read.
+            // The cached row overrides the page: it may have left this index since the read.
             let Some(row) = self.rows.live(sequence) else { continue };
             if row.queue == number && row.state == state && !queue.is_gone(row) {
                 queue.keep_aside(row);
@@ -410,7 +412,7 @@ impl Core {
         self.note_expired_in_logs(in_logs);
     }
 
-    /// Removes a message whose time is over, unless it is held.
+    /// Removes an expired message, unless it is leased.
     pub(crate) fn expire_row(&mut self, sequence: Sequence, now: Timestamp) {
         let Some(row) = self.rows.live(sequence) else { return };
         if row.state == DeliveryState::Leased || row.expires_at > now {

@@ -39,7 +39,7 @@ pub(crate) struct Member {
     watch: Option<OpenWatch>,
 }
 
-/// Jobs that are left to a woken worker until it fetches.
+/// Jobs that are reserved for a woken worker until it fetches.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reservation {
     pub(crate) worker: WorkerId,

@@ -16,24 +16,24 @@ use crate::state::hash::NumberMap;
 pub(crate) struct Resident {
     /// `None`: removed, or known not to exist.
     pub(crate) row: Option<DeliveryRow>,
-    /// The commit that carries its last change.
+    /// The commit that contains its last change.
     pub(crate) changed_in: CommitSequence,
-    /// The store has it, as of the last sealed batch.
+    /// Whether the store has it, as of the last sealed batch.
     pub(crate) stored: bool,
-    /// Changed in the batch that is being applied.
+    /// Whether the current batch changed it.
     pub(crate) touched: bool,
-    /// Kept although no window holds it; in `Rows::cached`.
+    /// Whether it is in `Rows::cached`, which keeps it even if no window does.
     pub(crate) cached: bool,
-    /// What it is found by, if it is or was a group's progress with a message.
+    /// Its lookup key, if it is or was a group's delivery.
     pub(crate) progress: Option<ProgressKey>,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Rows {
     pub(crate) map: NumberMap<Sequence, Resident>,
-    /// Groups' progress with messages, as far as `map` has it.
+    /// The groups' deliveries in `map`, by cursor and message.
     pub(crate) by_message: NumberMap<ProgressKey, Sequence>,
-    /// Progress that was looked for since the last seal, and is in `map` if there is any.
+    /// The group deliveries looked up since the last seal. Those that exist are in `map`.
     pub(crate) looked_up: BTreeSet<ProgressKey>,
     /// Changes that are not known to be durable, in commit order.
     pub(crate) unsettled: VecDeque<(CommitSequence, Sequence)>,
@@ -43,12 +43,12 @@ pub(crate) struct Rows {
     evicted: u64,
     /// Rows cached from this [`Rows::serial`] on are kept, because job work is waiting for more.
     pub(crate) pinned_from: Option<u64>,
-    /// Everything up to here is durable and visible to every read that was begun.
+    /// The last commit that is durable and visible to every read in flight.
     pub(crate) settled: CommitSequence,
 }
 
 impl Rows {
-    /// Nothing in memory, everything up to `commit` in the store.
+    /// Creates an empty cache for a store that is at `commit`.
     pub(crate) fn settled_at(commit: CommitSequence) -> Self {
         Self { settled: commit, ..Self::default() }
     }
@@ -57,12 +57,12 @@ impl Rows {
         self.map.get(&sequence)
     }
 
-    /// A live row that memory holds.
+    /// Returns a cached row, unless it is a tombstone.
     pub(crate) fn live(&self, sequence: Sequence) -> Option<&DeliveryRow> {
         self.map.get(&sequence)?.row.as_ref()
     }
 
-    /// A row that a read brought, unless memory knows better.
+    /// Caches the result of a read, unless the row is already cached.
     pub(crate) fn admit(&mut self, sequence: Sequence, row: Option<DeliveryRow>) {
         let Entry::Vacant(vacant) = self.map.entry(sequence) else { return };
         let progress = row.as_ref().and_then(DeliveryRow::progress_key);
@@ -79,16 +79,16 @@ impl Rows {
         });
     }
 
-    /// Lets go of a row, or of the marker of one that is gone.
+    /// Evicts a row or its tombstone.
     pub(crate) fn forget(&mut self, sequence: Sequence) {
         if let Some(Resident { progress: Some(key), .. }) = self.map.remove(&sequence) {
             self.by_message.remove(&key);
-            // Memory knows nothing of it any more, also if it was looked for.
+            // Forget the lookup too, or the row would appear not to exist.
             self.looked_up.remove(&key);
         }
     }
 
-    /// A group's progress with a message, or that there is none; `None`: memory does not know.
+    /// Returns a group's delivery of a message or its absence, or `None` if that is not known.
     pub(crate) fn progress(&self, key: &ProgressKey) -> Option<Option<&DeliveryRow>> {
         match self.by_message.get(key) {
             Some(sequence) => Some(self.live(*sequence)),
@@ -96,7 +96,7 @@ impl Rows {
         }
     }
 
-    /// Keeps a row for a while although no window holds it.
+    /// Keeps a row cached for a while even if no window holds it.
     pub(crate) fn cache(&mut self, sequence: Sequence) {
         if let Some(resident) = self.map.get_mut(&sequence)
             && !resident.cached
@@ -106,7 +106,7 @@ impl Rows {
         }
     }
 
-    /// Lets the oldest cached rows go until at most `keep` are left. `held` says whether a window holds a row.
+    /// Evicts the oldest cached rows until at most `keep` remain. `held` says whether a window holds a row.
     pub(crate) fn evict(&mut self, keep: usize, held: impl Fn(&DeliveryRow) -> bool) {
         while self.cached.len() > keep && self.pinned_from.is_none_or(|pinned| self.evicted < pinned) {
             let Some(sequence) = self.cached.pop_front() else { return };
@@ -121,12 +121,12 @@ impl Rows {
         }
     }
 
-    /// Whether a settled row that no window holds is worth keeping: its holder will name it again.
+    /// Returns whether to keep a durable row outside the windows. A leased one is needed again to settle it.
     pub(crate) fn worth_caching(row: &DeliveryRow) -> bool {
         row.state == DeliveryState::Leased
     }
 
-    /// Lets go of rows that are gone although they are still stored, except where a change is on its way.
+    /// Evicts purged or deleted rows that are still stored, except those with a change in flight.
     pub(crate) fn release_gone(&mut self, sequences: &[Sequence]) {
         for sequence in sequences {
             let settled = self.settled;

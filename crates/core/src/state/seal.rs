@@ -10,12 +10,12 @@ use crate::row::{DeliveryRow, MessageRow, RunRow};
 use crate::state::rows::Rows;
 use crate::state::{Batch, Core, WantedScan};
 
-/// Remembered calls, or their absence, that memory keeps although no commit changed them.
+/// The maximum number of unchanged idempotency lookups to cache, including misses.
 const LOOKED_UP_KEYS_MAX: usize = 4_096;
 
 impl Core {
-    /// Ends the batch: what its commands changed, each row once and in its last state, or `None` if they changed
-    /// nothing. The rows stay in memory until [`Core::durable`].
+    /// Ends the batch and returns its changes, each row once in its final state, or `None` if there are none. The
+    /// rows stay cached until [`Core::durable`].
     pub fn seal(&mut self) -> Option<ChangeSet> {
         self.cut_windows();
         let effects = std::mem::take(&mut self.batch.effects);
@@ -59,7 +59,7 @@ impl Core {
         changes.secret = batch.secret_touched.then(|| self.secret.clone());
         self.rows.looked_up.clear();
         self.claims.end_batch();
-        // Also without a commit: sweeps and stale settles bring rows that change nothing.
+        // Evict even without a commit: sweeps and stale settles load rows without changing any.
         self.evict_cached();
         self.evict_looked_up();
         if changes.row_count() == 0 && !batch.environment_touched && !entries_touched {
@@ -92,7 +92,7 @@ impl Core {
                     changes.deliveries.push(DeliveryChange::Remove(sequence));
                     resident.stored = false;
                 }
-                // Came and went within the batch: the store never hears of it.
+                // Created and removed within the batch, so it is never written.
                 (None, false) => {}
             }
             self.rows.unsettled.push_back((changes.commit, sequence));
@@ -124,23 +124,23 @@ impl Core {
         }
     }
 
-    /// What the engine has to do once the batch is durable.
+    /// Returns the effects that the engine must perform once the batch is durable.
     pub fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.batch.effects)
     }
 
-    /// Pages that memory asks for; each is to be answered by [`Core::absorb`].
+    /// Returns the scans to run. Pass each resulting page to [`Core::absorb`].
     pub fn take_scans(&mut self) -> Vec<WantedScan> {
         std::mem::take(&mut self.batch.scans)
     }
 
-    /// Claims on leases that ran out; the answers are to be absorbed as rows.
+    /// Returns the expired leases to claim. Pass the results to [`Core::absorb_rows`].
     pub fn take_claims(&mut self) -> Vec<LeaseKey> {
         std::mem::take(&mut self.batch.claims_wanted)
     }
 
-    /// Everything up to `settled` is durable, and no read is under way that might not see it: rows changed up to
-    /// there may leave memory.
+    /// Reports that the commits up to `settled` are durable and visible to every read in flight, so that the rows
+    /// they changed can be evicted.
     pub fn durable(&mut self, settled: CommitSequence) {
         if settled <= self.rows.settled {
             return;
@@ -177,7 +177,7 @@ impl Core {
         self.evict_cached();
     }
 
-    /// Keeps the cache of rows within its bound.
+    /// Evicts rows to keep the cache within its limit.
     fn evict_cached(&mut self) {
         self.evict_job_entries();
         if self.rows.cached_len() > self.settings.cached_rows {
@@ -187,8 +187,7 @@ impl Core {
         }
     }
 
-    /// Lets go of keys that were only looked up, the oldest first: in an environment where nothing is committed nothing else
-    /// does.
+    /// Evicts keys that were only looked up, oldest first. In an environment without commits, nothing else would.
     fn evict_looked_up(&mut self) {
         while self.dedup_unsettled.len() > LOOKED_UP_KEYS_MAX
             && let Some((_, key)) = self.dedup_unsettled.front()
@@ -213,7 +212,7 @@ impl Core {
         }
     }
 
-    /// A remembered call is written or forgotten.
+    /// Writes or removes an idempotency record.
     pub(crate) fn touch_dedup(&mut self, key: crate::row::DedupKey, row: Option<crate::row::DedupRow>) {
         let changed_in = self.next_commit();
         if row.is_none() {
@@ -232,7 +231,7 @@ impl Core {
         }
     }
 
-    /// A remembered call that a read brought, or its absence; kept until the next commit is durable.
+    /// Caches an idempotency record that was read, or its absence, until the next commit is durable.
     pub(crate) fn admit_dedup(&mut self, key: crate::row::DedupKey, row: Option<crate::row::DedupRow>) {
         if self.dedup.contains_key(&key) {
             return;

@@ -13,10 +13,10 @@ use crate::state::{Core, QueueState};
 use crate::time::Timestamp;
 pub use details::{Details, JobQueueReading, ScheduleReading};
 
-/// Heads of ready orders that one look has read from the store. What is not known yet is known at a later look.
+/// The maximum number of ready windows that one survey starts loading. Later surveys load the rest.
 const HEADS_READ_MAX: usize = 16;
 
-/// What there is to see of one queue.
+/// The statistics of one queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QueueReading {
     /// Its name.
@@ -25,20 +25,20 @@ pub struct QueueReading {
     pub counters: CountersRow,
     /// When it was created.
     pub created_at: Timestamp,
-    /// Nothing is handed out by order of an operator.
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// Lease calls that wait.
+    /// The number of waiting lease requests.
     pub waiting: u64,
-    /// The time in the order of the message that is to be handed out next. `None`: none is ready, or the front of the
-    /// order was not read since the environment was opened.
+    /// The sort time of the next message to be delivered. `None` if no message is ready, or the head of the index
+    /// has not been read since the environment was opened.
     pub ready_since: Option<Timestamp>,
-    /// When a lease call last came; `None`: never.
+    /// The time of the last lease request, if there was one.
     pub consumer_seen_at: Option<Timestamp>,
 }
 
 impl Core {
-    /// Readings of at most `most` queues in the order of their names, from the first one behind `after` on. Fewer than
-    /// `most`: there are no more.
+    /// Returns the readings of up to `most` queues after the name `after`, ordered by name. A shorter page is
+    /// the last.
     #[must_use]
     pub fn readings(&self, after: Option<&str>, most: usize) -> Vec<QueueReading> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
@@ -53,7 +53,7 @@ impl Core {
         (queue.waiters.len() + self.jobs.fetches_on(queue.number()).count() + watches) as u64
     }
 
-    /// As [`Core::readings`]; also asks for the front of a few orders that were not read yet, some 16 KiB of memory each.
+    /// Returns [`Core::readings`], and starts loading a few unread ready windows at about 16 KiB of memory each.
     pub fn survey(&mut self, after: Option<&str>, most: usize) -> Vec<QueueReading> {
         let readings = self.readings(after, most);
         let unread = readings.iter().filter(|queue| queue.counters.ready > 0 && queue.ready_since.is_none());

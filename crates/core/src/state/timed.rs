@@ -15,7 +15,7 @@ use crate::row::{DueKey, ReadyKey};
 use crate::state::window::OrderKey as _;
 use crate::time::Timestamp;
 
-/// Expiry is looked for at most so often, in milliseconds.
+/// The minimum interval between expiry scans, in milliseconds.
 const EXPIRY_PAUSE_MILLIS: i64 = 1_000;
 
 #[derive(Debug)]
@@ -24,17 +24,17 @@ pub(crate) struct TimedSweep {
     pub(crate) next_check: Timestamp,
     after: Option<DueKey>,
     pub(crate) scanning: bool,
-    /// The earliest end among the rows that each commit wrote: of commits that a page may not have seen.
+    /// The earliest expiry written by each commit that a read may not have seen.
     noted: VecDeque<(CommitSequence, Timestamp)>,
-    /// The earliest that was noted since the page under way was asked for.
+    /// The earliest expiry written since the read in flight was requested.
     noted_since: Timestamp,
-    /// What the store has for the order's beginning.
+    /// The stored low-water mark.
     mark: Option<DueKey>,
-    /// Rows that have left the order since the mark was set.
+    /// The number of rows removed from the index since the mark was set.
     left: usize,
 }
 
-/// Before all that ends at a time; sequences begin at 1.
+/// Returns a key before every row that expires at `at`. Sequences start at 1.
 fn before(at: Timestamp) -> DueKey {
     DueKey { due_at: at, sequence: Sequence(0) }
 }
@@ -53,13 +53,13 @@ impl TimedSweep {
         }
     }
 
-    /// The store has this for the order's beginning.
+    /// Loads the stored low-water mark.
     pub(crate) fn begin_at(&mut self, mark: DueKey) {
         self.mark = Some(mark);
         self.after = self.mark;
     }
 
-    /// A row that ends then is written by a commit.
+    /// Records that `commit` writes a row that expires at `at`.
     pub(crate) fn note(&mut self, at: Timestamp, commit: CommitSequence) {
         self.next_check = self.next_check.min(at);
         self.noted_since = self.noted_since.min(at);
@@ -78,14 +78,14 @@ impl TimedSweep {
         self.after = self.after.map(|after| after.min(before(at)));
     }
 
-    /// Every page sees these commits.
+    /// Records that every read sees the commits up to `settled`.
     pub(crate) fn settle(&mut self, settled: CommitSequence) {
         while self.noted.front().is_some_and(|(commit, _)| *commit <= settled) {
             self.noted.pop_front();
         }
     }
 
-    /// A row has left the order. Now and then that has its beginning looked for.
+    /// Counts a removed row. Every `pace` rows, it schedules a scan to find the new low-water mark.
     pub(crate) fn note_left(&mut self, pace: usize) {
         self.left = self.left.saturating_add(1);
         if self.left.is_multiple_of(pace) {
@@ -93,7 +93,7 @@ impl TimedSweep {
         }
     }
 
-    /// A page is asked for; what is noted from now on counts anew. Where it begins, exclusive.
+    /// Starts a read and returns its exclusive start key.
     pub(crate) fn begin(&mut self) -> Option<DueKey> {
         self.scanning = true;
         self.next_check = Timestamp::NEVER;
@@ -101,7 +101,7 @@ impl TimedSweep {
         self.after
     }
 
-    /// A page came, with the keys of its rows. Those up to `now` are removed.
+    /// Finishes a read, given the keys of its page. The caller removes the rows that expire up to `now`.
     pub(crate) fn end(&mut self, page: &Page, keys: impl Iterator<Item = DueKey>, now: Timestamp) {
         self.scanning = false;
         let (mut last, mut first_left) = (None, None);
@@ -127,8 +127,8 @@ impl TimedSweep {
             if planted!(MarkNotLowered) { reached } else { reached.map(|key| key.min(before(unseen))) };
     }
 
-    /// The order's beginning, if the store must write it: at once where a row lies before what it has, and now and then where none
-    /// does any more.
+    /// Returns the low-water mark if the store must write it. It is lowered immediately, and raised only after
+    /// `pace` rows have been removed.
     pub(crate) fn moved_mark(&mut self, pace: usize) -> Option<LowWater> {
         let after = self.after?;
         let moves = match self.mark {

@@ -12,12 +12,12 @@ pub(crate) struct Totals {
 }
 
 impl Totals {
-    /// What a queue or a log holds.
+    /// Returns the totals of a queue or log.
     pub(crate) fn of(counters: &CountersRow) -> Self {
         Self { messages: counters.messages(), bytes: counters.bytes() }
     }
 
-    /// What a delivery stands for; a group's progress is counted with the message itself.
+    /// Returns a delivery's contribution. A group's delivery has none, because the log counts its message.
     pub(crate) fn of_row(row: &DeliveryRow) -> Self {
         if row.is_progress() {
             return Self::default();
@@ -34,7 +34,7 @@ impl Totals {
         self.bytes += more.bytes;
     }
 
-    /// Takes away what was added before.
+    /// Subtracts totals that were added earlier.
     pub(crate) fn remove(&mut self, less: Self) {
         assert!(self.messages >= less.messages, "{self:?} goes below zero by {less:?}");
         assert!(self.bytes >= less.bytes, "{self:?} goes below zero by {less:?}");

@@ -16,7 +16,7 @@ pub(crate) struct Triggers {
     rows: BTreeMap<Box<str>, TriggerRow>,
     by_group: BTreeMap<Box<str>, BTreeSet<Box<str>>>,
     troubles: BTreeMap<Box<str>, Trouble>,
-    /// The deployment that was made last.
+    /// The most recently created deployment.
     current: Option<Box<str>>,
 }
 
@@ -34,7 +34,7 @@ impl Triggers {
         self.rows.is_empty()
     }
 
-    /// The deployment that was made last.
+    /// Returns the most recently created deployment.
     pub(crate) fn current(&self) -> Option<&str> {
         self.current.as_deref()
     }
@@ -55,7 +55,7 @@ impl Triggers {
         self.rows.values().map(|row| row.number).max().unwrap_or(0) + 1
     }
 
-    /// Takes a trigger in, in the place of one of the same id.
+    /// Adds a trigger, replacing any with the same ID.
     pub(crate) fn insert(&mut self, row: TriggerRow) {
         self.remove(&row.id.clone());
         self.by_group.entry(row.group.clone()).or_default().insert(row.id.clone());
@@ -85,12 +85,12 @@ impl Triggers {
         self.rows.values().filter(move |row| row.deployment.as_deref() == Some(deployment))
     }
 
-    /// Whether a deployment has triggers: it may be handed messages of no partition.
+    /// Returns whether a deployment has triggers, so that it may receive unpartitioned messages.
     pub(crate) fn has_deployment(&self, deployment: &str) -> bool {
         self.of_deployment(deployment).next().is_some()
     }
 
-    /// Those of a group that are for a topic.
+    /// Iterates over a group's triggers that match a topic.
     pub(crate) fn feeding<'a>(
         &'a self,
         topic: &'a str,
@@ -104,7 +104,7 @@ impl Triggers {
         self.rows.values().any(|row| row.matches(topic))
     }
 
-    /// The one that answers for the messages of a partition, or of none, of a topic in a group.
+    /// Returns the trigger that pushes a group's messages from a partition or, with `None`, its unpartitioned ones.
     pub(crate) fn for_messages<'a>(
         &'a self,
         topic: &'a str,
@@ -141,7 +141,7 @@ impl Triggers {
     }
 }
 
-/// The topic and the group of a group's name.
+/// Returns the topic ID and group ID in a group's name.
 pub(crate) fn group_parts(row: &QueueRow) -> Option<(&str, &str)> {
     match Named::of(&row.name) {
         Some(Named::Group { topic, id }) => Some((topic, id)),
@@ -150,7 +150,7 @@ pub(crate) fn group_parts(row: &QueueRow) -> Option<(&str, &str)> {
 }
 
 impl Core {
-    /// The partition that a log is; `None`: the messages of none.
+    /// Returns a log's partition ID, or `None` for the log of unpartitioned messages.
     pub(crate) fn partition_of(&self, log: QueueNumber) -> Option<&str> {
         match Named::of(&self.queues.get(&log)?.row.name) {
             Some(Named::Partition { id, .. }) => Some(id),
@@ -158,18 +158,18 @@ impl Core {
         }
     }
 
-    /// The trigger that answers for what a group reads of a log.
+    /// Returns the trigger that pushes a group's messages from a log.
     pub(crate) fn trigger_over(&self, group: QueueNumber, log: QueueNumber) -> Option<&TriggerRow> {
         let (topic, id) = group_parts(&self.queues.get(&group)?.row)?;
         self.triggers.for_messages(topic, id, self.partition_of(log))
     }
 
-    /// Whether a trigger feeds a group.
+    /// Returns whether a group has a trigger.
     pub(crate) fn is_fed(&self, group: &QueueState) -> bool {
         group_parts(&group.row).is_some_and(|(topic, id)| self.triggers.feeding(topic, id).next().is_some())
     }
 
-    /// At most so many leases of a group at once: its own limits and those of its triggers.
+    /// Returns a group's limit on concurrent leases, from its own limits and those of its triggers.
     pub(crate) fn group_limit(&self, group: &QueueState) -> u64 {
         let parts = group_parts(&group.row);
         let triggers = parts.into_iter().flat_map(|(topic, id)| self.triggers.feeding(topic, id));
@@ -177,17 +177,17 @@ impl Core {
         limits.map(u64::from).fold(group.leased_limit(), u64::min)
     }
 
-    /// Whether there is a topic that is to be pushed.
+    /// Returns whether any topic matches a trigger.
     pub(crate) fn has_fed_topics(&self) -> bool {
         !self.triggers.is_empty() && self.topics.keys().any(|topic| self.triggers.any_for_topic(topic))
     }
 
-    /// Calls that wait, but for those for pushes.
+    /// Returns the number of waiting requests, excluding those of triggers.
     pub(crate) fn polls_waiting(&self) -> usize {
         self.waiting_in.len() - self.pushes_waiting
     }
 
-    /// The policies of groups follow triggers that were made or removed.
+    /// Updates the policies of the groups whose triggers were created or removed.
     pub(crate) fn follow_triggers(&mut self, changed: &[TriggerRow]) {
         let mut groups = BTreeSet::new();
         for row in changed {
@@ -210,7 +210,7 @@ impl Core {
         }
     }
 
-    /// What a cursor's policies are, given those of its group.
+    /// Returns a cursor's policies: its group's, with any trigger's overrides.
     pub(super) fn overlaid_spec(&self, role: Role, spec: crate::spec::QueueSpec) -> crate::spec::QueueSpec {
         let Role::Cursor { group, log, .. } = role else { return spec };
         self.trigger_over(group, log).map(|trigger| trigger.spec.over(&spec)).unwrap_or(spec)

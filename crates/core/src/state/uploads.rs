@@ -23,29 +23,29 @@ use crate::state::Core;
 use crate::state::window::Window;
 use crate::time::Timestamp;
 
-/// Chunks of one message that are removed at the pace at which messages go: those of data that comes without an upload.
+/// The most deletion credit that one message adds. It covers a payload that is sent without an upload.
 const CREDIT_PER_MESSAGE: u32 = 4;
 
-/// An upload under way.
+/// An upload in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenUpload {
     pub(crate) nonce: u64,
-    /// What the nonce was drawn from: a remembered send holds this.
+    /// The seed of the nonce, which the send's idempotency record stores.
     pub(crate) nonce_seed: u64,
     /// Bytes of its chunks.
     pub(crate) bytes: u64,
-    /// What it counts for against the limit: what was announced, or what came if that is more.
+    /// The bytes charged against the limit: the declared or the received size, whichever is larger.
     pub(crate) reserved: u64,
-    /// When it began, or its last chunk came.
+    /// When it began or received its last chunk.
     progress_at: Timestamp,
 }
 
 #[derive(Debug)]
 enum Kind {
-    /// A message has taken the chunks, or all are removed.
+    /// The chunks belong to a message, or have all been deleted.
     Gone,
     Open(OpenUpload),
-    /// To be removed.
+    /// The chunks are orphaned and await deletion.
     Owed,
 }
 
@@ -53,20 +53,20 @@ enum Kind {
 struct Loose {
     chunks: u32,
     kind: Kind,
-    /// The store has its row, as of the last sealed batch.
+    /// Whether the store has its row, as of the last sealed batch.
     stored: bool,
-    /// Changed in the batch that is being applied.
+    /// Whether the current batch changed it.
     touched: bool,
-    /// The commit that carries its last change.
+    /// The commit that contains its last change.
     changed_in: CommitSequence,
 }
 
-/// A call that waits to begin an upload.
+/// A request that is waiting to begin an upload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InLine {
     pub(crate) waiter: WaiterId,
     pub(crate) deadline: Timestamp,
-    /// What it will count for.
+    /// The bytes that it will reserve.
     pub(crate) bytes: u64,
 }
 
@@ -75,25 +75,25 @@ pub(crate) struct Uploads {
     loose: BTreeMap<Sequence, Loose>,
     /// Changes that are not known to be durable, in commit order.
     unsettled: VecDeque<(CommitSequence, Sequence)>,
-    /// The front of what is owed.
+    /// The window over the sequences whose chunks await deletion.
     owed: Window<Sequence>,
-    /// Owed, inside the window, as the last sealed batch left it, and read by nobody.
+    /// Those that can be deleted now: inside the window, unchanged in this batch and not pinned.
     free: BTreeSet<Sequence>,
-    /// Chunks that may be removed beyond what a batch may anyway: what lately became owed by messages of few chunks, so that
-    /// no traffic of those leaves chunks behind faster than they go.
+    /// The chunks that the next batch may delete beyond its usual limit. Deleted messages add to it, so that a
+    /// stream of small chunked messages cannot orphan chunks faster than they are deleted.
     credit: u32,
-    /// How many read the chunks of a sequence.
+    /// The number of readers of each sequence's chunks.
     pins: BTreeMap<Sequence, u32>,
-    /// When which upload is given up.
+    /// The time at which each upload times out.
     stalls: BTreeSet<(Timestamp, Sequence)>,
-    /// Bytes that the open uploads count for.
+    /// The bytes reserved by open uploads.
     reserved: u64,
-    /// Who waits, first come first.
+    /// The waiting requests, in arrival order.
     pub(crate) line: VecDeque<InLine>,
 }
 
 impl Uploads {
-    /// Nothing is known yet of what the store holds.
+    /// Creates the state before anything has been read from the store.
     pub(crate) fn new() -> Self {
         Self {
             loose: BTreeMap::new(),
@@ -108,7 +108,7 @@ impl Uploads {
         }
     }
 
-    /// The upload of this name, if it is under way.
+    /// Returns the upload with this ID, if it is in progress.
     pub(crate) fn open(&self, id: &UploadId) -> Option<&OpenUpload> {
         match &self.loose.get(&id.sequence)?.kind {
             Kind::Open(upload) if upload.nonce == id.nonce => Some(upload),
@@ -116,32 +116,32 @@ impl Uploads {
         }
     }
 
-    /// Chunks that came for an upload.
+    /// Returns the number of chunks that an upload has received.
     pub(crate) fn chunks_of(&self, id: &UploadId) -> u32 {
         self.loose.get(&id.sequence).map_or(0, |loose| loose.chunks)
     }
 
-    /// Uploads under way.
+    /// Returns the number of uploads in progress.
     pub(crate) fn open_len(&self) -> usize {
         self.stalls.len()
     }
 
-    /// Bytes that the open uploads count for.
+    /// Returns the bytes reserved by open uploads.
     pub(crate) fn reserved_bytes(&self) -> u64 {
         self.reserved
     }
 
-    /// Whether so many bytes more may be under way. One upload alone always may.
+    /// Returns whether `bytes` more fit within the limit. A single upload always fits.
     pub(crate) fn has_room(&self, bytes: u64, others: bool, limit: u64) -> bool {
         !others || self.reserved.saturating_add(bytes) <= limit
     }
 
-    /// Something is under way for somebody: uploads, readers.
+    /// Returns whether there are open uploads, waiting uploads or readers.
     pub(crate) fn in_use(&self) -> bool {
         !self.stalls.is_empty() || !self.pins.is_empty() || !self.line.is_empty()
     }
 
-    /// When there is something to do.
+    /// Returns when chunks must next be deleted or an upload times out.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         if !self.free.is_empty() || self.owed.wants_scan() {
             return Some(Timestamp::ZERO);
@@ -149,7 +149,7 @@ impl Uploads {
         self.stalls.first().map(|(at, _)| *at)
     }
 
-    /// The first upload to be given up by now.
+    /// Returns the first upload that has timed out.
     pub(crate) fn first_stalled(&self, now: Timestamp) -> Option<UploadId> {
         let &(at, sequence) = self.stalls.first()?;
         match &self.loose.get(&sequence)?.kind {
@@ -158,7 +158,7 @@ impl Uploads {
         }
     }
 
-    /// Whether these chunks are known here; then they are stored, or about to be, whatever became of their message.
+    /// Returns whether a sequence is tracked. If so, its chunks are or will be stored, even if its message is not.
     pub(crate) fn knows(&self, sequence: Sequence) -> bool {
         self.loose.contains_key(&sequence)
     }
@@ -171,7 +171,7 @@ impl Uploads {
             && loose.is_some_and(|loose| matches!(loose.kind, Kind::Owed) && !loose.touched)
     }
 
-    /// Begins to read on if nothing known is left to remove.
+    /// Starts reading the next page if no cached chunks are left to delete.
     pub(crate) fn begin_scan(&mut self) -> Option<Option<Sequence>> {
         if !self.free.is_empty() {
             return None;
@@ -190,7 +190,7 @@ fn stalls_at(upload: &OpenUpload) -> Timestamp {
 }
 
 impl Core {
-    /// Takes up an upload. Nothing is stored of it before its first chunk.
+    /// Starts an upload. Nothing is stored until its first chunk.
     pub(crate) fn open_upload(&mut self, reserved: u64, stamp: &Stamp) -> UploadId {
         let sequence = self.draw_sequence();
         let nonce_seed = mix(stamp.entropy ^ sequence.0);
@@ -210,7 +210,7 @@ impl Core {
         UploadId { sequence, nonce: upload.nonce }
     }
 
-    /// Adds a chunk to an upload that is under way.
+    /// Adds a chunk to an upload in progress.
     pub(crate) fn append_chunk(&mut self, sequence: Sequence, data: &Arc<[u8]>, now: Timestamp) {
         let Some(loose) = self.uploads.loose.get_mut(&sequence) else { return };
         let Kind::Open(upload) = &mut loose.kind else { return };
@@ -227,7 +227,7 @@ impl Core {
         self.touch_upload(sequence);
     }
 
-    /// A message takes the chunks of an upload. The caller makes the message.
+    /// Transfers an upload's chunks to a message, which the caller creates.
     pub(crate) fn take_upload(&mut self, sequence: Sequence) {
         let Some(loose) = self.uploads.loose.get_mut(&sequence) else { return };
         if let Kind::Open(upload) = std::mem::replace(&mut loose.kind, Kind::Gone) {
@@ -236,7 +236,7 @@ impl Core {
         self.touch_upload(sequence);
     }
 
-    /// Nobody will take the chunks of an upload.
+    /// Cancels an upload and schedules its chunks for deletion.
     pub(crate) fn drop_upload(&mut self, id: UploadId) {
         let Some(&upload) = self.uploads.open(&id) else { return };
         self.uploads.close(upload, id.sequence);
@@ -246,7 +246,7 @@ impl Core {
         }
     }
 
-    /// These chunks are to be removed.
+    /// Schedules chunks for deletion.
     pub(crate) fn owe_chunks(&mut self, sequence: Sequence, chunks: u32) {
         let changed_in = self.next_commit();
         let loose = self.uploads.loose.entry(sequence).or_insert(Loose {
@@ -273,7 +273,7 @@ impl Core {
         }
     }
 
-    /// Removes chunks that are owed, as many as one batch may and as many as the last ones left.
+    /// Deletes orphaned chunks, up to the per-batch limit plus the accumulated credit.
     pub(crate) fn remove_owed_chunks(&mut self) {
         let most = self.settings.chunks_per_batch;
         let base = if self.busy { most / 4 } else { most }.max(1);
@@ -295,7 +295,7 @@ impl Core {
         }
     }
 
-    /// Somebody reads the chunks of a message.
+    /// Pins a message's chunks for a reader.
     pub(crate) fn pin_chunks(&mut self, sequence: Sequence) {
         *self.uploads.pins.entry(sequence).or_default() += 1;
         if !planted!(PinIgnored) {
@@ -303,7 +303,7 @@ impl Core {
         }
     }
 
-    /// One reader less.
+    /// Releases one reader's pin.
     pub(crate) fn unpin_chunks(&mut self, sequence: Sequence) {
         let Some(pins) = self.uploads.pins.get_mut(&sequence) else { return };
         *pins -= 1;
@@ -315,7 +315,7 @@ impl Core {
         }
     }
 
-    /// Rows of a page. What memory says of a row counts.
+    /// Merges a page of upload rows. Cached rows take precedence.
     pub(crate) fn absorb_uploads(&mut self, page: Page) {
         self.uploads.owed.end_scan(0);
         self.uploads.owed.advance(page.uploads.last().map(|row| row.sequence), page.end);
@@ -355,7 +355,7 @@ impl Core {
         self.cut_owed();
     }
 
-    /// Cuts the window of what is owed back to its size.
+    /// Trims the window of orphaned chunks to its size.
     fn cut_owed(&mut self) {
         let entries = self.settings.window_entries;
         if self.uploads.owed.len() <= entries.saturating_mul(2) {
@@ -394,19 +394,19 @@ impl Core {
         }
     }
 
-    /// Uploads under way, readers of chunks, and calls that wait for an upload's turn: somebody counts on this memory.
+    /// Returns whether open uploads, waiting uploads or readers of chunks depend on this in-memory state.
     #[must_use]
     pub fn has_uploads_or_readers(&self) -> bool {
         self.uploads.in_use()
     }
 
-    /// Rows of uploads in memory.
+    /// Returns the number of cached upload rows.
     #[must_use]
     pub fn resident_uploads(&self) -> usize {
         self.uploads.loose.len()
     }
 
-    /// Whether every stored row of an upload is known, or lies behind what memory knows. For checks.
+    /// Returns a stored upload that is within the window but not cached, if any. Used by invariant checks.
     pub(super) fn unknown_upload(&self, stored: &[UploadRow]) -> Option<Sequence> {
         let known = |sequence: Sequence| self.uploads.knows(sequence) || !self.uploads.owed.covers(&sequence);
         stored.iter().map(|row| row.sequence).find(|&sequence| !known(sequence))

@@ -14,13 +14,13 @@ use std::time::Duration;
 pub(crate) struct Waiter {
     pub(crate) max_messages: u32,
     pub(crate) min_messages: u32,
-    /// How long its leases are to last; `None`: as long as the queue says when it gets them.
+    /// The lease duration. `None` uses the queue's visibility timeout at the time of the grant.
     pub(crate) visibility_timeout: Option<Duration>,
-    /// How long it waits for more once something is there.
+    /// How long it waits for `min_messages` once one message is available (the request's `max_wait`).
     pub(crate) fills_for: Duration,
     pub(crate) asked_at: Timestamp,
     pub(crate) deadline: Timestamp,
-    /// How it reads, if it waits for messages of a group.
+    /// Its options for reading a consumer group.
     pub(crate) reading: Reading,
 }
 
@@ -29,25 +29,25 @@ impl Waiter {
         (self.min_messages, self.reading.clone())
     }
 
-    /// It may end before its deadline with less than it wants.
+    /// Returns whether it can accept a partial batch before its deadline.
     fn is_patient(&self) -> bool {
         self.min_messages > 1 && self.asked_at.plus(self.fills_for) < self.deadline
     }
 }
 
-/// What calls want alike: if one of them can be given nothing, none can.
+/// A waiter's `min_messages` and read options. If one waiter cannot be served, neither can others of its kind.
 pub(crate) type Wanting = (u32, Reading);
 
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     by_id: BTreeMap<WaiterId, Waiter>,
-    /// By how many messages they want at least, and how they read.
+    /// The waiters of each kind.
     by_kind: BTreeMap<Wanting, BTreeSet<WaiterId>>,
-    /// Something is there that patient calls wait to see more of.
+    /// When messages became available, which starts the `max_wait` of batch waiters.
     something_since: Option<Timestamp>,
-    /// Patient calls that came before it, by how long they wait for more.
+    /// The batch waiters that arrived before messages were available, by `max_wait`.
     patient: BTreeSet<(Duration, WaiterId)>,
-    /// Patient calls that came later, by when they have waited long enough.
+    /// The batch waiters that arrived later, by the end of their `max_wait`.
     late: BTreeSet<(Timestamp, WaiterId)>,
 }
 
@@ -64,7 +64,7 @@ impl Waiters {
         self.by_id.iter().map(|(id, waiter)| (*id, waiter))
     }
 
-    /// The first to come among those whose kind is not among these, with its kind.
+    /// Returns the oldest waiter whose kind is not in `without`, with its kind.
     pub(crate) fn first_but(&self, without: &BTreeSet<Wanting>) -> Option<(WaiterId, Wanting)> {
         let kinds = self.by_kind.iter().filter(|(kind, _)| !without.contains(*kind));
         let (id, kind) = kinds.filter_map(|(kind, bucket)| Some((*bucket.first()?, kind))).min()?;
@@ -99,7 +99,7 @@ impl Waiters {
         self.late.remove(&(waiter.asked_at.plus(waiter.fills_for), id));
     }
 
-    /// Something is there that could be granted, or is not.
+    /// Records whether any message is available to lease.
     pub(crate) fn watch(&mut self, something: bool, now: Timestamp) {
         if something {
             self.something_since.get_or_insert(now);
@@ -113,7 +113,7 @@ impl Waiters {
         }
     }
 
-    /// When the first call has waited long enough for more than is there.
+    /// Returns the earliest time at which a batch waiter's `max_wait` ends.
     pub(crate) fn filled_at(&self) -> Option<Timestamp> {
         self.first_filled().map(|(filled, _)| filled)
     }
@@ -124,7 +124,7 @@ impl Waiters {
         [early, self.late.first().copied()].into_iter().flatten().min()
     }
 
-    /// That call takes whatever is there from now on.
+    /// Makes the waiter whose `max_wait` ends first accept a partial batch.
     pub(crate) fn settle_first_filled(&mut self) {
         if let Some((_, id)) = self.first_filled() {
             self.settle_for_less(id);
@@ -135,7 +135,7 @@ impl Waiters {
         self.by_id.get(&id)
     }
 
-    /// It has waited long enough: from now on it takes whatever is there, before any later one.
+    /// Makes a waiter accept a partial batch. It keeps its place ahead of later waiters.
     pub(crate) fn settle_for_less(&mut self, id: WaiterId) {
         let Some(waiter) = self.by_id.get(&id).cloned() else { return };
         self.unlist(id, &waiter);
@@ -147,9 +147,9 @@ impl Waiters {
         self.by_kind.last_key_value().map_or(0, |((least, _), _)| *least)
     }
 
-    /// The first waiter that `available` messages satisfy.
+    /// Returns the oldest waiter that `available` messages satisfy.
     pub(crate) fn first_served_by(&self, available: u32) -> Option<WaiterId> {
-        // No reading sorts before the one that is nothing special.
+        // The default `Reading` sorts before all others.
         let behind = (available.saturating_add(1), Reading::default());
         self.by_kind.range(..behind).filter_map(|(_, bucket)| bucket.first()).min().copied()
     }

@@ -11,13 +11,13 @@ use crate::planted;
 use crate::row::{DueKey, ReadyKey};
 use crate::time::Timestamp;
 
-/// The key of an order.
+/// The key of an index.
 pub(crate) trait OrderKey: Ord + Copy {
-    /// A key before this one, with nothing between them.
+    /// Returns the key immediately before this one.
     fn before(self) -> Self;
 }
 
-/// Sequences begin at 1.
+/// Returns the time and sequence immediately before these. Real sequences start at 1.
 fn sequence_before(at: Timestamp, sequence: Sequence) -> (Timestamp, Sequence) {
     match sequence.0.checked_sub(1) {
         Some(before) => (at, Sequence(before)),
@@ -45,14 +45,14 @@ impl OrderKey for DueKey {
     }
 }
 
-/// Up to where memory knows an order.
+/// How far an index is cached.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Edge<K> {
-    /// Nothing is known.
+    /// Nothing is cached.
     Start,
-    /// Known up to this key.
+    /// Everything up to this key is cached.
     At(K),
-    /// All of it is known.
+    /// The whole index is cached.
     End,
 }
 
@@ -61,19 +61,19 @@ pub(crate) struct Window<K> {
     inside: BTreeSet<K>,
     aside: BTreeSet<K>,
     edge: Edge<K>,
-    /// Counts resets; a page that was asked for before one is ignored.
+    /// The number of resets. A page requested before a reset is ignored.
     era: u32,
     scanning: bool,
-    /// What the store has for the order's beginning.
+    /// The stored low-water mark.
     mark: Option<K>,
-    /// Where the page under way, or the last, begins.
+    /// The exclusive start of the current or last read.
     scanned_from: Option<K>,
-    /// Rows that have left since the mark was set.
+    /// The number of rows removed since the mark was set.
     left: usize,
 }
 
 impl<K: OrderKey> Window<K> {
-    /// Of an order that is empty in the store.
+    /// Creates the window of an index that is empty in the store.
     pub(crate) fn of_nothing() -> Self {
         Self {
             inside: BTreeSet::new(),
@@ -87,21 +87,21 @@ impl<K: OrderKey> Window<K> {
         }
     }
 
-    /// Of an order of which nothing was read yet.
+    /// Creates the window of an index that has not been read yet.
     pub(crate) fn unread() -> Self {
         Self { edge: Edge::Start, ..Self::of_nothing() }
     }
 
-    /// The store has this for the order's beginning.
+    /// Loads the stored low-water mark.
     pub(crate) fn begin_at(&mut self, mark: K) {
         self.mark = Some(mark);
     }
 
-    /// The mark, if the batch has moved it so that the store must write it: at once where a row lies before it, and where none does
-    /// any more once `pace` rows have left.
+    /// Returns the low-water mark if the store must write it. It is lowered immediately when a row precedes it, and
+    /// raised only after `pace` rows have been removed.
     pub(crate) fn moved_mark(&mut self, pace: usize) -> Option<K> {
         let first = match self.edge {
-            // What the store holds is not known: the mark only ever falls.
+            // The stored rows are unknown, so the mark can only be lowered.
             Edge::Start => self.aside.first().map(|key| key.before()).filter(|key| Some(*key) < self.mark)?,
             Edge::At(edge) => self.inside.first().map_or(edge, |key| key.before()),
             Edge::End => self.inside.first()?.before(),
@@ -119,7 +119,7 @@ impl<K: OrderKey> Window<K> {
         self.mark
     }
 
-    /// Whether a key belongs inside.
+    /// Returns whether a key is at or before the edge.
     pub(crate) fn covers(&self, key: &K) -> bool {
         match &self.edge {
             Edge::Start => false,
@@ -155,12 +155,12 @@ impl<K: OrderKey> Window<K> {
         self.inside.len()
     }
 
-    /// Whether a key has to stay in memory: it is inside, or the first page, which is under way, begins behind it.
+    /// Returns whether a key must stay cached: it is inside, or the first read is in flight and starts after it.
     pub(crate) fn contains(&self, key: &K) -> bool {
         self.inside.contains(key) || self.awaits_first_page(key)
     }
 
-    /// Whether a key that is stored has to be among those that stay in memory.
+    /// Returns whether a stored key is required to be cached.
     pub(crate) fn owes(&self, key: &K) -> bool {
         self.covers(key) || self.awaits_first_page(key)
     }
@@ -173,20 +173,20 @@ impl<K: OrderKey> Window<K> {
         self.is_unread() && self.scanning && self.scanned_from.is_some_and(|from| *key <= from)
     }
 
-    /// The whole order is known.
+    /// Returns whether the whole index is cached.
     pub(crate) fn is_complete(&self) -> bool {
         matches!(self.edge, Edge::End)
     }
 
-    /// The change of a row that lies behind the edge is durable: it may be forgotten.
+    /// Drops a key beyond the edge once its change is durable.
     pub(crate) fn forget_aside(&mut self, key: &K) {
         if !self.is_missed_by_first_page(key) {
             self.aside.remove(key);
         }
     }
 
-    /// Starts to read on: where from, and the era to hand back with the page. `None`: nothing to read, or a page is
-    /// under way already.
+    /// Starts reading the next page. Returns its exclusive start and the era to pass back with it, or `None` if
+    /// there is nothing to read or a read is already in flight.
     pub(crate) fn begin_scan(&mut self) -> Option<(Option<K>, u32)> {
         if self.scanning {
             return None;
@@ -201,17 +201,17 @@ impl<K: OrderKey> Window<K> {
         Some((after, self.era))
     }
 
-    /// Nothing was read yet.
+    /// Returns whether nothing has been read yet.
     pub(crate) fn is_unread(&self) -> bool {
         matches!(self.edge, Edge::Start)
     }
 
-    /// Whether there is something to read and no page under way.
+    /// Returns whether there is more to read and no read is in flight.
     pub(crate) fn wants_scan(&self) -> bool {
         !self.scanning && self.edge != Edge::End
     }
 
-    /// A page came: whether it is still wanted.
+    /// Finishes a read. Returns `false` if its page is stale.
     pub(crate) fn end_scan(&mut self, era: u32) -> bool {
         if era != self.era {
             return false;
@@ -220,8 +220,8 @@ impl<K: OrderKey> Window<K> {
         true
     }
 
-    /// Moves the edge behind a page; what was kept aside and now lies before it comes inside. The caller has
-    /// inserted nothing of the page yet.
+    /// Advances the edge to the end of a page, and moves the `aside` keys that it passes inside. Call it before
+    /// inserting the page's keys.
     pub(crate) fn advance(&mut self, last: Option<K>, end: bool) {
         if end {
             self.edge = Edge::End;
@@ -243,8 +243,8 @@ impl<K: OrderKey> Window<K> {
         self.inside.append(&mut inside);
     }
 
-    /// Cuts the window back to `entries`; returns the keys that no longer are inside. They are now behind the edge,
-    /// and the caller puts those aside that are not durable yet.
+    /// Trims the window to `entries` and returns the removed keys, which are then beyond the edge. The caller must
+    /// put aside those that are not durable yet.
     pub(crate) fn trim(&mut self, entries: usize) -> BTreeSet<K> {
         if self.scanning || self.inside.len() <= entries {
             return BTreeSet::new();
@@ -259,7 +259,7 @@ impl<K: OrderKey> Window<K> {
         cut
     }
 
-    /// Everything in the order is gone, in the store too.
+    /// Empties the window because the whole index was deleted, and returns its keys.
     pub(crate) fn reset_to_nothing(&mut self) -> impl Iterator<Item = K> + use<K> {
         let inside = std::mem::take(&mut self.inside);
         let aside = std::mem::take(&mut self.aside);

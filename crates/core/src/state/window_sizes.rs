@@ -1,4 +1,4 @@
-//! Divides one memory budget among the windows of all queues, and cuts windows back to their sizes.
+//! Divides one memory budget among the windows of all queues, and trims windows to their sizes.
 //!
 //! Every window gets the same share: the largest with which all fit in the budget. A queue that is being consumed gets
 //! more, by what it recently delivered, so that idle backlogs do not slow it down. The sizes are recomputed after a
@@ -39,7 +39,7 @@ pub(crate) struct Consumption {
 }
 
 impl Core {
-    /// Returns the size of a queue's windows. A window may grow to twice that before it is cut.
+    /// Returns the size of a queue's windows. A window may grow to twice that before it is trimmed.
     pub(super) fn window_size(&self, number: QueueNumber) -> usize {
         let most = self.settings.window_entries.max(1);
         let share = self.window_sizes.share;
@@ -51,7 +51,7 @@ impl Core {
         share.saturating_add(queue.consumption.recent).max(2 * wanted).min(most)
     }
 
-    /// Cuts the windows of the queues that the batch touched, or of all queues when it is time to resize them.
+    /// Trims the windows of the queues that the batch touched, or of all queues when it is time to resize them.
     pub(super) fn cut_windows(&mut self) {
         let budget = (self.settings.cached_rows / 2).max(self.settings.window_entries.saturating_mul(2));
         self.window_sizes.rows_seen += self.batch.rows.len();

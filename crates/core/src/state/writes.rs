@@ -8,14 +8,14 @@ use crate::state::{Core, Resident, Totals};
 use crate::time::Timestamp;
 
 impl Core {
-    /// Writes a delivery: takes it out of the order it was in and puts it into that of its new state and queue.
+    /// Writes a delivery, moving it from its old index to that of its new state and queue.
     pub(crate) fn write_row(&mut self, mut row: DeliveryRow) {
         self.number_in_log(&mut row);
         self.hold_for_adoption(&mut row);
         self.put_row(row);
     }
 
-    /// The same for a delivery that is to be stored exactly as given.
+    /// Writes a delivery exactly as given, without assigning an offset or holding it for adoption.
     pub(crate) fn put_row(&mut self, mut row: DeliveryRow) {
         if row.state != DeliveryState::Leased && !row.is_rescheduled() {
             row.hold = Hold::Granted;
@@ -54,7 +54,7 @@ impl Core {
             self.totals.remove(Totals::of_row(old));
             Self::touch_counters(queue, &mut self.batch);
             if old.state == DeliveryState::Leased {
-                // A lease that ended leaves room under a limit.
+                // An ended lease frees capacity under the concurrency limit.
                 self.batch.stirred.push(old.queue);
             }
         }
@@ -72,7 +72,7 @@ impl Core {
         }
     }
 
-    /// A message that becomes visible gets its place at the end of its log, and keeps it.
+    /// Assigns the log's next offset to a message that becomes visible. The offset never changes.
     fn number_in_log(&mut self, row: &mut DeliveryRow) {
         let Some(queue) = self.queues.get_mut(&row.queue).filter(|queue| queue.row.role.is_log()) else {
             return;
@@ -91,7 +91,8 @@ impl Core {
         }
     }
 
-    /// Removes a delivery and its message; chunks are owed to be removed. `counted`: it is in its queue's counters.
+    /// Removes a delivery and its message, and schedules the chunks for deletion. `counted` says whether its
+    /// queue's counters include it.
     pub(crate) fn erase_row(&mut self, sequence: Sequence, counted: bool) {
         if !self.fan_outs.is_empty() {
             self.finish_fan_out_of(sequence);
@@ -117,7 +118,7 @@ impl Core {
             self.forget_history(sequence);
         }
         let Some(resident) = self.rows.map.get(&sequence) else { return };
-        // Data that came and went within the batch, other than by an upload, is never written.
+        // A payload sent and removed within the batch is never written, unless it was uploaded.
         let chunks_stored = resident.stored || self.uploads.knows(sequence);
         if old.chunks > 0 && chunks_stored && !old.is_progress() && !planted!(ChunksForgotten) {
             self.owe_chunks(sequence, old.chunks);
@@ -132,7 +133,7 @@ impl Core {
         }
     }
 
-    /// A delivery was written or removed that was `old` before. If its lease ended, so did its holder and the claims on it.
+    /// Drops the holder and claims of a lease that a write or removal has ended. `old` is the previous row.
     fn note_lease_end(&mut self, old: Option<&DeliveryRow>, sequence: Sequence) {
         let Some(old) = old.filter(|old| old.state == DeliveryState::Leased) else { return };
         self.update_holder(sequence);

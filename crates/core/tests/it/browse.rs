@@ -1,4 +1,4 @@
-//! Pages of a queue's messages in one state: what is shown, what is not, and where a page ends.
+//! Browsing a queue's messages by state: which are listed, and where a page ends.
 
 use crate::check::check;
 
@@ -44,7 +44,7 @@ fn pages_follow_each_other_and_the_last_says_so() {
 
 #[test]
 fn a_page_with_contents_ends_before_they_are_too_large() {
-    // Each has three bytes: the attributes and one of data.
+    // Each message is three bytes: two of attributes and one of payload.
     check(
         "with browse_bytes=7 window=1
         create jobs
@@ -61,7 +61,7 @@ fn a_page_with_contents_ends_before_they_are_too_large() {
     );
 }
 
-/// Two bytes of attributes; ten of data, eight of which surely stay in chunks.
+/// The message has two bytes of attributes and ten of payload, of which at least eight stay in chunks.
 #[test]
 fn a_page_with_contents_counts_only_what_is_read_of_large_data() {
     check(

@@ -1,8 +1,9 @@
-//! One helper for all table tests: a transcript of what is asked and what is answered, as text.
+//! The harness for all table tests. A test is a text transcript of commands and their responses.
 //!
-//! Each line is a command (`verb name key=value …`); lines that begin with `->` are what it answers. The transcript is run
-//! and written down again; both texts must be the same. Messages are named by their senders, leases by message and
-//! count (`a#2` is the second lease of message `a`), waiting calls by `as=`. Times are seconds since the beginning.
+//! Each line is a command (`verb name key=value …`), and lines that begin with `->` are its expected
+//! responses. The harness runs the commands and records a new transcript, which must equal the original. A
+//! message is named in its send, a lease by message and count (`a#2` is the second lease of message `a`), and
+//! a waiting request by `as=`. Times are seconds since the start of the test.
 
 mod answers;
 mod beside;
@@ -14,7 +15,7 @@ mod world;
 
 use world::World;
 
-/// Runs a transcript and compares.
+/// Runs a transcript and asserts that the responses match.
 #[track_caller]
 pub(crate) fn check(transcript: &str) {
     let mut world = World::new(transcript);

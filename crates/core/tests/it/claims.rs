@@ -37,7 +37,8 @@ fn a_lease_that_an_open_transaction_holds_does_not_end() {
     );
 }
 
-/// Nobody else got the message, and whoever has the transaction open may be waiting for the answer to a heartbeat.
+/// No other worker has the message, and the client with the open transaction may be waiting for a heartbeat
+/// response.
 #[test]
 fn a_lease_that_was_found_to_be_held_is_its_holders_until_that_is_looked_at_again() {
     check(
@@ -68,7 +69,7 @@ fn a_lease_that_was_found_to_be_held_is_its_holders_until_that_is_looked_at_agai
     );
 }
 
-/// Whether it is held is asked for with the call.
+/// The request itself checks the claim.
 #[test]
 fn a_lease_that_ran_out_a_moment_ago_is_its_holders_if_a_transaction_holds_it() {
     check(

@@ -1,4 +1,4 @@
-//! Limits on leases held at once are exact.
+//! Limits on concurrent leases are exact.
 
 use crate::check::check;
 

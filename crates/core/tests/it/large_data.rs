@@ -1,4 +1,4 @@
-//! Data in chunks: whose they are, and who may read them (docs/decisions/0012).
+//! Chunked payloads: who owns the chunks, and who may read them (docs/decisions/0012).
 
 use crate::check::check;
 
@@ -37,7 +37,7 @@ fn data_sent_along_with_a_settle_may_be_in_a_chunk_but_does_not_come_in_many() {
     );
 }
 
-/// A waiting call gets the message in the batch that sends it; here that batch also ends its life.
+/// A waiter can lease a message in the batch that sends it. Here that batch also deletes the message.
 #[test]
 fn chunks_leave_whatever_ends_their_message() {
     check(
@@ -292,7 +292,7 @@ fn data_of_what_is_over_is_not_found() {
     );
 }
 
-/// Memory holds one row of what is owed; the rest is read on, also after an opening.
+/// Only one pending chunk deletion is cached. The rest are read from the store, also after a restart.
 #[test]
 fn memory_holds_the_front_of_what_is_owed() {
     check(
@@ -314,7 +314,8 @@ fn memory_holds_the_front_of_what_is_owed() {
     );
 }
 
-/// More than a batch removes by itself: traffic of such messages must not leave more behind than goes.
+/// Deletes more messages than `chunks_per_batch`. Steady traffic must not orphan chunks faster than they are
+/// removed.
 #[test]
 fn chunks_of_small_data_leave_as_fast_as_their_messages() {
     check(

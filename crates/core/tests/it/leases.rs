@@ -1,4 +1,4 @@
-//! Leases and their fencing (rules 3 and 5).
+//! Leases and their fencing.
 
 use crate::check::check;
 

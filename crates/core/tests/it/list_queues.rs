@@ -1,4 +1,4 @@
-//! Lists of queues, a page at a time.
+//! Paginated listing of queues.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! Table tests of the core: text in, text out (`check.rs`), one theme a file.
+//! Table tests of the core, written as transcripts (`check.rs`), with one subject per file.
 
 mod check;
 

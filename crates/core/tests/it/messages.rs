@@ -1,4 +1,4 @@
-//! One message: looked at, and removed.
+//! Getting and deleting a single message.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! Calls that are remembered: the same key again gets the first answer.
+//! Idempotent calls: a repeated key returns the first response.
 
 use crate::check::check;
 
@@ -181,7 +181,7 @@ fn a_key_has_to_be_one_and_a_lease_call_takes_none() {
     );
 }
 
-/// No commit lets go of them.
+/// No commit follows to evict them from the cache.
 #[test]
 fn keys_that_were_only_looked_up_do_not_pile_up() {
     check(

@@ -1,4 +1,4 @@
-//! Pauses, and why nothing is handed out.
+//! Pausing, and the `why` status that explains why nothing is delivered.
 
 use crate::check::check;
 

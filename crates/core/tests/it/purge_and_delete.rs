@@ -172,7 +172,7 @@ fn a_purge_of_all_leaves_only_what_is_leased_until_it_comes_back() {
     );
 }
 
-/// A queue that is purged every second owes a walk, and not one a second.
+/// A queue that is purged every second has one pending sweep, not one per purge.
 #[test]
 fn purges_that_come_before_a_walk_begins_are_one_walk() {
     check(

@@ -1,4 +1,4 @@
-//! Quotas of an environment. A message weighs two bytes of attributes and as many of data as its name has.
+//! Environment quotas. A message's size is two bytes of attributes plus the length of its name.
 
 use crate::check::check;
 

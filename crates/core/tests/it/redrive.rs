@@ -1,4 +1,4 @@
-//! Dead letters that are moved: back home, or elsewhere.
+//! Redriving dead letters to their source or to another queue.
 
 use crate::check::check;
 

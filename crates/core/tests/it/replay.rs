@@ -1,4 +1,4 @@
-//! Dead letters that are brought back in place.
+//! Replaying dead letters in their own queue.
 
 use crate::check::check;
 

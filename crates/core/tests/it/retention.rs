@@ -1,4 +1,4 @@
-//! Time to live and retention (rules 2 and 5).
+//! Time to live and retention.
 
 use crate::check::check;
 

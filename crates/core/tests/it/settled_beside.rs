@@ -26,7 +26,7 @@ fn a_settlement_ends_a_lease_with_the_commit_that_takes_it_in() {
     );
 }
 
-/// Its worker acks or nacks what its handler has settled, and is answered alike before and after that is taken in.
+/// The worker acks or nacks a lease that its handler settled, and gets the same response before and after intake.
 #[test]
 fn what_its_holder_settled_in_a_transaction_is_no_lost_lease() {
     for take_in in [["", "take_in"], ["take_in", ""]] {
@@ -162,7 +162,7 @@ fn an_extension_from_beside_counts_before_its_lease_ends() {
     );
 }
 
-/// Twelve hours in all from the grant; nobody is there to be told of a limit.
+/// It is capped at twelve hours from the grant, because the sender cannot receive an error.
 #[test]
 fn an_extension_from_beside_lasts_as_long_as_a_lease_may() {
     check(
@@ -200,7 +200,7 @@ fn a_settlement_in_a_restored_copy_counts() {
     );
 }
 
-/// It began to complete before the copy was opened: what it wrote must not be done again.
+/// The transaction began completing the message before the copy was opened, so its work must not be repeated.
 #[test]
 fn a_lease_of_a_restored_copy_is_left_to_the_transaction_that_holds_it() {
     check(

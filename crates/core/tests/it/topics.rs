@@ -1,4 +1,4 @@
-//! Topics and their groups: every group has every message, and goes its own way.
+//! Topics and their groups: each group receives every message, independently of the others.
 
 use crate::check::check;
 

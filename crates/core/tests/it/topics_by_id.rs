@@ -1,4 +1,4 @@
-//! Messages of a topic that a group takes by their ids.
+//! Leasing a topic's messages by ID.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! Groups that are far behind what memory holds of a log, and groups with stuck messages.
+//! Groups that lag far behind the cached part of a log, and groups with stuck messages.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! Triggers: who is made, replaced, removed, refused; deployments; secrets.
+//! Creating, replacing, deleting and validating triggers; deployments; secrets.
 
 use crate::check::check;
 

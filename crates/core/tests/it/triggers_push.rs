@@ -1,4 +1,5 @@
-//! What triggers change for their groups: who is read, limits, retries, dead letters, reserved leases, ends of calls, and why.
+//! The effects of triggers on their groups: which partitions are read, limits, retries, dead letters,
+//! reserved leases, handler returns and `why`.
 
 use crate::check::check;
 

@@ -1,4 +1,4 @@
-//! Changing a queue: who may, what rises, and what it means for what is under way.
+//! Updating a queue: preconditions, generation and revision, and the effect on messages in flight.
 
 use crate::check::check;
 

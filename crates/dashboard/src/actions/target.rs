@@ -1,4 +1,4 @@
-//! Checks what an action is aimed at, and counts the failures there.
+//! Validates the target of an action, and counts its failures.
 
 use serde_json::{Value, json};
 
@@ -12,8 +12,8 @@ use crate::visit::{Parameters, Visit};
 /// The most failures that a confirmation counts, which is the API's limit.
 const COUNTED_FAILURES_MAX: &str = "10000";
 
-/// Returns the variant of `action` for its target. It precedes both the form and the call, so that a link cannot
-/// make the page describe one thing and do another.
+/// Returns the variant of `action` for its target. It runs before both the form and the request, so that a
+/// link cannot make the page describe one thing and do another.
 pub(super) async fn fit(
     visit: &Visit,
     action: &'static Action,

@@ -17,7 +17,7 @@ use crate::visit::Visit;
 /// The most parents, and the most children, that a job's page lists with their states.
 const RELATIVES_MAX: usize = 20;
 
-/// A message that is gone still has a page, on which its `why` says what is known.
+/// Loads a message's page. A removed message still has one, which shows what its `why` knows.
 pub(super) async fn load(visit: &Visit, resource: Resource<'_>, message: &str) -> Result<Value> {
     let path = format!("{}/messages/{}", resource.path(), id("message", message)?);
     let (item, why) = if let Resource::Topic(_) = resource {
@@ -30,7 +30,7 @@ pub(super) async fn load(visit: &Visit, resource: Resource<'_>, message: &str) -
     let is_locked = matches!(resource, Resource::Queue(_)) && item["state"] == "leased";
     let payload = if item["event"]["data_url"].is_string() && !is_locked {
         let mut api = visit.api.clone();
-        // One byte more than is shown, so that the page can tell that it was cut.
+        // Request one byte more than is shown, to detect truncation.
         let range = HeaderValue::try_from(format!("bytes=0-{SHOWN_BYTES_MAX}")).map_err(Error::internal)?;
         api.headers.insert(RANGE, range);
         let head = read(api.open(Method::GET, &resource.data_path(message), String::new()).await?).await?;

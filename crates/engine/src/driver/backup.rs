@@ -16,7 +16,7 @@ use crate::driver::pools::{WriteJob, WriteWork};
 use crate::driver::slot::{Phase, Slot, State};
 use crate::driver::{Shared, lock, unavailable};
 
-/// Pages that are copied at once.
+/// The number of pages copied per step.
 const STEP_PAGES: u32 = 256;
 
 /// The progress of a backup.
@@ -32,17 +32,17 @@ pub struct BackupProgress {
     pub copy: CopyProgress,
 }
 
-/// A copy of one environment, on its way between its steps.
+/// The backup of one environment, in progress.
 pub(crate) struct CopyJob {
     to: PathBuf,
     begun: bool,
-    /// Pages that were left after the last step.
+    /// The number of pages that remained after the last step.
     left: u64,
     told: UnboundedSender<Result<CopyProgress, StoreError>>,
     _open: KeptOpen,
 }
 
-/// An environment that is being copied is not closed because it is idle.
+/// A guard that prevents an idle close during a backup.
 struct KeptOpen(Arc<AtomicUsize>);
 
 impl KeptOpen {
@@ -59,7 +59,7 @@ impl Drop for KeptOpen {
 }
 
 impl CopyJob {
-    /// One step. `Some`: there is more to do.
+    /// Runs one step, and returns the job if it is unfinished.
     pub(crate) fn step(mut self, store: Option<&mut (dyn Store + 'static)>) -> Option<Self> {
         let Some(store) = store else {
             let error =
@@ -72,21 +72,21 @@ impl CopyJob {
         let progress = step.and_then(|()| self.gain(store));
         let is_over = progress.as_ref().map_or(true, |progress| progress.pages_left == 0);
         if self.told.send(progress).is_err() || is_over {
-            // Nobody waits for it any more, or there is nothing to wait for.
+            // The backup was cancelled, has failed or is complete.
             store.end_copy();
             return None;
         }
         Some(self)
     }
 
-    /// Copies until fewer pages are left than after the step before, by a step at least: commits that add more pages than one
-    /// step copies would otherwise be run after for ever.
+    /// Copies until the remaining pages are at least a step fewer than after the previous call. Otherwise the
+    /// copy would never catch up with commits that add more pages than one step copies.
     fn gain(&mut self, store: &mut dyn Store) -> Result<CopyProgress, StoreError> {
         let goal = self.left.saturating_sub(u64::from(STEP_PAGES));
         let mut before = u64::MAX;
         loop {
             let progress = store.copy_on(STEP_PAGES)?;
-            // A step that copied nothing has to wait for somebody, and not here.
+            // A step without progress is blocked. Retry later instead of spinning here.
             if progress.pages_left <= goal || progress.pages_left >= before {
                 self.left = progress.pages_left;
                 return Ok(progress);
@@ -97,7 +97,7 @@ impl CopyJob {
 }
 
 impl Slot {
-    /// Has an environment that is open copied; of one that is not, whoever asked is told by having the job dropped.
+    /// Passes backup jobs to the writer. If the environment is not open, drops them, which notifies their callers.
     pub(super) fn copy(self: &Arc<Self>, shared: &Shared, state: &State, jobs: Vec<CopyJob>) {
         if !matches!(state.phase, Phase::Open(_)) {
             return;
@@ -132,7 +132,7 @@ impl Shared {
                 if !environments.is_empty() || !self.was_deleted(&name).await {
                     return Err(error);
                 }
-                // A backup of everything goes on without it. The next copy reuses the file name.
+                // A full backup skips this environment. The next copy reuses the file name.
                 let _: std::io::Result<()> = std::fs::remove_file(backup.next_file());
                 continue;
             }
@@ -172,7 +172,7 @@ impl Shared {
         }
     }
 
-    /// Opens an environment and has it copied; the steps are told as they are made.
+    /// Opens an environment and starts its copy. Progress is reported after each step.
     async fn begin_copy(
         self: &Arc<Self>,
         name: &str,
@@ -180,7 +180,7 @@ impl Shared {
     ) -> Result<UnboundedReceiver<Result<CopyProgress, StoreError>>, EngineError> {
         let slot = self.slot(name).await?;
         let open = KeptOpen::new(&slot);
-        // Anything that is answered opens it; this names nothing that there could be.
+        // Any command opens the environment. No queue can have this name.
         self.submit(name, Command::GetQueue { queue: "".into() }.into()).await?;
         let (told, steps) = unbounded_channel();
         lock(&slot.inbox).brought.copies.push(CopyJob {
@@ -195,7 +195,7 @@ impl Shared {
     }
 }
 
-/// Works on a backup on a thread of its own: to check a copy takes as long as to make it.
+/// Runs `work` on a dedicated thread, because verifying a copy takes as long as writing it.
 async fn apart<T: Send + 'static>(
     mut backup: Box<dyn Backup>,
     work: impl FnOnce(&mut dyn Backup) -> Result<T, StoreError> + Send + 'static,
@@ -211,7 +211,7 @@ async fn apart<T: Send + 'static>(
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, EngineError> {
     let (sender, receiver) = oneshot::channel();
     let started = std::thread::Builder::new().name("millpond-backup".into()).spawn(move || {
-        // Who asked may have left.
+        // The caller may have gone.
         let _ = sender.send(work());
     });
     started.map_err(|error| EngineError::Unavailable(format!("cannot start the backup thread: {error}")))?;

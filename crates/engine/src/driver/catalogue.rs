@@ -14,7 +14,7 @@ use crate::environment::PushNotice;
 
 type Question = Box<dyn FnOnce(&dyn StoreFactory) + Send>;
 
-/// The thread that asks, and what need not be asked again.
+/// The catalogue thread and a cache of its results.
 pub(crate) struct Catalogue {
     questions: Sender<Question>,
     /// Locked after `Shared::slots`, where both are needed.
@@ -29,7 +29,7 @@ struct Known {
 }
 
 impl Catalogue {
-    /// The thread ends with this.
+    /// Starts the thread, which exits when the returned value is dropped.
     pub(crate) fn start(factory: &Arc<dyn StoreFactory>) -> Self {
         let (questions, asked) = unbounded::<Question>();
         let factory = Arc::clone(factory);
@@ -69,7 +69,7 @@ impl Shared {
         }
     }
 
-    /// The same for a thread that may wait for the store.
+    /// The blocking variant of [`Self::slot`].
     pub(crate) fn slot_blocking(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, EngineError> {
         loop {
             let deletions = match self.slot_at_hand(environment) {

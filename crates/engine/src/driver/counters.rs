@@ -80,7 +80,7 @@ pub struct ExternalRefused {
 }
 
 impl ExternalRefused {
-    /// Those of a commit.
+    /// Counts the rejections in a commit.
     pub(crate) fn of(changes: &ChangeSet) -> Self {
         let mut counts = Self::default();
         if changes.external_taken.is_empty() {
@@ -164,13 +164,13 @@ impl Default for Counters {
     }
 }
 
-/// A commit that is durable.
+/// The measurements of a durable commit.
 pub(crate) struct Committed {
-    /// How long it waited for its thread.
+    /// The time spent queued for a writer thread.
     pub(crate) waited: Duration,
-    /// How long it took.
+    /// The duration of the commit.
     pub(crate) took: Duration,
-    /// How much of that was the flush, if the store can tell.
+    /// The part of `took` spent flushing, if the store reports it.
     pub(crate) flush: Option<Duration>,
     pub(crate) rows: usize,
     pub(crate) commands: usize,
@@ -194,7 +194,7 @@ impl Counters {
         self.external_refused.fetch_add(refused.refused, Ordering::Relaxed);
     }
 
-    /// A command was refused before it was taken in.
+    /// Counts a command that was rejected at admission.
     pub(crate) fn refused(&self, error: &EngineError) {
         match error {
             EngineError::Overloaded { what: "bytes", .. } => &self.overloaded_by_bytes,
@@ -224,7 +224,7 @@ impl Counters {
         self.failed_opens.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// So many grants of one answer are taken back.
+    /// Counts the revoked leases of one response.
     pub(crate) fn undone(&self, grants: usize) {
         self.receipts_undone.fetch_add(1, Ordering::Relaxed);
         self.grants_undone.fetch_add(u64::try_from(grants).unwrap_or(0), Ordering::Relaxed);

@@ -19,10 +19,10 @@ use crate::driver::slot::{Failed, Failure, OpenEnvironment, Phase, Slot, State};
 use crate::driver::{Shared, lock, unavailable};
 use crate::environment::{Doubt, Environment, Leftovers, PushNotice};
 
-/// First wait before a store is opened again; doubled up to the longest.
+/// The initial backoff before reopening a store. It doubles up to `REOPEN_WAIT_MAX`.
 const REOPEN_WAIT_MIN: Duration = Duration::from_millis(50);
 const REOPEN_WAIT_MAX: Duration = Duration::from_secs(5);
-/// Wait after a panic, which may well come again.
+/// The extra backoff after a panic, which is likely to recur.
 const PANIC_WAIT: Duration = Duration::from_secs(1);
 
 impl Slot {
@@ -52,7 +52,7 @@ impl Slot {
                     environment.load_records(records);
                     environment.keep_statistics();
                 }
-                // Before anything else: sends that come first may not eat what is kept for acks.
+                // Check space first, so that early sends cannot use the space reserved for acks.
                 let space = self.measure_space(store.as_mut(), reading.monotonic).unwrap_or_default();
                 environment.notify(Command::SetSpace { low: space.is_low });
                 let again = failed.is_some();
@@ -64,7 +64,7 @@ impl Slot {
                 *lock(&self.store) = Some((state.opening, store));
                 state.space_low = space.is_low;
                 state.armed = None;
-                // Being opened is work: whoever was opened for something that is due is not idle.
+                // Opening counts as activity, so an environment opened for due work is not closed as idle.
                 state.last_work = reading.monotonic;
                 state.phase =
                     Phase::Open(Box::new(OpenEnvironment { environment, clock, hold, seen: Vec::new() }));
@@ -73,9 +73,9 @@ impl Slot {
                 self.set_failed(false);
                 self.set_open(true);
                 if again {
-                    // What became of a commit that changed triggers may not have been known.
+                    // A commit with an unknown outcome may have changed the triggers.
                     shared.notify_pushers(&self.name, PushNotice::Triggers);
-                    // Last: who sees it counted sees it open.
+                    // Incremented last, so that a thread that sees the count also sees the environment open.
                     shared.counters.reopened.fetch_add(1, Ordering::Release);
                 }
                 shared.closed.forget(&self.name);
@@ -115,13 +115,13 @@ impl Slot {
         self.set_failed(true);
     }
 
-    /// A commit or read failed: memory is dropped, callers learn what is known, the store is opened again.
+    /// Handles a failure: discards the in-memory state, fails the affected requests and schedules a reopen.
     pub(super) fn fail(self: &Arc<Self>, shared: &Shared, state: &mut State, failure: Failure) {
         let Phase::Open(open) = std::mem::replace(&mut state.phase, Phase::Closed) else { return };
         self.set_open(false);
         self.set_failed(true);
         shared.counters.failed(&failure);
-        // Before anybody is told: waiting begins with the failure.
+        // Read before responding, so that `unavailable_wait` is measured from the failure.
         let now = shared.clock.read().monotonic;
         self.enough.store(0, Ordering::SeqCst);
         *lock(&self.store) = None;
@@ -139,7 +139,7 @@ impl Slot {
             self.note_full(now);
         }
         tracing::error!(environment = %self.name, %error, unknown, "store failed; reopening the environment");
-        // That was told: attempts to open it that fail go on with it.
+        // The failure was logged above. Failed reopens count as part of the same outage.
         let mut outage = Outage::default();
         let _: Option<Duration> = outage.failed(now);
         let mut left = open.environment.fail(doubt);
@@ -155,8 +155,9 @@ impl Slot {
         state.phase = Phase::Failed(Box::new(failed));
     }
 
-    /// A turn ended in a panic: its environment is dropped like one whose store failed, and everybody who waits there is told so, since
-    /// any of their calls may lead there again. Other environments go on.
+    /// Recovers from a panic in a turn. The environment is discarded as after a store failure, and every
+    /// pending request fails, because any of them could cause the panic again. Other environments are
+    /// unaffected.
     pub(super) fn survive_panic(self: &Arc<Self>, shared: &Shared) {
         let mut state = lock(&self.state);
         let state = &mut *state;
@@ -177,7 +178,7 @@ impl Slot {
         self.queue();
     }
 
-    /// While the store cannot be opened, callers that have waited long enough are told.
+    /// Fails the pending requests if the store is corrupt or has been unavailable for `unavailable_wait`.
     pub(super) fn give_up_waiting(self: &Arc<Self>, shared: &Shared, state: &mut State) {
         let Phase::Failed(failed) = &mut state.phase else { return };
         let waited = shared.clock.read().monotonic.saturating_sub(failed.since);
@@ -193,7 +194,7 @@ impl Slot {
         }
     }
 
-    /// Closes the environment; the catalogue remembers when it has to be opened again.
+    /// Closes the environment, and records in the catalogue when to reopen it.
     pub(super) fn close_environment(&self, shared: &Shared, state: &mut State) {
         let Phase::Open(open) = std::mem::replace(&mut state.phase, Phase::Closed) else { return };
         self.set_open(false);
@@ -201,7 +202,7 @@ impl Slot {
         shared.closed.remember(&self.name, &open.environment, most);
         lock(&self.readers).clear();
         let next_due = open.environment.next_due_when_closed().map(Timestamp::as_millis);
-        // Before it closes: one that is closed and was not given a time counts as due at once.
+        // Saved before closing: a closed environment without a saved time counts as due immediately.
         if let Err(error) = shared.factory.set_next_due(&self.name, next_due) {
             tracing::warn!(environment = %self.name, %error, "cannot save the due time of a closed environment");
         }
@@ -213,7 +214,7 @@ impl Slot {
     }
 }
 
-/// Refuses what an import has not finished: half of an environment looks like a whole one.
+/// Rejects an environment whose import is unfinished, since it would otherwise look complete.
 pub(crate) fn finished(
     (store, opened): (Box<dyn Store>, Opened),
 ) -> Result<(Box<dyn Store>, Opened), StoreError> {
@@ -225,9 +226,9 @@ pub(crate) fn finished(
     Err(StoreError::new(StoreErrorKind::Corrupt, context))
 }
 
-/// Lets no environment be opened more often than incarnations are given by the clock: waits for the rest of the period,
-/// unless the clock is behind for another reason. A restored copy does not know when its lost future was opened: that may
-/// have been in this very period.
+/// Limits opens to one per incarnation period, because incarnations derive from the clock. Sleeps for the
+/// rest of the period if the last open was in it, but not if the clock is further behind. A restored copy
+/// always sleeps: its original may have been opened in this same period.
 fn await_incarnation(shared: &Shared, last: Incarnation, restored: bool) -> Reading {
     let reading = shared.clock.read();
     let by_clock = Incarnation::by_clock(Timestamp::from_millis(reading.wall_millis));
@@ -239,7 +240,7 @@ fn await_incarnation(shared: &Shared, last: Incarnation, restored: bool) -> Read
     shared.clock.read()
 }
 
-/// Doubles from attempt to attempt, with half of it drawn by chance so that many servers do not come at once.
+/// Returns an exponential backoff with 50% jitter, so that servers do not all reconnect at once.
 fn reopen_wait(attempts: u32, now: Duration) -> Duration {
     let doublings = attempts.saturating_sub(1).min(10);
     let wait = REOPEN_WAIT_MIN.saturating_mul(1 << doublings).min(REOPEN_WAIT_MAX);

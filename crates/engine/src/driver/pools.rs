@@ -29,9 +29,9 @@ pub(crate) struct WriteJob {
 pub(crate) enum WriteWork {
     Commit {
         changes: Box<ChangeSet>,
-        /// Commands of its round.
+        /// The number of commands in its round.
         commands: usize,
-        /// By the monotonic clock.
+        /// When it was queued, on the monotonic clock.
         handed_over_at: Duration,
     },
     Copy(CopyJob),
@@ -45,7 +45,7 @@ pub(crate) struct ReadJob {
 }
 
 pub(crate) enum ReadWork {
-    /// Past the environment, straight to whoever reads: the chunk is pinned.
+    /// A read of a pinned chunk. The result bypasses the environment and goes straight to the caller.
     Chunk(MessageId, u32, ChunkReply),
     Rows(ReadId, Vec<RowKey>),
     Contents(ReadId, Vec<Sequence>),
@@ -54,7 +54,7 @@ pub(crate) enum ReadWork {
 }
 
 impl ReadWork {
-    /// Whether it claims leases, which takes longer while transactions hold them.
+    /// Returns whether it claims leases, which is slower while application transactions hold them.
     pub(crate) fn claims(&self) -> bool {
         matches!(self, Self::Rows(_, keys) if keys.iter().any(|key| matches!(key, RowKey::Claim(_))))
     }
@@ -88,7 +88,7 @@ impl Pools {
                     let slot = Arc::clone(&job.slot);
                     contain(&slot, job.opening, || run_write(job));
                     slot.enough.store(0, Ordering::SeqCst);
-                    // With the next commit waiting this thread has better things to do than to apply.
+                    // If another commit is waiting, leave the turn to an apply thread.
                     if receiver.is_empty() { slot.run_here() } else { slot.queue() }
                 }
             });
@@ -119,7 +119,8 @@ pub(crate) fn start(name: &str, body: impl FnOnce() + Send + 'static) {
     }
 }
 
-/// A panic in a store ends what the environment has in memory, not the thread that serves others too. `true`: it did.
+/// Runs `work`, and returns whether it panicked. A panic in a store fails its environment, but not this
+/// shared thread.
 fn contain(slot: &Arc<Slot>, opening: u64, work: impl FnOnce()) -> bool {
     let panicked = catch_unwind(AssertUnwindSafe(work)).is_err();
     if panicked {
@@ -139,8 +140,8 @@ fn run_write(job: WriteJob) {
                 space = measure(&job.slot, store.as_mut());
             }
             if result.is_err() {
-                // The next commit may be waiting already, and is built on this one. A lost commit's number is taken,
-                // so the store would not refuse what follows it.
+                // The next commit may already be queued, and depends on this one. A lost commit's number is
+                // consumed, so the store itself would not reject its successor.
                 *held = None;
             }
             Event::Committed(changes.commit, result)
@@ -152,7 +153,7 @@ fn run_write(job: WriteJob) {
         (WriteWork::Copy(copy), store) => {
             let left = copy.step(store.map(|(_, store)| store.as_mut()));
             drop(held);
-            // Behind the commits that wait.
+            // Requeue the copy behind the waiting commits.
             if let (Some(left), Some(shared)) = (left, job.slot.shared.upgrade()) {
                 let (slot, opening) = (Arc::clone(&job.slot), job.opening);
                 shared.write(&job.slot, WriteJob { slot, opening, work: WriteWork::Copy(left) });
@@ -165,7 +166,7 @@ fn run_write(job: WriteJob) {
         },
         (WriteWork::Space, None) => return,
     };
-    // Brought before a reader can find the store gone and bring that.
+    // Reported before a reader can find the store gone and report that instead.
     job.slot.bring(job.opening, event);
     if let Some(event) = space {
         job.slot.bring(job.opening, event);
@@ -173,7 +174,7 @@ fn run_write(job: WriteJob) {
     drop(held);
 }
 
-/// Commits, and counts what became durable.
+/// Commits, and records metrics on success.
 fn timed_commit(
     slot: &Slot,
     store: &mut dyn Store,
@@ -224,7 +225,7 @@ fn run_read(job: ReadJob) {
             if chunk.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Corrupt) {
                 slot.bring(opening, Event::Damaged(message));
             }
-            // Whoever asked may have left.
+            // The caller may have gone.
             let _ = reply.send(chunk);
             None
         }
@@ -245,7 +246,7 @@ fn run_read(job: ReadJob) {
     }
 }
 
-/// Reads, if there is a reader; the error that there is none is answered in place of what it would have read.
+/// Runs a read, or returns the error that prevented getting a reader.
 fn on<T>(
     reader: &mut Result<Box<dyn StoreReader>, StoreError>,
     read: impl FnOnce(&mut dyn StoreReader) -> Result<T, StoreError>,
@@ -256,10 +257,10 @@ fn on<T>(
     }
 }
 
-/// A reader of this opening: one that is free, or a new one. There are never more than threads that read or claim.
+/// Returns an idle or new reader for the given opening. There is at most one per reader or claim thread.
 fn take_reader(slot: &Slot, wanted: u64) -> Result<Box<dyn StoreReader>, StoreError> {
     let mut readers = lock(&slot.readers);
-    // A stream may still ask for an opening that has ended: what belongs to a later one stays.
+    // A download may ask for an opening that has ended, so keep the readers of later ones.
     readers.retain(|(opening, _)| *opening >= wanted);
     if let Some(free) = readers.iter().position(|(opening, _)| *opening == wanted) {
         return Ok(readers.swap_remove(free).1);

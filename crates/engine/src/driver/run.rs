@@ -18,7 +18,7 @@ use crate::receipt::{Pin, Receipt};
 use crate::{Answer, EngineError, JobAnswer};
 
 impl Slot {
-    /// One turn. Only the thread that has the turn calls this.
+    /// Runs one turn. Only the thread that has the turn may call this.
     pub(super) fn run(self: &Arc<Self>, shared: &Shared) {
         self.enough.store(0, Ordering::SeqCst);
         let mut state = lock(&self.state);
@@ -28,7 +28,7 @@ impl Slot {
         for (ticket, mail) in &inbox.mails {
             debug_assert!(!state.callers.contains_key(ticket), "ticket {ticket} of {} twice", mail.bytes);
         }
-        // Who left before these commands came must not be seen by them; who left after bringing one of them comes after it.
+        // Abandon earlier commands before submitting the new ones, and new commands after they are submitted.
         let (left_before, left_after): (Vec<_>, Vec<_>) =
             inbox.abandoned.iter().copied().partition(|ticket| state.callers.contains_key(ticket));
         let mut commands = Vec::with_capacity(inbox.mails.len());
@@ -63,7 +63,7 @@ impl Slot {
             }
         } else {
             self.keep_for_later(state, commands, inbox.notices, &inbox.abandoned);
-            // After that, so that nothing is kept whose caller is told that nothing was done.
+            // Must come second, so that no command is kept after its caller gets a "not applied" error.
             self.give_up_waiting(shared, state);
         }
         if let Some(failure) = failure {
@@ -78,8 +78,8 @@ impl Slot {
         self.finish(shared, state, inbox.close_if_idle);
     }
 
-    /// Forgets callers that left: a lease call that leaves its queue gets no answer that would end its account here. A
-    /// send gets one, and holds memory until then.
+    /// Removes callers that have gone, since a cancelled long poll gets no response that would release its
+    /// mailbox capacity. A send does get one, and holds its memory until then.
     fn let_go(&self, callers: &mut HashMap<Ticket, Caller>, left: &[Ticket]) {
         for ticket in left {
             if callers.get(ticket).is_some_and(|caller| caller.bytes == 0) {
@@ -94,7 +94,7 @@ impl Slot {
         std::mem::take(&mut inbox.brought)
     }
 
-    /// Opens the environment if there is something to do for it.
+    /// Opens the environment if it has work.
     fn make_ready(self: &Arc<Self>, shared: &Shared, state: &mut State, wanted: bool) {
         let is_due = match &state.phase {
             Phase::Open(_) => return,
@@ -112,7 +112,7 @@ impl Slot {
         }
     }
 
-    /// Gives up on an environment that is not open.
+    /// Fails all pending requests of an environment that is not open.
     fn refuse_all(&self, shared: &Shared, state: &mut State, error: &EngineError) {
         state.phase = Phase::Closed;
         if self.has_failed() {
@@ -142,7 +142,7 @@ impl Slot {
         }
     }
 
-    /// Takes in what threads brought back. `Some`: the store failed.
+    /// Applies I/O results, and returns the first failure.
     fn take_events(
         &self,
         state: &mut State,
@@ -180,7 +180,7 @@ impl Slot {
         None
     }
 
-    /// Rounds, until there is nothing to do or the pipeline is full.
+    /// Runs rounds until there is no work or the pipeline is full.
     fn step(self: &Arc<Self>, shared: &Shared, state: &mut State, actions: &mut Vec<Action>) {
         self.carry_out(shared, state, actions);
         loop {
@@ -277,11 +277,11 @@ impl Slot {
         let Some(caller) = state.callers.remove(&ticket) else { return };
         shared.counters.commands.fetch_add(1, Ordering::Relaxed);
         self.give_room(caller.bytes);
-        // If the caller has left, the answer is dropped here, and with its receipt the grants go back.
+        // If the caller has gone, the response is dropped here and its receipt revokes the leases.
         let _ = caller.sender.send(answer);
     }
 
-    /// Arms the timer, notes how much mail makes another turn worth it, closes what is to be closed.
+    /// Ends a turn: records how many commands justify the next, then closes the environment or arms the timer.
     fn finish(self: &Arc<Self>, shared: &Shared, state: &mut State, close_if_idle: Option<u64>) {
         let must_close = !state.closing.is_empty() || self.is_leaving();
         if must_close {
@@ -298,7 +298,7 @@ impl Slot {
                         && environment.is_idle()
                         && self.copies.load(Ordering::Acquire) == 0
                 };
-                // Grants whose answer nobody took may just have been brought back, or external commands have come.
+                // Stay open if a revocation of undelivered leases or a wake-up has just arrived.
                 let brought = lock(&self.inbox);
                 let woken = brought.brought.woken && !shared.is_closing();
                 let nothing = brought.brought.notices.is_empty() && !woken;
@@ -329,7 +329,7 @@ impl Slot {
         }
     }
 
-    /// Answers waiting calls with nothing: the engine goes down.
+    /// Ends waiting requests before a close. Long polls return empty results.
     fn end_waits(self: &Arc<Self>, shared: &Shared, state: &mut State) {
         let Phase::Open(open) = &mut state.phase else { return };
         let is_lease = |command: &Command| matches!(command, Command::Lease(_));
@@ -365,7 +365,7 @@ impl Slot {
         let reading = shared.clock.read();
         let now = open.clock.advance(reading);
         let at = reading.monotonic + due.since(now);
-        // An alarm that is past has gone off.
+        // An alarm in the past has already fired.
         if state.armed.is_some_and(|armed| armed <= at && armed > reading.monotonic) {
             return;
         }
@@ -374,7 +374,7 @@ impl Slot {
     }
 }
 
-/// The hold under which the environment was opened.
+/// Returns the hold under which the environment was opened.
 fn open_hold(state: &State) -> Option<u64> {
     match &state.phase {
         Phase::Open(open) => open.hold,
@@ -387,7 +387,7 @@ fn not_held() -> StoreError {
     StoreError::new(StoreErrorKind::Unavailable, what)
 }
 
-/// Random bits for a stamp: the process's random seed, mixed with what the clocks show.
+/// Returns random bits for a stamp, from a per-process seed and the clock readings.
 fn entropy(monotonic: Duration, now: Timestamp) -> u64 {
     use std::hash::{BuildHasher, RandomState};
     use std::sync::LazyLock;
@@ -395,7 +395,7 @@ fn entropy(monotonic: Duration, now: Timestamp) -> u64 {
     SEED.hash_one((monotonic, now.as_millis()))
 }
 
-/// What is ended by it is in memory, so an environment that is closed has none of it.
+/// Returns whether a notice only releases in-memory state, and so is no reason to open an environment.
 fn is_about_memory(notice: &Command) -> bool {
     matches!(notice, Command::CancelUpload(_) | Command::CancelWait(_) | Command::CloseData(_))
 }

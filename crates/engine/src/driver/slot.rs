@@ -45,7 +45,7 @@ pub(crate) struct Mail {
     pub(crate) bytes: usize,
 }
 
-/// What threads bring back. Each names the opening it belongs to; those of an earlier one are ignored.
+/// An I/O result. Each is tagged with its opening, and those of an earlier opening are ignored.
 pub(crate) enum Event {
     Committed(CommitSequence, Result<(), CommitFailure>),
     Rows(ReadId, Result<Rows, StoreError>),
@@ -54,20 +54,20 @@ pub(crate) enum Event {
     External(ReadId, Result<ExternalPage, StoreError>),
     /// A download found a damaged chunk of this message.
     Damaged(MessageId),
-    /// The store broke a promise in a way that only a panic tells.
+    /// The store panicked.
     Panicked,
     Space(Space),
 }
 
-/// Why an environment's memory ends.
+/// The reason for discarding an environment's in-memory state.
 pub(crate) enum Failure {
     Commit(CommitFailure),
     Read(StoreError),
-    /// A rule of the core or the engine was broken: nothing that memory says can be trusted.
+    /// An invariant of the core or the engine was violated, so the in-memory state cannot be trusted.
     Panic,
 }
 
-/// What was brought since the last turn.
+/// The input submitted since the last turn.
 #[derive(Default)]
 pub(crate) struct Brought {
     pub(crate) mails: Vec<(Ticket, Mail)>,
@@ -77,7 +77,7 @@ pub(crate) struct Brought {
     pub(crate) asked: Vec<Asked>,
     pub(crate) copies: Vec<CopyJob>,
     pub(crate) close: Vec<oneshot::Sender<()>>,
-    /// External commands may have come.
+    /// Whether external commands may have arrived.
     pub(crate) woken: bool,
     /// Close the environment if it is idle and this is still the same opening of it.
     pub(crate) close_if_idle: Option<u64>,
@@ -90,30 +90,29 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Commands and notices that wait to be taken.
+    /// Returns the number of pending commands and notices.
     fn waiting(&self) -> usize {
         self.brought.mails.len() + self.brought.notices.len() + self.brought.abandoned.len()
     }
 
-    /// Nothing was brought that waits.
     fn is_empty(&self) -> bool {
         let Brought { mails, notices, close, woken, .. } = &self.brought;
         mails.is_empty() && notices.is_empty() && close.is_empty() && !woken
     }
 }
 
-/// What the running thread owns.
+/// The state owned by the thread that has the turn.
 pub(crate) struct State {
     pub(crate) phase: Phase,
     pub(crate) callers: HashMap<Ticket, Caller>,
-    /// Counts openings.
+    /// The number of the current opening.
     pub(crate) opening: u64,
     pub(crate) closing: Vec<oneshot::Sender<()>>,
     pub(crate) space_low: bool,
     pub(crate) clock_ahead: Outage,
     pub(crate) last_work: Duration,
-    /// When the alarm that was set last goes off, by the monotonic clock. Not by the stamps: while they run slower than
-    /// it, an alarm goes off before what it was set for is due, and another one is needed.
+    /// When the latest alarm fires, on the monotonic clock. Stamps would not do: while they run slower, an
+    /// alarm fires before its work is due and must be set again.
     pub(crate) armed: Option<Duration>,
 }
 
@@ -123,10 +122,10 @@ pub(crate) struct Caller {
 }
 
 pub(crate) enum Phase {
-    /// Nothing in memory.
+    /// Not loaded.
     Closed,
     Open(Box<OpenEnvironment>),
-    /// The store failed; it is opened again at `retry_at`.
+    /// The store failed, and is reopened at `retry_at`.
     Failed(Box<Failed>),
 }
 
@@ -135,7 +134,7 @@ pub(crate) struct OpenEnvironment {
     pub(crate) clock: StampClock,
     /// The acquisition of the ownership lease under which it was opened.
     pub(crate) hold: Option<u64>,
-    /// Looks whose commit is not durable yet.
+    /// Survey responses whose commit is not durable yet.
     pub(crate) seen: Vec<Seen>,
 }
 
@@ -148,7 +147,7 @@ pub(crate) struct Failed {
     pub(crate) error: EngineError,
 }
 
-/// Free space is measured after this many bytes have been stored, since a second is enough to fill what is kept free.
+/// Free space is measured after this many stored bytes, because the reserve can fill up within a second.
 const STORED_BYTES: usize = 4 * 1024 * 1024;
 
 pub(crate) struct Slot {
@@ -159,13 +158,13 @@ pub(crate) struct Slot {
     pub(crate) state: Mutex<State>,
     pub(crate) store: Mutex<Option<(u64, Box<dyn Store>)>>,
     pub(crate) readers: Mutex<Vec<(u64, Box<dyn StoreReader>)>>,
-    /// Bytes stored since room was last asked for.
+    /// The bytes stored since free space was last measured.
     unmeasured: AtomicUsize,
     turn: Turn,
-    /// Commands and bytes of sends taken in and not answered yet.
+    /// The number of accepted commands without a response, and the bytes of their sends.
     taken_commands: AtomicUsize,
     taken_bytes: AtomicUsize,
-    /// With fewer commands waiting than this nobody need run the slot: the end of a commit will.
+    /// The number of pending commands that justifies a turn. With fewer, the end of a commit runs the slot.
     pub(crate) enough: AtomicUsize,
     open: AtomicBool,
     failed: AtomicBool,
@@ -173,11 +172,11 @@ pub(crate) struct Slot {
     deleted: AtomicBool,
     /// The environment has passed to another server, and takes no commands until it has been closed.
     leaving: AtomicBool,
-    /// Copies that are made of it, or are about to.
+    /// The number of backups that are running or about to start.
     pub(crate) copies: Arc<AtomicUsize>,
-    /// Since when its store does not say how much room there is.
+    /// The current outage of free-space measurements, if any.
     pub(crate) unmeasurable: Mutex<Outage>,
-    /// Until when space counts as exhausted, whatever the store says.
+    /// The time until which space counts as exhausted, regardless of measurements.
     pub(crate) full_until: Mutex<Duration>,
 }
 
@@ -222,7 +221,7 @@ impl Slot {
         }
     }
 
-    /// Takes a command in, or refuses it if too much waits already. Returns with it how many wait to be taken.
+    /// Accepts a command unless the mailbox is full. Returns its ticket and the number of pending commands.
     pub(crate) fn push(&self, mail: Mail, settings: &EngineSettings) -> Result<(Ticket, usize), EngineError> {
         let mut inbox = lock(&self.inbox);
         let (commands, bytes) = (&self.taken_commands, &self.taken_bytes);
@@ -240,25 +239,26 @@ impl Slot {
         Ok((ticket, inbox.waiting()))
     }
 
-    /// A command that was taken in needs no room any more. Without a lock: this is done for every answer, while callers
-    /// bring the next commands.
+    /// Releases a command's mailbox capacity. It is lock-free because it runs for every response,
+    /// concurrently with new submissions.
     pub(crate) fn give_room(&self, bytes: usize) {
         self.taken_commands.fetch_sub(1, Ordering::Relaxed);
         self.taken_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// Brings a command that nobody waits for.
+    /// Submits a command that needs no response.
     pub(crate) fn notify(self: &Arc<Self>, command: Command) {
         self.put(|brought| brought.notices.push(command));
     }
 
-    /// External commands may have come. Never runs the slot here: whoever says so may be in the middle of the store.
+    /// Signals that external commands may have arrived. Never runs the slot inline, because the caller may be
+    /// inside a store operation.
     pub(crate) fn wake(self: &Arc<Self>) {
         lock(&self.inbox).brought.woken = true;
         self.queue();
     }
 
-    /// Has something read. Without an engine nobody answers.
+    /// Queues a read. It is dropped if the engine is gone.
     pub(crate) fn read(&self, job: ReadJob) {
         if let Some(shared) = self.shared.upgrade() {
             shared.read(job);
@@ -269,7 +269,7 @@ impl Slot {
         self.put(|brought| brought.abandoned.push(ticket));
     }
 
-    /// Brings somebody who wants to look.
+    /// Submits a survey.
     pub(crate) fn look(self: &Arc<Self>, asked: Asked) {
         lock(&self.inbox).brought.asked.push(asked);
         self.run_soon();
@@ -279,7 +279,7 @@ impl Slot {
         lock(&self.inbox).brought.events.push((opening, event));
     }
 
-    /// Closes the environment once what was taken is answered.
+    /// Closes the environment once the accepted commands have finished.
     pub(crate) fn close(self: &Arc<Self>, closed: oneshot::Sender<()>) {
         lock(&self.inbox).brought.close.push(closed);
         self.run_soon();
@@ -298,15 +298,15 @@ impl Slot {
         self.poke(waiting);
     }
 
-    /// Something was brought, and so many commands wait now: run the slot here if it is idle, unless the end of a commit
-    /// will.
+    /// Runs an idle slot inline after a submission, unless `waiting` is low enough to leave that to the end
+    /// of a commit.
     pub(crate) fn poke(self: &Arc<Self>, waiting: usize) {
         if waiting >= self.enough.load(Ordering::SeqCst) {
             self.run_soon();
         }
     }
 
-    /// Runs the slot here if it is idle, or leaves it to the threads that apply if it has to be opened first.
+    /// Runs an idle slot inline, or on an apply thread if its environment must be opened first.
     pub(crate) fn run_soon(self: &Arc<Self>) {
         if self.open.load(Ordering::Acquire) {
             self.run_here();
@@ -315,14 +315,14 @@ impl Slot {
         }
     }
 
-    /// Runs the slot on this thread if it is idle; if another thread runs it, that one goes on.
+    /// Runs an idle slot inline. If another thread is running it, that thread takes another turn.
     pub(crate) fn run_here(self: &Arc<Self>) {
         if self.turn.take() {
             self.run_turns();
         }
     }
 
-    /// Leaves the slot to the threads that apply: it may have to be opened, which takes a while.
+    /// Queues the slot for an apply thread, since opening its environment can be slow.
     pub(crate) fn queue(self: &Arc<Self>) {
         if self.turn.queue()
             && let Some(shared) = self.shared.upgrade()
@@ -351,7 +351,7 @@ impl Slot {
         }
     }
 
-    /// Counts what a commit stored. `true`: it is time to ask for room.
+    /// Counts the bytes that a commit stored, and returns whether free space should be measured.
     pub(crate) fn note_stored(&self, changes: &ChangeSet) -> bool {
         let stored = data_bytes(changes);
         let is_time = self.unmeasured.fetch_add(stored, Ordering::Relaxed) + stored >= STORED_BYTES;
@@ -398,24 +398,24 @@ impl Slot {
         self.failed.store(failed, Ordering::Release);
     }
 
-    /// Its store failed, and it is not open again.
+    /// Returns whether the store has failed and has not been reopened.
     pub(crate) fn has_failed(&self) -> bool {
         self.failed.load(Ordering::Acquire)
     }
 
-    /// Commands taken in and not answered yet.
+    /// Returns the number of accepted commands without a response.
     pub(crate) fn taken_commands(&self) -> usize {
         self.taken_commands.load(Ordering::Relaxed)
     }
 
-    /// So many grants of one answer are taken back.
+    /// Counts the revoked leases of one response.
     pub(crate) fn count_undone(&self, grants: usize) {
         if let Some(shared) = self.shared.upgrade() {
             shared.counters.undone(grants);
         }
     }
 
-    /// Closed, and nothing was brought to it.
+    /// Returns whether the slot is closed and has no pending input.
     pub(crate) fn is_forgettable(&self) -> bool {
         let Ok(state) = self.state.try_lock() else { return false };
         matches!(state.phase, Phase::Closed)

@@ -64,8 +64,8 @@ pub(crate) struct Seen {
 }
 
 impl Slot {
-    /// Looks, and tells what was seen and is durable by now. Who asked while there is no environment is told by having
-    /// what was asked dropped.
+    /// Runs surveys, and responds to those whose state is durable. If the environment is not open, drops
+    /// them, which notifies their callers.
     pub(super) fn survey(self: &Arc<Self>, shared: &Shared, state: &mut State, asked: Vec<Asked>) {
         let Phase::Open(open) = &mut state.phase else { return };
         if asked.is_empty() && open.seen.is_empty() {
@@ -84,7 +84,7 @@ impl Slot {
     }
 }
 
-/// Environments that were closed, with the queues in them. Bounded: an environment that has no room is not remembered.
+/// A bounded cache of the queue statistics of closed environments. An environment that does not fit is left out.
 #[derive(Debug, Default)]
 pub(crate) struct ClosedSurveys {
     held: Mutex<Held>,
@@ -95,28 +95,28 @@ type Remembered = (Arc<[QueueReading]>, Arc<Details>, Timestamp);
 #[derive(Debug, Default)]
 struct Held {
     environments: HashMap<Box<str>, Remembered>,
-    /// The environments for which there was no room.
+    /// The environments that did not fit.
     left_out: HashSet<Box<str>>,
-    /// Environments and queues in them.
+    /// The number of cached environments and queues.
     entries: usize,
     /// Readings in all [`Details`]. They have a limit of their own, so that they never displace queues.
     details: usize,
     hold: Option<u64>,
 }
 
-/// Entries that an environment takes.
+/// Returns the number of entries that an environment needs.
 fn entries(queues: &[QueueReading]) -> usize {
     queues.len() + 1
 }
 
 impl ClosedSurveys {
-    /// Remembers an environment that is being closed.
+    /// Caches the statistics of an environment that is being closed.
     pub(crate) fn remember(&self, name: &str, environment: &Environment, most: usize) {
         let mut held = lock(&self.held);
         let room = most.saturating_sub(held.entries);
         let queues = environment.core().readings(None, room);
         let entries = entries(&queues);
-        // A full page may not be all.
+        // A full page may be incomplete.
         if entries <= room {
             held.entries += entries;
             let (mut details, of_each_kind) = (Details::default(), most.saturating_sub(held.details) / 3);
@@ -132,7 +132,7 @@ impl ClosedSurveys {
         }
     }
 
-    /// The environment is open again.
+    /// Removes an environment that has been reopened.
     pub(crate) fn forget(&self, name: &str) {
         let mut held = lock(&self.held);
         held.left_out.remove(name);

@@ -18,9 +18,9 @@ use crate::driver::pools::{WriteJob, WriteWork};
 use crate::driver::slot::Phase;
 use crate::driver::{Shared, Slot, lock};
 
-/// How often slots are looked after.
+/// The interval between maintenance passes.
 const LOOK_AFTER: Duration = Duration::from_secs(1);
-/// Closed environments opened in one go because something in them is due.
+/// The maximum number of due environments opened per pass.
 const DUE_ENVIRONMENTS: usize = 64;
 
 struct Alarm {
@@ -45,11 +45,11 @@ impl Ord for Alarm {
     }
 }
 
-/// What the thread waits for.
+/// The timer thread's pending alarms and wake-ups.
 #[derive(Default)]
 struct Waited {
     alarms: BinaryHeap<Reverse<Alarm>>,
-    /// Environments without a slot in which external commands wait.
+    /// Environments that have pending external commands but no slot.
     woken: Vec<Box<str>>,
 }
 
@@ -57,12 +57,12 @@ struct Waited {
 pub(crate) struct Timer {
     waited: Mutex<Waited>,
     earlier: Condvar,
-    /// Since when the store does not say what is due.
+    /// The current outage of due-time lookups, if any.
     due_unknown: Mutex<Outage>,
 }
 
 impl Timer {
-    /// Runs the slot at `at`, by a clock that shows `now`.
+    /// Schedules the slot to run at `at`. `now` is the current time on the same clock.
     pub(super) fn arm(&self, slot: &Arc<Slot>, at: Duration, now: Duration) {
         let at = Instant::now() + at.saturating_sub(now);
         let mut waited = lock(&self.waited);
@@ -74,13 +74,13 @@ impl Timer {
         }
     }
 
-    /// External commands wait in an environment that has no slot.
+    /// Queues a wake-up for an environment that has no slot.
     pub(super) fn look_at(&self, environment: &str) {
         lock(&self.waited).woken.push(environment.into());
         self.earlier.notify_one();
     }
 
-    /// Waits until an alarm is due, an environment was woken or `until`, and answers the slots that are due, and the names.
+    /// Waits for an alarm, a wake-up or `until`. Returns the due slots and the names of the woken environments.
     fn wait(&self, until: Instant) -> (Vec<Arc<Slot>>, Vec<Box<str>>) {
         let mut waited = lock(&self.waited);
         let now = Instant::now();
@@ -110,7 +110,7 @@ pub(super) fn spawn(shared: &Arc<Shared>) {
 
 fn keep_time(weak: &Weak<Shared>) {
     let mut look_after = Instant::now() + LOOK_AFTER;
-    // Those of which the store did not say whether they are known: they are tried again.
+    // Environments whose lookup failed and must be retried.
     let mut doubtful: Vec<Box<str>> = Vec::new();
     loop {
         let Some(shared) = weak.upgrade() else { return };
@@ -137,7 +137,7 @@ pub(super) fn look_after_slots(shared: &Arc<Shared>) {
     lock(&shared.trusted_clock).advance(now);
     let mut open = Vec::new();
     for slot in shared.slots() {
-        // A slot that is being worked on needs no looking after.
+        // A running slot needs no maintenance.
         let Ok(mut state) = slot.state.try_lock() else { continue };
         slot.check_clock(&mut state, shared.clock.read());
         let idle = now.monotonic.saturating_sub(state.last_work);
@@ -169,7 +169,7 @@ pub(super) fn look_after_slots(shared: &Arc<Shared>) {
     open_due(shared, now);
 }
 
-/// Opens closed environments in which something is due.
+/// Opens the closed environments that have due work.
 fn open_due(shared: &Arc<Shared>, now: Reading) {
     let due = shared.factory.due_environments(now.wall_millis, DUE_ENVIRONMENTS);
     let mut outage = lock(&shared.timer.due_unknown);

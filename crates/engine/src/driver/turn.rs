@@ -18,22 +18,22 @@ impl Turn {
         Self(AtomicU8::new(IDLE))
     }
 
-    /// Takes the turn if nobody has it; `false`: whoever has it, or will, sees what was brought.
+    /// Takes the turn if it is free. Otherwise returns `false`, and the current or next holder sees the new input.
     pub(super) fn take(&self) -> bool {
         self.advance(IDLE, RUNNING)
     }
 
-    /// Takes the turn that [`Turn::queue`] set aside.
+    /// Takes the turn that [`Turn::queue`] reserved.
     pub(super) fn take_queued(&self) -> bool {
         self.advance(QUEUED, RUNNING)
     }
 
-    /// Sets the turn aside for a thread that will take it, if nobody has it; `false` as for [`Turn::take`].
+    /// Reserves the turn for an apply thread if it is free. Returns `false` as [`Turn::take`] does.
     pub(super) fn queue(&self) -> bool {
         self.advance(IDLE, QUEUED)
     }
 
-    /// Ends the turn; `false`: something was brought meanwhile, go on.
+    /// Ends the turn. Returns `false` if input has arrived meanwhile, in which case the caller must run another.
     pub(super) fn end(&self) -> bool {
         let ended = self.0.compare_exchange(RUNNING, IDLE, Ordering::SeqCst, Ordering::SeqCst).is_ok();
         if !ended {
@@ -46,7 +46,7 @@ impl Turn {
         let next = |turn| match turn {
             RUNNING => Some(RUN_AGAIN),
             turn if turn == from => Some(to),
-            // Queued, or asked already.
+            // A turn is already queued or requested.
             _ => None,
         };
         self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next) == Ok(from)
@@ -60,7 +60,7 @@ mod tests {
 
     use super::*;
 
-    /// Two threads bring something at nearly the same moment, again and again; nobody is there to ask once more.
+    /// Two threads repeatedly submit at almost the same time, with no later request to hide a lost wake-up.
     #[test]
     fn nothing_that_is_brought_while_a_turn_ends_is_left_lying() {
         const ROUNDS: u64 = 20_000;

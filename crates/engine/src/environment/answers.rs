@@ -28,24 +28,24 @@ pub(crate) enum Reply {
     Job(JobOutcome),
 }
 
-/// An answer as the round made it.
+/// A response before its contents are attached.
 #[derive(Debug)]
 pub(crate) struct Wanted {
     pub(crate) ticket: Ticket,
     pub(crate) reply: Reply,
 }
 
-/// An answer that waits for its commit.
+/// A response that waits for its commit.
 #[derive(Debug)]
 pub(crate) struct Held {
     pub(crate) ticket: Ticket,
     pub(crate) reply: Reply,
     contents: Vec<Option<Arc<MessageContent>>>,
-    /// The read that brings what is missing in `contents`.
+    /// The read that supplies the missing `contents`.
     read: Option<ReadId>,
 }
 
-/// The messages whose contents go with an answer.
+/// Returns the messages whose contents a response includes.
 fn carried(reply: &Reply) -> Vec<Sequence> {
     let outcome = match reply {
         Reply::Queue(outcome) => outcome,
@@ -63,7 +63,7 @@ fn carried(reply: &Reply) -> Vec<Sequence> {
     }
 }
 
-/// Takes the messages out of an answer that are gone by now: there is nothing to hand out or to show.
+/// Removes messages that have since been deleted from a response.
 fn take_out_missing(outcome: &mut Outcome, contents: &[Option<Arc<MessageContent>>]) {
     let mut present = contents.iter().map(Option::is_some);
     let mut is_present = || present.next().unwrap_or(false);
@@ -78,7 +78,7 @@ fn take_out_missing(outcome: &mut Outcome, contents: &[Option<Arc<MessageContent
 }
 
 impl Environment {
-    /// Finds the contents of what was granted or is shown; asks the store for those that memory lacks, one read for the round.
+    /// Attaches cached contents to responses, and starts one read per round for the rest.
     pub(super) fn attach_contents(&mut self, answers: Vec<Wanted>, actions: &mut Vec<Action>) -> Vec<Held> {
         let mut missing: Vec<Sequence> = Vec::new();
         let mut held = Vec::with_capacity(answers.len());
@@ -108,7 +108,7 @@ impl Environment {
         held
     }
 
-    /// The commit of these answers is durable: they leave, unless they still lack contents.
+    /// Releases the responses of a durable commit, except those that still wait for contents.
     pub(super) fn release(&mut self, answers: Vec<Held>, actions: &mut Vec<Action>) {
         for answer in answers {
             let waits = answer.read.and_then(|read| self.content_reads.get_mut(&read));
@@ -172,7 +172,7 @@ impl Environment {
         outcome
     }
 
-    /// A topic's message may have left while a group was granted it: nobody gets that grant.
+    /// Revokes a group's leases on messages that were deleted from the topic before they could be read.
     fn take_back_missing(
         &mut self,
         outcome: &Outcome,

@@ -29,35 +29,35 @@ pub struct Leftovers {
     pub later: Vec<Ticket>,
     /// Undelivered leases from the in-doubt commits, to revoke if those commits succeeded.
     pub grants: Vec<LeaseRef>,
-    /// The opening that ends. None of its generations may be given again, not even those that were never committed:
-    /// a grant that is yet to be taken back must not name another one.
+    /// The incarnation that failed. None of its lease generations may be reused, even uncommitted ones, or a
+    /// pending revocation could match another lease.
     incarnation: Incarnation,
     pub(crate) mails: Vec<Mail>,
 }
 
 impl Leftovers {
-    /// A command that came while there is no environment.
+    /// Keeps a command that arrived while the environment is down.
     pub(crate) fn keep(&mut self, ticket: Option<Ticket>, request: Request) {
         self.mails.push(Mail::new(ticket, request));
     }
 
-    /// The opening that ended.
+    /// Returns the incarnation that failed.
     pub(crate) fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// A caller has left: its command is not worth applying any more, unless it sends.
+    /// Drops the waiting request of a caller that has gone. Other commands are kept.
     pub(crate) fn abandon(&mut self, ticket: Ticket) {
         self.mails.retain(|mail| !mail.is_abandoned(ticket));
     }
 
-    /// Nothing that was brought is applied by a successor. Grants that nobody got are given back all the same, by the ends of their leases.
+    /// Drops all pending work. Undelivered leases are left to expire.
     pub(crate) fn forget_all(&mut self) {
         self.mails.clear();
         self.grants.clear();
     }
 
-    /// Nobody waits for an answer any more; what was nobody's from the beginning is kept.
+    /// Drops the commands that have callers, and keeps those that need no response.
     pub(crate) fn forget_callers(&mut self) {
         self.mails.retain(|mail| mail.ticket.is_none());
     }
@@ -79,7 +79,7 @@ impl Environment {
                 left.later.extend(tickets);
             }
         }
-        // Answers that are durable and only lack contents: their grants go back.
+        // Revoke the leases of durable responses that were still waiting for contents.
         for read in self.content_reads.into_values() {
             for held in read.held {
                 left.grants.extend(grants(&held));
@@ -93,7 +93,7 @@ impl Environment {
         left.mails.extend(self.intake.into_waiting());
         left.mails.extend(self.mailbox);
         left.mails.extend(self.chunks);
-        // The intake has it still, and is read again.
+        // External commands are still in the intake, and are read again.
         left.mails.retain(|mail| !matches!(mail.request.command(), Some(Command::TakeExternal(_))));
         left
     }

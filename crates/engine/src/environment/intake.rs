@@ -21,47 +21,48 @@ use super::answers::Wanted;
 use super::reads::OpenRead;
 use super::{Action, Environment, Mail, ReadId, Request, Ticket};
 
-/// Commands of one page, beside those that commits under way take, and the rest of the transactions that they are of.
+/// The page size, excluding commands consumed by commits in flight. A page is extended to end on a
+/// transaction boundary.
 const PAGE_COMMANDS: usize = 256;
 /// After a page with more payload than this, the next read waits for its commit. An earlier read would return the
 /// same payloads again, and use up the store's byte budget for a page on them.
 const OVERLAP_BYTES_MAX: usize = 1 << 20;
-/// After an opening leases wait for the intake to be read to its end, but no longer than this: it may be filled faster than it is
-/// read. Settlements are safe all the same, by their claims.
+/// The longest that leases wait after an open for the intake to drain, since it may fill faster than it is
+/// read. Claims keep settlements safe after that.
 const LEASES_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// An answer waits no longer than this: the intake may be filled faster than it is read.
+/// The longest that a response waits for the intake to drain, since it may fill faster than it is read.
 const LOOK_MAX: Duration = Duration::from_secs(10);
 
-/// How far the intake is read.
+/// The progress of reading the intake.
 #[derive(Debug)]
 pub(super) struct Intake {
-    /// Something may have come since the last read was begun.
+    /// Whether commands may have arrived since the last read started.
     wanted: bool,
     reading: Option<ReadId>,
     page: Option<ExternalPage>,
-    /// A page is being applied; it may be waiting for rows.
+    /// Whether a page is being applied. It may be waiting for rows.
     applying: bool,
-    /// Nothing is known to be behind the page that is being applied.
+    /// Whether the page being applied is the last known one.
     last: bool,
-    /// What commits take that a read may not have seen.
+    /// Commands consumed by commits that a read may not see yet.
     taken: BTreeMap<ExternalId, CommitSequence>,
     /// The next read waits until everything in `taken` is durable.
     awaits_commits: bool,
-    /// Nothing was known to be behind the page that was applied last.
+    /// Whether the most recently applied page was the last known one.
     at_end: bool,
-    /// Leases wait until then; `None`: they do not any more.
+    /// The time until which leases wait, or `None` if they no longer do.
     leases_wait_until: Option<Timestamp>,
-    /// Others may write here.
+    /// Whether applications can write to the intake.
     is_shared: bool,
-    /// Calls that were set aside since the last read was begun.
+    /// Requests deferred since the last read started.
     to_look: Vec<Mail>,
-    /// Calls that were set aside before it was.
+    /// Requests deferred before the last read started.
     looking: Vec<Mail>,
 }
 
 impl Intake {
-    /// Of an environment that is opened: what it has is not known.
+    /// Creates the state of a newly opened environment, whose intake may hold anything.
     pub(super) fn unread(now: Timestamp) -> Self {
         Self {
             wanted: true,
@@ -79,7 +80,7 @@ impl Intake {
         }
     }
 
-    /// Sets a call aside whose answer may be behind the times, until the intake was read; otherwise gives the answer back.
+    /// Defers a request until the intake has been read if its outcome may be stale. Otherwise returns the outcome.
     pub(super) fn look_again(&mut self, mut mail: Mail, outcome: Outcome, now: Timestamp) -> Option<Outcome> {
         if !mail.request.command().is_some_and(|command| may_miss(command, &outcome))
             || !self.may_learn(&mail, now)
@@ -93,7 +94,7 @@ impl Intake {
         None
     }
 
-    /// Sets a call aside that would do something else after more of the intake; otherwise gives it back.
+    /// Defers a request whose effect depends on unread external commands. Otherwise returns it.
     pub(super) fn look_before(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
         let depends = match &mail.request {
             Request::Queue(Command::Once(once)) => matches!(*once.command, Command::PurgeQueue { .. }),
@@ -104,7 +105,7 @@ impl Intake {
         if depends { self.look_for(mail, now) } else { Some(mail) }
     }
 
-    /// Sets a call aside until the intake has been read, or gives it back if that has already happened.
+    /// Defers a request until the intake has been read, or returns it if that has already happened.
     pub(super) fn look_for(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
         if !self.may_learn(&mail, now) {
             return Some(mail);
@@ -113,7 +114,7 @@ impl Intake {
         None
     }
 
-    /// Whether something may have been committed before a call came that was not taken in by now.
+    /// Returns whether the intake may hold unapplied commands that were committed before a request arrived.
     fn may_learn(&self, mail: &Mail, now: Timestamp) -> bool {
         let is_over = |since: Timestamp| self.at_end || now.since(since) >= LOOK_MAX;
         self.is_shared && !mail.looks_since.is_some_and(is_over)
@@ -130,23 +131,24 @@ impl Intake {
         self.to_look.is_empty() && self.looking.is_empty()
     }
 
-    /// A caller has left.
+    /// Drops the deferred request of a caller that has gone.
     pub(super) fn forget_waiting(&mut self, ticket: Ticket) {
         self.to_look.retain(|mail| !mail.is_abandoned(ticket));
         self.looking.retain(|mail| !mail.is_abandoned(ticket));
     }
 
-    /// Calls that wait for a look.
+    /// Returns the deferred requests.
     pub(super) fn into_waiting(self) -> impl Iterator<Item = Mail> {
         self.looking.into_iter().chain(self.to_look)
     }
 
-    /// Whether a step would begin a read or apply a page.
+    /// Returns whether a step would start a read or apply a page.
     pub(super) fn has_work(&self) -> bool {
         self.page.is_some() || self.may_read()
     }
 
-    /// Not while commits under way take a lot: a page would have all that again.
+    /// Returns whether a read can start. It waits while commits in flight consume many commands, which it
+    /// would only read again.
     fn may_read(&self) -> bool {
         self.wanted
             && self.taken.len() <= if self.awaits_commits { 0 } else { PAGE_COMMANDS }
@@ -155,14 +157,14 @@ impl Intake {
             && !self.applying
     }
 
-    /// What is durable by now is on no page that is read from now on.
+    /// Stops tracking commands whose consumption is durable, since no future read returns them.
     pub(super) fn forget_taken(&mut self, durable: CommitSequence) {
         if self.reading.is_none() && self.page.is_none() {
             self.taken.retain(|_, commit| *commit > durable);
         }
     }
 
-    /// Nothing is known to wait.
+    /// Returns whether no external command is known to be pending.
     pub(super) fn is_quiet(&self) -> bool {
         !self.wanted && self.reading.is_none() && self.page.is_none() && !self.applying
     }
@@ -186,12 +188,12 @@ impl Environment {
         self.intake.page = Some(page);
     }
 
-    /// Begins to read what waits.
+    /// Starts a read of the intake, if one is needed.
     pub(super) fn read_external(&mut self, actions: &mut Vec<Action>) {
         if !self.intake.may_read() {
             return;
         }
-        // Before the read: who wakes from now on may be missed by it.
+        // Cleared before the read, which may miss the commands of any later wake-up.
         self.intake.wanted = false;
         let to_look = std::mem::take(&mut self.intake.to_look);
         self.intake.looking.extend(to_look);
@@ -200,7 +202,7 @@ impl Environment {
         actions.push(Action::External(id, PAGE_COMMANDS + self.intake.taken.len()));
     }
 
-    /// Applies the page that was read, before anything ends by time.
+    /// Applies the page that was read. Runs before any expiry.
     pub(super) fn take_external(
         &mut self,
         stamp: &Stamp,
@@ -227,7 +229,7 @@ impl Environment {
         self.apply(Mail::new(None, command), stamp, answers, actions);
     }
 
-    /// A page was applied: it is part of the commit to come.
+    /// Records that a page was applied as part of the next commit.
     pub(super) fn external_applied(&mut self, page: &[External]) {
         let commit = self.core.next_commit();
         self.intake.taken.extend(page.iter().map(|external| (external.id, commit)));
@@ -253,7 +255,8 @@ impl Environment {
         }
     }
 
-    /// Whoever leases ends leases that are over first, and would be told that there is nothing, or be refused, if it did not.
+    /// Returns whether a command must wait for the intake. A lease request first ends expired leases; without
+    /// that step it would wrongly be empty or rejected.
     pub(super) fn has_to_wait(&self, command: &Command) -> bool {
         let leases = matches!(command, Command::Lease(_) | Command::LeaseMessage(_));
         leases && self.intake.leases_wait_until.is_some()
@@ -268,7 +271,7 @@ fn payload_bytes(page: &[External]) -> usize {
     page.iter().map(bytes).sum()
 }
 
-/// Whether an answer would be another after more of the intake: it says that something is not there, or counts.
+/// Returns whether unread external commands could change an outcome: one that is empty, not found or a count.
 fn may_miss(command: &Command, outcome: &Outcome) -> bool {
     match outcome {
         Outcome::Browsed(page) => page.deliveries.is_empty(),

@@ -12,7 +12,7 @@ use super::answers::{Reply, Wanted};
 use super::reads::OpenRead;
 use super::{Action, Environment, Mail, Request, Ticket};
 
-/// What a job counts for beyond its payload, so that a round holds a bounded number of them.
+/// The nominal size of a job without its payload, which bounds the number of jobs per round.
 const JOB_BYTES: usize = 512;
 
 impl Environment {
@@ -45,7 +45,7 @@ impl Environment {
         skipped.len()
     }
 
-    /// Iterates over the fetches and watches that have not been answered.
+    /// Iterates over the pending fetches and watches.
     pub fn fetching(&self) -> impl Iterator<Item = Ticket> + '_ {
         self.job_calls.iter().filter(|(ticket, mail)| mail.is_abandoned(**ticket)).map(|(ticket, _)| *ticket)
     }

@@ -12,10 +12,10 @@ use crate::contents::Contents;
 use crate::environment::answers::Held;
 use crate::environment::{Action, Environment, ReadId, SWEEP_EVERY_ROUNDS};
 
-/// A read under way.
+/// A read in flight.
 #[derive(Debug)]
 pub(super) struct OpenRead {
-    /// What was durable when it began.
+    /// The last durable commit when it started.
     pub(super) began_at: Option<CommitSequence>,
     pub(super) ticket: Option<ScanTicket>,
     /// The core's number for it, if job work waits for it.
@@ -27,7 +27,7 @@ impl OpenRead {
         Self { began_at: Some(durable), ticket: None, job_read: None }
     }
 
-    /// The intake has no rows that memory could know better.
+    /// Creates an intake read. It returns no rows that in-memory changes could supersede.
     pub(super) fn external() -> Self {
         Self { began_at: None, ticket: None, job_read: None }
     }
@@ -37,7 +37,7 @@ impl OpenRead {
     }
 }
 
-/// A read of contents, and the answers that wait for it.
+/// A read of contents, and the responses that wait for it.
 ///
 /// The read can run before or after the commit that creates a copy, and that commit can also delete the source. It
 /// therefore asks for both, and finds at least one.
@@ -98,7 +98,7 @@ impl Environment {
         }
     }
 
-    /// Asks for claims on leases that ran out.
+    /// Requests claims on expired leases.
     pub(super) fn claim_due_leases(&mut self) {
         let claims: Vec<_> = self.core.take_claims().into_iter().map(RowKey::Claim).collect();
         if !claims.is_empty() {
@@ -107,8 +107,8 @@ impl Environment {
         }
     }
 
-    /// Begins reads of claims once the leases are durable that they are about: one that is not might never be, and its key would be
-    /// stored for ever. Whoever settles from beside does not see it before that either.
+    /// Starts the claim reads whose leases are durable. A claim on a lease that is never committed would be
+    /// stored forever. Application transactions cannot see a lease before then either.
     pub(super) fn begin_claim_reads(&mut self, actions: &mut Vec<Action>) {
         let last = self.commits.back().map_or(self.durable, |last| last.commit);
         let durable = self.durable;

@@ -30,7 +30,7 @@ impl Environment {
             self.run_jobs(stamp, &mut answers, actions);
         }
         self.absorb_pages(stamp);
-        // What was seen on a page is answered before what is applied from now on.
+        // Respond to completed browses before any command that is applied after them.
         self.carry_out_effects(&mut answers);
         self.take_external(stamp, &mut answers, actions);
         if self.core.next_due().is_some_and(|due| due <= stamp.now) {
@@ -78,7 +78,7 @@ impl Environment {
         commands
     }
 
-    /// As many chunks as one round takes.
+    /// Takes as many upload chunks as fit in one round.
     fn take_chunks(&mut self) -> Vec<Mail> {
         let mut bytes = 0;
         let mut taken = Vec::new();
@@ -91,7 +91,7 @@ impl Environment {
         taken
     }
 
-    /// Sets the commands aside that lack rows, and asks for all of these rows at once.
+    /// Defers the commands that need uncached rows, and requests all those rows in one read.
     fn park_for_rows(&mut self, batch: Vec<Mail>, actions: &mut Vec<Action>) -> Vec<Mail> {
         let mut missing = Vec::new();
         let mut parked = Vec::new();
@@ -112,7 +112,7 @@ impl Environment {
     }
 
     fn read_rows(&mut self, mut keys: Vec<RowKey>, mut mails: Vec<Mail>, actions: &mut Vec<Action>) {
-        // Who comes again reads everything anew: memory may have let go of one row while it waited for another.
+        // A retried command rereads all its rows, since one may have been evicted while it waited for another.
         for mail in mails.iter().filter(|mail| mail.rounds > 0) {
             keys.extend(mail.request.needed(&self.core));
         }
@@ -183,7 +183,7 @@ impl Environment {
         }
     }
 
-    /// Unless it says that there is nothing, and something may have been written beside the owner before it was asked for.
+    /// Queues a response, or defers the request if an earlier SQL command could change its outcome.
     fn answer(&mut self, mail: Mail, outcome: Outcome, answers: &mut Vec<Wanted>) {
         let Some(ticket) = mail.ticket else { return };
         if let Some(outcome) = self.intake.look_again(mail, outcome, self.core.environment().stamp) {
@@ -206,13 +206,13 @@ impl Environment {
             };
             match self.waiters.remove(&waiter) {
                 Some(mail) => self.answer(mail, outcome, answers),
-                // The caller has left in this very round: what it was granted goes back.
+                // The caller left during this round, so revoke its leases.
                 None => self.undo(&outcome),
             }
         }
     }
 
-    /// Takes back what an answer granted.
+    /// Revokes what an outcome granted.
     fn undo(&mut self, outcome: &Outcome) {
         match outcome {
             Outcome::Leased(grants) if !grants.is_empty() => {
@@ -224,7 +224,7 @@ impl Environment {
         }
     }
 
-    /// Hands the round's changes and answers on.
+    /// Emits the round's commit and attaches its responses.
     fn send_off(
         &mut self,
         changes: Option<ChangeSet>,
@@ -263,7 +263,7 @@ impl Environment {
                 });
                 actions.push(Action::Commit(Box::new(changes)));
             }
-            // Nothing changed: wait for what was applied before.
+            // Nothing changed, so the responses only wait for earlier commits.
             None => match self.commits.back_mut() {
                 Some(last) => {
                     last.answers.extend(answers);

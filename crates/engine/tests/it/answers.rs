@@ -1,4 +1,4 @@
-//! Answers that nobody takes, and callers that leave.
+//! Undelivered responses and callers that disconnect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,7 +72,7 @@ async fn going_down_answers_waiting_calls_with_nothing() {
     assert!(matches!(answer.outcome, millpond_core::Outcome::Leased(grants) if grants.is_empty()));
 }
 
-/// Whoever brings a command while a turn ends must not be left: a stall here ends by the runner's limit.
+/// A command submitted as a turn ends must not be missed. If it is, this test hangs until the runner's timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_command_is_forgotten_between_two_turns() {
     let world = World::over(Arc::new(new_store())).await;

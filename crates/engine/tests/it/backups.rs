@@ -1,4 +1,4 @@
-//! Backups of environments that are open, and restores of them, over SQLite.
+//! Online backups and restores on SQLite.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ fn sqlite(directory: &Path) -> Arc<SqliteFactory> {
     Arc::new(SqliteFactory::open(directory, settings).expect("nobody has it"))
 }
 
-/// Data of all messages in a backup.
+/// Returns the payloads of all messages in a backup.
 fn texts(backup: &Path) -> Vec<String> {
     let snapshots = SqliteSnapshots::open(backup).expect("it is a backup");
     let mut snapshot = snapshots.snapshot(ENVIRONMENT).expect("it is in it");
@@ -111,7 +111,7 @@ async fn a_store_that_makes_no_copies_says_so_and_an_environment_that_is_not_the
     assert!(matches!(&refused, EngineError::Unavailable(why) if why.contains("already exists")), "{refused}");
 }
 
-/// Copy, a lease that the copy knows nothing of, restore with clocks that stand behind it.
+/// Takes a backup, grants a lease, then restores the backup with the clock behind that lease.
 async fn restored_after(after: Option<Timestamp>) -> (bool, bool) {
     let directory = tempfile::tempdir().expect("a directory");
     let (data, to) = (directory.path().join("data"), directory.path().join("backup"));
@@ -122,7 +122,7 @@ async fn restored_after(after: Option<Timestamp>) -> (bool, bool) {
     world.engine.back_up(&to, &[], &mut |_| {}).await.expect("it is made");
     world.engine.shut_down().await;
 
-    // The lost future: a server whose clock stands ahead gives a lease.
+    // The history that the restore loses: a server whose clock is ahead grants a lease.
     world.pass(Duration::from_secs(3_600));
     let world = World::on(Arc::clone(&world.clock), factory.clone()).await;
     let lost = world.lease("mail", 0).await[0].0.lease();

@@ -1,4 +1,4 @@
-//! Looking at messages, and bringing any number of dead letters back.
+//! Browsing, and bulk replay and redrive of dead letters.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,14 +22,14 @@ use crate::support::{ENVIRONMENT, World};
 
 const ALL: Which = Which::Died { from: None, until: None };
 
-/// Out of attempts after one delivery.
+/// Returns a spec that allows one attempt.
 fn mortal(at_limit: AtLimit) -> QueueSpec {
     let attempt_limit = Some(AttemptLimit { max: 1, counts: Counted::Deliveries });
     QueueSpec { at_limit, attempt_limit, ..QueueSpec::default() }
 }
 
 impl World {
-    /// Sends so many messages and lets them die.
+    /// Sends `count` messages and dead-letters them.
     async fn bury(&self, queue: &str, count: usize) -> Vec<MessageId> {
         let mut ids = Vec::new();
         for first in (0..count).step_by(100) {
@@ -49,12 +49,12 @@ impl World {
         ids
     }
 
-    /// Lets what is ready, up to a hundred, die.
+    /// Dead-letters up to 100 ready messages.
     async fn kill(&self, queue: &str) {
         self.nack(queue, None).await;
     }
 
-    /// Gives back what is ready, up to a hundred.
+    /// Nacks up to 100 ready messages.
     async fn nack(&self, queue: &str, delay: Option<Duration>) {
         let mut answer = self
             .run(Command::Lease(Lease {
@@ -96,7 +96,7 @@ impl World {
         assert!(matches!(outcome, Outcome::QueueDeleted(_)), "{outcome:?}");
     }
 
-    /// The steps of a walk, and what it did.
+    /// Runs a walk, and returns its steps and result.
     async fn walk(&self, mut walk: BulkWalk) -> (Vec<Command>, Result<BulkDone, Rejection>) {
         let mut steps = Vec::new();
         let mut step = walk.begin();
@@ -117,7 +117,7 @@ impl World {
     }
 }
 
-/// A look at dead letters.
+/// Returns whether a step browses dead letters.
 fn is_of_dead(step: &Command) -> bool {
     matches!(step, Command::Browse(browse) if browse.state == DeliveryState::Dead)
 }
@@ -200,7 +200,7 @@ async fn a_redrive_sends_home_what_came_as_a_dead_letter_and_leaves_the_rest() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("graves", mortal(AtLimit::DeadLetterSet)).await;
     world.create("jobs", mortal(AtLimit::MoveTo { queue: "graves".into(), otherwise: Gone::Drop })).await;
-    // Five die in the queue to which they are sent, and so come from nowhere.
+    // These five are dead-lettered in place, so they have no source queue.
     world.bury("graves", 5).await;
     world.bury("jobs", 1_200).await;
     world.send("graves", "no dead letter").await;
@@ -221,7 +221,7 @@ async fn a_redrive_without_a_destination_does_not_touch_what_died_where_it_is() 
     world.pass(Duration::from_secs(10));
     world.bury("graves", 1).await;
     let walk = |which| BulkWalk::redrive("graves", None, which);
-    // All are counted by the queue itself, some of a range by a look.
+    // The whole set is counted from the queue's counters, and a time range by browsing.
     let (steps, done) = world.walk(walk(ALL)).await;
     assert!(steps.iter().all(|step| !is_of_dead(step)), "{steps:?}");
     assert_eq!(done, Ok(tally(0, 4)));
@@ -244,7 +244,7 @@ async fn what_is_skipped_and_met_again_counts_once() {
         world.bury("jobs", 1).await;
         world.nack("graves", Some(Duration::from_secs(10))).await;
         world.delete("jobs").await;
-        // Done once, it is counted in the answer that is remembered, too.
+        // The totals recorded under an idempotency key also count it once.
         let key = Idempotency { key: "once".into(), digest: 1 };
         let mut walk = BulkWalk::redrive("graves", None, ALL).once(Some(key.clone()));
         let mut step = walk.begin();
@@ -328,7 +328,7 @@ async fn a_replay_under_a_key_is_done_once_and_answered_alike() {
     assert_eq!(done, Ok(BulkDone { repeated: true, ..tally(1_100, 0) }));
     let refused = world.engine.replay(ENVIRONMENT, "jobs", ALL, key(2)).await.expect("answer");
     assert_eq!(refused, Err(Rejection::IdempotencyKeyReused { key: "again".into() }));
-    // Also where there was nothing to do.
+    // The key is recorded even if there was nothing to replay.
     let nothing = Some(Idempotency { key: "nothing".into(), digest: 1 });
     world.create("graves", mortal(AtLimit::DeadLetterSet)).await;
     let redrive = || world.engine.redrive(ENVIRONMENT, "graves", None, ALL, nothing.clone());

@@ -1,4 +1,4 @@
-//! The example that shows how to embed the engine does what it shows, in memory and on disk.
+//! Runs the embedding example, in memory and on disk.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Environments that open and close by themselves.
+//! Automatic opening and closing of environments.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,7 +40,7 @@ async fn an_idle_environment_is_closed_and_opened_again_when_something_in_it_is_
         world.engine.stats().environments_open == 1
     })
     .await;
-    // It is open before the page with what is due has been read.
+    // The environment is open before the page of due messages has been read.
     eventually_async("the message is ready", async || world.view("mail").await.counters.ready == 1).await;
 }
 

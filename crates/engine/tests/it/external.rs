@@ -1,4 +1,4 @@
-//! What is written beside the owner is taken in, once, whoever is open or fails meanwhile.
+//! External commands are applied exactly once, across closes and failures.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn message(data: &str) -> ExternalSend {
     }
 }
 
-/// One transaction that sends these.
+/// Sends these payloads in one transaction.
 fn send(disk: &MemoryDisk, data: &[&str]) {
     let mut beside = disk.beside(ENVIRONMENT);
     for data in data {
@@ -40,7 +40,7 @@ fn send(disk: &MemoryDisk, data: &[&str]) {
     beside.commit().expect("it commits");
 }
 
-/// A world whose queue may be settled from beside, and its disk.
+/// Returns a world whose queue allows external settlements, and its disk.
 async fn world() -> (World, MemoryDisk) {
     let disk = MemoryDisk::new();
     let world = World::over(Arc::new(disk.clone())).await;
@@ -52,12 +52,12 @@ async fn world() -> (World, MemoryDisk) {
     (world, disk)
 }
 
-/// Waits until nothing is left in the intake.
+/// Waits until the intake is empty.
 async fn until_taken(disk: &MemoryDisk) {
     eventually_async("the intake is empty", async || disk.dump(ENVIRONMENT).external.is_empty()).await;
 }
 
-/// Takes so many messages, waiting for them.
+/// Leases `count` messages, waiting for them if necessary.
 async fn take(world: &World, count: usize) -> Vec<String> {
     let mut taken = Vec::new();
     while taken.len() < count {
@@ -85,7 +85,7 @@ async fn a_committed_send_reaches_a_call_that_waits() {
     assert_eq!(leased(answer).pop().expect("one").1, "hello");
 }
 
-/// Nobody waits for a message here: what came too late would not be found.
+/// Uses no long polls, so a send that is applied late would not be found.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_asks_after_a_commit_finds_what_it_sent() {
     let (world, disk) = world().await;
@@ -107,7 +107,7 @@ async fn who_asks_after_a_commit_finds_what_it_sent() {
 async fn a_purge_removes_what_was_committed_before_it() {
     let (world, disk) = world().await;
     for number in 0..100 {
-        // More than a page, of transactions of their own.
+        // More than a page, each in its own transaction.
         (0..number * 10).for_each(|_| send(&disk, &["old"]));
         let purge = Command::PurgeQueue { queue: "mail".into(), target: PurgeTarget::All };
         let Outcome::Purged(count) = world.run(purge).await.outcome else { panic!("it is purged") };
@@ -139,7 +139,7 @@ async fn an_idle_environment_that_was_closed_is_opened_again() {
     assert_eq!(take(&world, 1).await, ["hello"]);
 }
 
-/// Many commit while pages are read: a wake-up that were lost would leave a tail behind.
+/// Many transactions commit during reads, so a lost wake-up would leave commands in the intake.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_tail_is_left_of_many_transactions() {
     const THREADS: usize = 8;
@@ -191,7 +191,7 @@ async fn failures_while_it_is_taken_in_neither_lose_nor_repeat_it() {
         send(&disk, &[&data[0], &data[1]]);
         sent.extend(data);
         eventually_async("the intake is empty", async || {
-            // A store that could not be opened is tried again in time.
+            // Advance the clock so that a failed open is retried.
             world.pass(Duration::from_millis(20));
             disk.dump(ENVIRONMENT).external.is_empty()
         })

@@ -1,4 +1,4 @@
-//! A store that fails, and comes back.
+//! Store failures and recovery.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,35 +20,35 @@ use millpond_test_wait::eventually_async;
 use crate::support::{ENVIRONMENT, World, lease, send};
 use crate::uploads;
 
-/// How the next commits fail.
+/// The faults to inject into the next store operations.
 #[derive(Default)]
 pub(crate) struct Faults {
-    /// So many commits answer `Unknown` although they happened.
+    /// The number of commits that succeed but return `Unknown`.
     pub(crate) unknown_happened: AtomicU32,
-    /// So many commits answer `Unknown` and are lost, and `resolve` fails too.
+    /// The number of commits that are lost and return `Unknown`, and whose `resolve` also fails.
     unknown_for_good: AtomicU32,
-    /// So many commits answer `Unknown` and are lost.
+    /// The number of commits that are lost and return `Unknown`.
     pub(crate) unknown_lost: AtomicU32,
-    /// So many commits answer `Full`.
+    /// The number of commits that return `Full`.
     pub(crate) full: AtomicU32,
-    /// So many reads fail.
+    /// The number of reads that fail.
     unreadable: AtomicU32,
-    /// So many reads of the intake fail.
+    /// The number of intake reads that fail.
     pub(crate) unreadable_intake: AtomicU32,
-    /// Commits that began.
+    /// The number of commits started.
     pub(crate) begun: AtomicU32,
     /// Commits wait while a test holds this.
     pub(crate) gate: tokio::sync::Mutex<()>,
     disk: TestStore,
-    /// So many openings fail.
+    /// The number of opens that fail.
     pub(crate) unopenable: AtomicU32,
-    /// So many openings panic.
+    /// The number of opens that panic.
     open_panics: AtomicU32,
-    /// So many commits panic.
+    /// The number of commits that panic.
     commit_panics: AtomicU32,
-    /// What is stored cannot be used.
+    /// Makes opens report corrupt data.
     corrupt: AtomicU32,
-    /// Queues are opened without what they count: whoever leases from one comes upon a broken rule.
+    /// Makes opens omit the queue counters, so that a lease violates an invariant.
     uncounted: AtomicU32,
 }
 
@@ -183,7 +183,7 @@ pub(crate) async fn world() -> (World, Arc<Faults>) {
     (world, faults)
 }
 
-/// The same over memory, where a test can write beside the owner.
+/// Returns a faulty world on the memory store, where a test can write external commands.
 pub(crate) async fn world_in_memory() -> (World, Arc<Faults>, MemoryDisk) {
     let (faults, memory) = (Arc::new(Faults::default()), MemoryDisk::new());
     let world = world_over(Arc::new(memory.clone()), &faults).await;
@@ -239,7 +239,7 @@ async fn commands_wait_while_a_store_cannot_be_opened_and_are_answered_when_it_c
         let engine = world.engine.clone();
         async move { engine.submit(ENVIRONMENT, send("mail", "kept")).await }
     });
-    // Time passes slowly enough for the next try to come before callers are told to give up.
+    // Advance slowly enough that the reopen comes before pending requests time out.
     eventually_async("the call returns", async || {
         world.pass(Duration::from_millis(20));
         waiting.is_finished()
@@ -249,7 +249,7 @@ async fn commands_wait_while_a_store_cannot_be_opened_and_are_answered_when_it_c
     assert_eq!(world.lease("mail", 0).await.len(), 1);
 }
 
-/// Runs a call up to where it waits for its answer: its commit is with the writer then.
+/// Polls a request until it waits for its response. Its commit is then with the writer.
 async fn begin(call: &mut (impl Future + Unpin)) {
     tokio::select! {
         biased;
@@ -300,7 +300,7 @@ async fn a_read_that_fails_leaves_the_commits_under_way_in_doubt() {
     begin(&mut sent).await;
     eventually_async("a commit starts", async || faults.begun.load(Ordering::SeqCst) != before).await;
     faults.unreadable.store(1, Ordering::SeqCst);
-    // On a thread of its own: whoever finds the store failed waits for the commit.
+    // Spawned, because the thread that detects the failure blocks on the commit.
     let acked = tokio::spawn({
         let (world, lease) = (Arc::clone(&world), leases[1]);
         async move { world.ack("mail", lease).await }
@@ -315,7 +315,7 @@ async fn a_read_that_fails_leaves_the_commits_under_way_in_doubt() {
     drop(held);
     let (acked, sent) = (acked.await.expect("task"), sent.await);
     assert!(!acked, "it was never leased");
-    // The commit may have been answered before the failure was looked at. What it must not be is refused.
+    // The commit may be acknowledged before the failure is handled. It must not be reported as not applied.
     assert!(matches!(sent, Ok(_) | Err(EngineError::Unknown(_))), "{sent:?}");
     assert_eq!(world.view("mail").await.counters.ready, 3);
 }
@@ -361,7 +361,7 @@ async fn a_panic_in_a_store_is_answered_and_survived() {
     world.engine.shut_down().await;
 }
 
-/// What one call came upon, the next may come upon as well: nobody waits for ever, and the engine stops when it is told to.
+/// The panic recurs on each request, but no caller hangs and the engine still shuts down.
 #[tokio::test(flavor = "multi_thread")]
 async fn whoever_comes_upon_a_broken_rule_is_answered_each_time() {
     let (world, faults) = world().await;
@@ -408,7 +408,7 @@ async fn a_stream_ends_with_the_memory_that_kept_its_chunks() {
     let after = uploads::open(&world, message).await.pin.expect("data in chunks is pinned");
     let broken = before.chunk(1).await;
     assert!(matches!(broken, Err(EngineError::Unavailable(_))), "{broken:?}");
-    // What the old stream gives back is not the new one's.
+    // Dropping the old pin must not release the new one.
     drop(before);
     world.run(Command::PurgeQueue { queue: "mail".into(), target: PurgeTarget::Waiting }).await;
     for _ in 0..20 {

@@ -1,4 +1,4 @@
-//! Messages through an engine, across its end and beginning.
+//! The message lifecycle, including across restarts.
 
 use std::sync::Arc;
 use std::time::Duration;

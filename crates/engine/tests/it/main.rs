@@ -1,4 +1,4 @@
-//! The engine on threads, over the memory store and on a clock that the test moves.
+//! Tests of the threaded engine, with the memory store and a manual clock.
 
 mod support;
 mod uploads;

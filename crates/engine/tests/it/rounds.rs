@@ -1,4 +1,4 @@
-//! When a round is worth its commit.
+//! When a round starts, and which commands it commits.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ struct Machine {
 }
 
 impl Machine {
-    /// With one queue, and nothing under way.
+    /// Creates an idle environment with one queue.
     fn with_queue() -> Self {
         let (_store, opened) = MemoryDisk::new().open(ENVIRONMENT).expect("open");
         let mut machine =
@@ -50,7 +50,7 @@ impl Machine {
         (0..count).for_each(|_| self.submit(send("mail", "hello")));
     }
 
-    /// The commit of one round, and how many messages it stores.
+    /// Runs one round, and returns its commit and the number of messages stored.
     fn step(&mut self) -> (CommitSequence, usize) {
         let changes = self.changes();
         (changes.commit, changes.messages.len())
@@ -70,7 +70,7 @@ impl Machine {
         actions
     }
 
-    /// Begins an upload, of which nothing is stored yet.
+    /// Begins an upload without storing any chunk.
     fn begin_upload(&mut self) -> UploadId {
         let data = Data::Chunked { bytes: 0 };
         let content = MessageContent { attributes: "{}".into(), data_kind: DataKind::Binary, data };
@@ -88,7 +88,7 @@ impl Machine {
         upload.expect("it begins")
     }
 
-    /// Answers that leave with a commit.
+    /// Completes a commit, and returns the number of responses released.
     fn committed(&mut self, commit: CommitSequence) -> usize {
         let mut actions = Vec::new();
         self.environment.committed(commit, &mut actions);
@@ -132,8 +132,8 @@ fn the_end_of_a_commit_starts_a_round_of_what_is_there() {
     assert_eq!(machine.environment.wants_mail(), 1, "one command is worth a round when nothing is under way");
 }
 
-/// Chunks wait in a line of their own, of which a round takes a MiB: a send that comes after many of them is in the next
-/// commit all the same.
+/// Chunks are queued separately and a round takes 1 MiB of them, so a send that follows many chunks is still
+/// in the next commit.
 #[test]
 fn a_send_passes_chunks_that_came_before_it() {
     let mut machine = Machine::with_queue();

@@ -1,4 +1,4 @@
-//! An engine on a clock that the test moves.
+//! An engine with a manual clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,7 +17,7 @@ use millpond_store::StoreFactory;
 
 pub(crate) const ENVIRONMENT: &str = "orgs/o/projects/p/envs/e";
 
-/// Milliseconds since it was made; both clocks show the same.
+/// A clock that counts milliseconds since its creation. Its monotonic and wall times advance together.
 #[derive(Default)]
 pub(crate) struct ManualClock(AtomicI64);
 
@@ -42,7 +42,7 @@ impl World {
         Self::begin(settings, Arc::default(), factory).await
     }
 
-    /// On a clock that goes on.
+    /// Starts an engine on an existing clock.
     pub(crate) async fn on(clock: Arc<ManualClock>, factory: Arc<dyn StoreFactory>) -> Self {
         Self::begin(EngineSettings::default(), clock, factory).await
     }
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// Leases and takes the answer for delivered.
+    /// Leases messages and confirms their delivery.
     pub(crate) async fn lease(&self, queue: &str, wait: u64) -> Vec<(Grant, String)> {
         let mut answer = self.run(lease(queue, Duration::from_secs(wait))).await;
         if let Some(receipt) = answer.receipt.take() {

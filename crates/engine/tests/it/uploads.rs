@@ -1,4 +1,4 @@
-//! Uploads and streams of data, as their callers hold them.
+//! Uploads and chunked downloads, and the guards that their callers hold.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub(crate) async fn begin(world: &World, bytes: u64, wait: Duration) -> Answer {
         .await
 }
 
-/// Begins an upload and stores so many chunks of it.
+/// Begins an upload and stores `chunks` chunks.
 async fn store_chunks(world: &World, chunks: u32) -> (UploadId, Receipt) {
     let Answer { outcome, receipt, .. } = begin(world, 0, Duration::ZERO).await;
     let Outcome::UploadBegun(Some(upload)) = outcome else { panic!("{outcome:?}") };
@@ -47,7 +47,7 @@ pub(crate) fn finish(upload: UploadId, chunks: u32) -> Command {
     Command::FinishUpload(FinishUpload { upload: Some(upload), send })
 }
 
-/// Sends a message of so many chunks.
+/// Sends a message of `chunks` chunks.
 pub(crate) async fn send_large(world: &World, chunks: u32) -> MessageId {
     let (upload, receipt) = store_chunks(world, chunks).await;
     let Outcome::Sent(sent) = world.run(finish(upload, chunks)).await.outcome else { panic!("not sent") };
@@ -62,7 +62,7 @@ pub(crate) async fn open(world: &World, message: MessageId) -> Answer {
     answer
 }
 
-/// Waits until the store holds so many chunks.
+/// Waits until the store holds `chunks` chunks.
 async fn until_chunks(world: &World, store: &TestStore, chunks: usize) {
     let mut looks = 0;
     while store.stored(ENVIRONMENT).chunks.len() != chunks {
@@ -101,7 +101,7 @@ async fn an_upload_whose_caller_left_before_it_began_leaves_no_trace() {
             () = std::future::ready(()) => {}
         }
     }
-    // There are never more than 64.
+    // At most 64 uploads can be open.
     let mut last = begin(&world, 0, Duration::ZERO).await.outcome;
     for _ in 0..20_000 {
         if matches!(last, Outcome::UploadBegun(Some(_))) {
@@ -141,7 +141,7 @@ async fn a_call_that_waits_for_its_turn_is_answered_when_the_engine_goes_down() 
         let begin = BeginUpload { queue, message: message(100 << 20), key: None, wait, waiter: WaiterId(0) };
         engine.submit(ENVIRONMENT, Command::BeginUpload(begin)).await
     });
-    // It is answered nothing else, since nobody makes room for it.
+    // No upload slot is ever freed, so only the shutdown can end the request.
     world.engine.shut_down().await;
     let refused = third.await.expect("task");
     assert!(matches!(refused, Err(EngineError::ShuttingDown)), "{refused:?}");

@@ -1,4 +1,4 @@
-//! Files that are not what was written, and imports that were broken off.
+//! Corrupt files and interrupted imports.
 
 use std::io::{BufReader, Error, Read};
 
@@ -8,14 +8,14 @@ use millpond_store::{MemoryDisk, Snapshots as _};
 
 use crate::world::{NAME, export_of, found, import_of, memory, moved};
 
-/// Whether nobody would take what is there for a whole environment.
+/// Returns whether the target cannot be mistaken for a complete environment.
 fn is_unfinished_or_empty(target: &MemoryDisk) -> bool {
     let dump = target.dump(NAME);
     dump.environment.incarnation == Incarnation::IMPORTING
         || (dump.queues.is_empty() && dump.deliveries.is_empty())
 }
 
-/// Positions behind each line break.
+/// Returns the offset after each line break.
 fn ends(file: &[u8]) -> Vec<usize> {
     file.iter().enumerate().filter(|(_, byte)| **byte == b'\n').map(|(at, _)| at + 1).collect()
 }
@@ -71,7 +71,7 @@ fn any_altered_byte_is_noticed_and_the_line_named() {
 
 #[test]
 fn an_export_of_the_first_version_is_imported_for_ever() {
-    // It was written before queues told whether SQL may end leases.
+    // This version does not record whether SQL may end a queue's leases.
     let file = include_bytes!("version-1.jsonl");
     let target = MemoryDisk::new();
     let into = import_of(file, &target).expect("it is imported");
@@ -133,7 +133,7 @@ fn another_version_is_refused_by_its_number() {
     assert_eq!(error.to_string(), "line 1: format version 2, expected 1");
 }
 
-/// Reads so many bytes, then fails.
+/// A reader that returns these bytes and then fails.
 struct Failing<'a>(&'a [u8]);
 
 impl Read for Failing<'_> {

@@ -1,4 +1,4 @@
-//! Moves of environments, between all kinds of stores.
+//! Export and import between all kinds of store.
 
 mod files;
 mod moves;

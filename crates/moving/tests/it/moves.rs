@@ -1,4 +1,4 @@
-//! Every row arrives, from and into every kind of store.
+//! Export and import preserve every row, between every kind of store.
 
 use millpond_core::id::{CommitSequence, Incarnation};
 use millpond_core::row::DueKey;
@@ -163,7 +163,7 @@ fn an_environment_with_other_rows_than_it_counts_is_not_exported_as_whole() {
     assert!(import_of(&file, &MemoryDisk::new()).is_err(), "and it has no end");
 }
 
-/// A place whose last commit before the environment is served is made, or is not, and is not answered.
+/// A store whose final import commit has an unknown outcome, whether or not it was applied.
 struct Silent {
     inner: MemoryDisk,
     happens: bool,
@@ -225,7 +225,7 @@ impl Store for SilentStore {
     }
 }
 
-/// An import that goes on would find an environment that is not empty, and its user would import it once more elsewhere.
+/// Otherwise a retry would fail as not empty, and the user might import the file a second time elsewhere.
 #[test]
 fn what_became_of_the_last_commit_is_found_out() {
     let source = memory(7, 1_200);

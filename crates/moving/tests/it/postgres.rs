@@ -1,4 +1,4 @@
-//! PostgreSQL as a source and as a target, while a server has the schema too.
+//! PostgreSQL as source and target, including while a server uses the schema.
 
 use millpond_core::DeliveryChange;
 use millpond_core::id::Sequence;
@@ -20,7 +20,7 @@ fn schema(name: &str) -> PostgresSettings {
 fn every_row_arrives_in_postgresql_and_comes_back() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
-    // Fewer than a page, and several of each large kind.
+    // Less than one page, and several pages of each large kind of row.
     for (seed, deliveries) in [(21, 0), (22, 90), (23, 2_700)] {
         let (one, two) = (tempfile::tempdir().expect("one"), tempfile::tempdir().expect("two"));
         let factory = SqliteFactory::open(one.path(), settings()).expect("it is made");
@@ -31,7 +31,7 @@ fn every_row_arrives_in_postgresql_and_comes_back() {
         let name = format!("Moved \"{seed}\"");
         let factory = PostgresFactory::open(&url, schema(&name)).expect("it is made");
         import_of(&export_of(&source), &factory).expect("it is imported");
-        // It is held by a server meanwhile.
+        // A server owns the schema during the export.
         let there = PostgresSnapshots::open(&url, schema(&name)).expect("it is there");
         assert_eq!(there.environments().expect("names"), [NAME]);
         let (head, rows) = all(&there);
@@ -90,7 +90,8 @@ fn what_sql_sent_and_nobody_has_taken_in_is_not_left_behind() {
     assert_eq!(export_of(&snapshots).iter().filter(|byte| **byte == b'\n').count(), 4);
 }
 
-/// What SQL sent into a part of an environment could have a number that the rest of it brings, or wait for ever for a server.
+/// A SQL send into a partly imported environment could collide with a sequence number that is imported later,
+/// or wait forever for a server.
 #[test]
 fn sql_leaves_an_environment_alone_until_it_is_imported() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");

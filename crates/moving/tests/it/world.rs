@@ -1,4 +1,4 @@
-//! An environment with rows of every kind, drawn from a seed.
+//! An environment with rows of every kind, generated from a seed.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ impl Draw {
     }
 }
 
-/// Commits such an environment with so many deliveries.
+/// Commits a generated environment with this number of deliveries.
 pub(crate) fn fill(factory: &dyn StoreFactory, seed: u64, deliveries: u64) {
     let mut owner = Owner::open_named(factory, NAME);
     let mut draw = Draw(seed);
@@ -108,7 +108,7 @@ fn one(draw: &mut Draw, changes: &mut ChangeSet, sequence: u64) {
     changes.deliveries.push(DeliveryChange::Insert(row));
 }
 
-/// A message, and how many chunks have to be stored beside it.
+/// Returns a message and the number of chunks to store with it.
 fn message(draw: &mut Draw, sequence: u64) -> (MessageRow, u32) {
     let kinds = [DataKind::None, DataKind::Json, DataKind::Text, DataKind::Binary];
     let data_kind = kinds[usize::try_from(draw.below(4)).expect("small")];
@@ -125,7 +125,7 @@ fn message(draw: &mut Draw, sequence: u64) -> (MessageRow, u32) {
     (MessageRow { sequence: Sequence(sequence), content, chunks }, beside)
 }
 
-/// A memory store with such an environment.
+/// Returns a memory store with a generated environment.
 pub(crate) fn memory(seed: u64, deliveries: u64) -> MemoryDisk {
     let disk = MemoryDisk::new();
     fill(&disk, seed, deliveries);
@@ -151,23 +151,23 @@ pub(crate) fn import_of(mut file: &[u8], into: &dyn StoreFactory) -> Result<Move
     import(&mut file, into, None, &mut |_: MoveProgress| {})
 }
 
-/// What an import makes of a dump: everything is there, and leases belong to nobody.
+/// Returns the expected result of importing a dump: the same rows, with all leases void.
 pub(crate) fn moved(mut dump: MemoryDump) -> MemoryDump {
     dump.environment.leases_void_below = LeaseGeneration::HIGHEST;
     dump.commit = millpond_core::id::CommitSequence(0);
-    // Hints, which are not moved.
+    // Low-water marks are hints, and are not exported.
     dump.low_water.clear();
     dump
 }
 
-/// The same of what an import left.
+/// Returns the actual result of an import, normalized in the same way.
 pub(crate) fn found(into: &MemoryDisk) -> MemoryDump {
     let mut dump = into.dump(NAME);
     dump.commit = millpond_core::id::CommitSequence(0);
     dump
 }
 
-/// Everything that a store holds.
+/// Returns all of a store's contents.
 pub(crate) fn all(from: &dyn Snapshots) -> (SnapshotHead, Vec<StoredRow>) {
     let mut snapshot = from.snapshot(NAME).expect("it is there");
     let (head, mut rows) = (snapshot.head().clone(), Vec::new());

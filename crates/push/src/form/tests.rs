@@ -43,7 +43,7 @@ fn rendered(content: &Arc<MessageContent>, mode: Mode) -> Result<Rendered, FormE
     Form::VercelV2Beta.render(&push)
 }
 
-/// All headers, one a line, in the order of their names.
+/// Returns all headers, one per line, sorted by name.
 fn lines(rendered: &Rendered) -> Vec<String> {
     let line = |(name, value): (&HeaderName, &HeaderValue)| {
         format!("{name}: {}", value.to_str().expect("printable ascii"))
@@ -117,7 +117,7 @@ fn traces_go_with_the_push_however_the_message_was_sent() {
         ]
     };
     let some = |text: &str| Some(text.to_owned());
-    // As an event of the native API, with extensions of these names.
+    // An event sent through the native API, with trace extensions.
     let event = r#"{"id":"1","source":"/s","type":"t","traceparent":"00-aa-bb-01","tracestate":"k=v","baggage":"a=1"}"#;
     let expected = [some("00-aa-bb-01"), some("k=v"), some("a=1"), some("application/json")];
     assert_eq!(traced(event), expected);

@@ -1,4 +1,4 @@
-//! Connections that fail: what the target may have had, and what it surely has not.
+//! Connection failures, classified by whether the target may have received the request.
 
 use millpond_push::{CallError, Caller};
 use tokio::io::AsyncWriteExt as _;
@@ -40,7 +40,7 @@ async fn what_is_no_http_is_broken() {
     assert!(matches!(outcome, Err(CallError::Broken { .. })), "{outcome:?}");
 }
 
-/// A connection that was used once, that its target has closed since, and that the caller has noticed to be closed.
+/// Uses a connection once, closes it from the target's side, and waits until the caller has noticed.
 async fn used_and_closed(caller: &Caller, listener: &Listener) {
     let (reply, mut connection) = tokio::join!(call(caller, listener.url()), async {
         let mut connection = listener.accept().await;

@@ -1,4 +1,4 @@
-//! `examples/verify-signature`: what its programs make of signed pushes.
+//! Runs the programs in `examples/verify-signature` on signed pushes.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 
 use crate::target::{caller, request};
 
-/// Five minutes and a bit: beyond what is taken for the present.
+/// Just beyond the timestamp tolerance of five minutes.
 const STALE_MILLIS: i64 = 310_000;
 
 async fn started(program: &str, file: &str, secret: &Secret) -> (Child, String) {

@@ -1,4 +1,4 @@
-//! Calls against targets that the tests hold.
+//! Push delivery against targets that the tests control.
 
 mod broken;
 mod examples;

@@ -1,4 +1,4 @@
-//! Which addresses are connected to.
+//! DNS resolution and the allow-list.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ async fn of_a_names_addresses_only_those_that_are_allowed_are_connected_to() {
     let counted = Arc::clone(&lookups);
     resolving(&mut settings, move |name, port| {
         assert_eq!(name, "shop.example");
-        // Whoever asks a second time is led elsewhere.
+        // DNS rebinding: a second lookup returns a different address.
         match counted.fetch_add(1, Ordering::Relaxed) {
             0 => of_port(port, &["127.0.0.1", "127.0.0.2"]),
             _ => of_port(port, &["127.0.0.1"]),

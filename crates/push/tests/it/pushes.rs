@@ -1,4 +1,4 @@
-//! The deliverer over a real engine, against a target that the test holds: what is pushed, and what each reply does to a message.
+//! The pusher with a real engine and a test target: what is pushed, and how each response affects the message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +31,7 @@ struct World {
     target: Target,
 }
 
-/// Takes pushes on any number of connections.
+/// A target that accepts pushes on any number of connections.
 struct Target {
     url: String,
     address: String,
@@ -39,7 +39,7 @@ struct Target {
     accepting: tokio::task::JoinHandle<()>,
 }
 
-/// A push that waits for its reply.
+/// A push that awaits its response.
 struct Pushed {
     received: Received,
     reply: oneshot::Sender<&'static str>,
@@ -73,7 +73,7 @@ impl Target {
         Self { url, address, pushes, accepting }
     }
 
-    /// From now on nobody listens.
+    /// Stops listening.
     async fn close(self) -> String {
         self.accepting.abort();
         let _ = self.accepting.await;
@@ -103,7 +103,7 @@ impl World {
         Self { disk, engine, pusher, target: Target::bind().await }
     }
 
-    /// As after a crash or a stop: everything that is not stored is gone.
+    /// Simulates a crash or a stop, which loses everything that is not stored.
     async fn restart(&mut self) {
         self.pusher.stop(Duration::ZERO).await;
         self.engine.shut_down().await;
@@ -172,7 +172,7 @@ impl World {
         }
     }
 
-    /// It is made when something is to be pushed.
+    /// Returns the group, which is created once there is something to push.
     async fn group(&self) -> Option<QueueView> {
         match self.ask(Command::GetQueue { queue: "topics/t/groups/g".into() }).await {
             Outcome::Queue(view) => Some(*view),
@@ -180,7 +180,7 @@ impl World {
         }
     }
 
-    /// Looks at the group until it is as it should be.
+    /// Polls the group until the condition holds.
     async fn until(&self, is_so: impl Fn(&QueueView) -> bool) -> QueueView {
         eventually_async("the expected view", async || self.group().await.filter(&is_so)).await
     }
@@ -207,7 +207,7 @@ fn spec() -> TriggerSpec {
     TriggerSpec { retry_after: Duration::from_secs(1), ..TriggerSpec::default() }
 }
 
-/// The lease that an inline push names.
+/// Returns the lease of an inline push.
 fn lease_of(push: &Pushed) -> LeaseRef {
     let handle = push.header("ce-vqsreceipthandle").expect("it is inline");
     let handle = millpond_api::vercel::handle::ReceiptHandle::parse(handle).expect("a handle");
@@ -257,7 +257,7 @@ async fn a_reply_of_2xx_is_no_ack_and_another_one_gives_the_message_back() {
     let lease = lease_of(&push);
     push.reply(OK);
     world.statistics(trigger, |seen| seen.totals.succeeded == 1).await;
-    // The lease goes on: the handler may have handed the work over.
+    // The lease stays held, because the handler may have passed the work on.
     assert_eq!(world.until(|_| true).await.counters.leased, 1);
     assert!(world.settle(lease, SettleAction::Nack(Some(Duration::ZERO))).await);
     let push = world.pushed().await;
@@ -280,13 +280,13 @@ async fn a_message_wanted_again_later_is_not_in_flight_meanwhile() {
     let lease = lease_of(&push);
     assert!(world.settle(lease, SettleAction::Extend(Some(Duration::from_secs(900)))).await);
     push.reply(OK);
-    // Dropped, it would be a call that failed.
+    // Dropping it would fail the push.
     let second = world.pushed().await;
     assert_eq!(second.body(), "two");
     let view = world.until(|_| true).await;
     assert_eq!((view.counters.leased, view.counters.delayed), (1, 1));
 
-    // The extension may have been a renewal by work that goes on in the background.
+    // The extension may be a heartbeat from work that continues in the background.
     assert!(world.settle(lease, SettleAction::Extend(Some(Duration::from_secs(900)))).await);
     assert!(world.settle(lease, SettleAction::Ack).await);
     assert_eq!(world.until(|_| true).await.counters.delayed, 0);
@@ -309,7 +309,7 @@ async fn what_is_empty_is_announced_and_taken_by_its_id() {
             reading: Reading::default(),
         })
     };
-    // A grant whose answer is dropped is taken back.
+    // Dropping the response would revoke the lease.
     let answer = world.engine.submit(ENVIRONMENT, take()).await.expect("the engine answers");
     answer.receipt.expect("a grant").delivered();
     let Outcome::Leased(grants) = answer.outcome else { panic!("it is there to be taken") };
@@ -352,7 +352,7 @@ async fn a_handler_that_never_answers_is_hung_up_on_when_its_lease_is_over_and_n
     assert!(world.settle(lease_of(&push), SettleAction::Extend(Some(Duration::from_secs(2)))).await);
     push.reply.closed().await;
     let seen = world.statistics(trigger, |seen| seen.totals.gave_up == 1).await;
-    // On the engine's clock, in which leases are written: it counts in whole milliseconds, a stopwatch doesn't.
+    // Compare on the engine's clock, which leases use. Unlike a stopwatch, it counts whole milliseconds.
     assert!(seen.last[0].at >= extended_at.plus(Duration::from_secs(2)), "{extended_at:?}, {seen:?}");
     assert_eq!(world.pushed().await.header("ce-vqsdeliverycount"), Some("2"));
 }
@@ -378,7 +378,7 @@ async fn pushes_go_on_after_a_restart_and_a_topic_made_later_is_pushed_too() {
     let mut world = World::new().await;
     world.put(None, "t*", spec()).await;
     world.restart().await;
-    // Opened by itself, because it has a trigger.
+    // The environment opens automatically, because it has a trigger.
     world.engine.nudge();
     world.make("topics/t").await;
     world.send("topics/t", "hello").await;
@@ -400,7 +400,7 @@ async fn each_deployment_gets_its_own_messages_and_the_current_one_those_of_none
     world.send("topics/t/partitions/d", "to d").await;
     assert_eq!(world.pushed().await.body(), "to the current one");
     assert_eq!(of_d.pushes.recv().await.expect("it listens").body(), "to d");
-    // Deployed again, it is the current one.
+    // Redeploying makes it the current deployment.
     std::mem::swap(&mut of_d, &mut world.target);
     world.put(Some("d"), "t", spec()).await;
     world.pusher.changed(ENVIRONMENT).await;

@@ -1,4 +1,4 @@
-//! What is sent, and what is made of replies.
+//! The request that is sent, and the handling of responses.
 
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -100,7 +100,7 @@ async fn a_call_that_is_dropped_hangs_up() {
     connection.closed_by_caller().await;
 }
 
-/// Two calls one after the other; whether they came on one connection.
+/// Makes two requests in sequence, and returns whether they used the same connection.
 async fn reuses_after(caller: &Caller, reply: &str) -> bool {
     let listener = Listener::bind().await;
     let url = listener.url();
@@ -108,7 +108,7 @@ async fn reuses_after(caller: &Caller, reply: &str) -> bool {
     let (status, ()) = tokio::join!(async { call(caller, &url).await.expect("a reply").status }, async {
         let mut connection = listener.accept().await;
         connection.request().await;
-        // The caller may hang up before all of it is written.
+        // The caller may disconnect before the whole response is written.
         let _ = tokio::io::AsyncWriteExt::write_all(&mut connection.stream, reply.as_bytes()).await;
         first = Some(connection);
     });

@@ -1,4 +1,4 @@
-//! A target that does what a test says, one connection and one request at a time.
+//! A scripted target that handles one connection and one request at a time.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,10 +10,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
-/// Says that all went well, and that the connection may be used again.
+/// A successful response that keeps the connection alive.
 pub(crate) const OK: &str = "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok";
 
-/// Where connections are awaited.
+/// The target's listening socket.
 pub(crate) struct Listener {
     inner: TcpListener,
 }
@@ -43,7 +43,7 @@ impl Listener {
         Connection::new(self.accept_raw().await)
     }
 
-    /// Nobody has connected until now: the next connection to be taken is one of our own.
+    /// Asserts that no client has connected, by checking that the next accepted connection is the test's own.
     pub(crate) async fn assert_untouched(&self) {
         let own = TcpStream::connect(self.address()).await.expect("it listens");
         let (_, peer) = self.inner.accept().await.expect("a connection");
@@ -66,11 +66,11 @@ impl Received {
     }
 }
 
-/// The caller has closed the connection, or nobody replies.
+/// The caller closed the connection, or no response will be sent.
 #[derive(Debug)]
 pub(crate) struct Closed;
 
-/// A connection of a caller.
+/// An accepted connection.
 pub(crate) struct Connection<S> {
     pub(crate) stream: S,
     buffer: Vec<u8>,
@@ -81,7 +81,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Self { stream, buffer: Vec::new() }
     }
 
-    /// The next request.
+    /// Reads the next request.
     pub(crate) async fn request(&mut self) -> Received {
         let head_end = loop {
             if let Some(at) = self.buffer.windows(4).position(|bytes| bytes == b"\r\n\r\n") {
@@ -99,7 +99,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         received
     }
 
-    /// The next request, if the caller sends one on this connection at all.
+    /// Reads the next request, or waits forever if the caller sends none on this connection.
     pub(crate) async fn request_or_never(&mut self) {
         while self.buffer.is_empty() {
             if !self.stream.read_buf(&mut self.buffer).await.is_ok_and(|bytes| bytes > 0) {
@@ -119,7 +119,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.stream.flush().await.expect("a living connection");
     }
 
-    /// The next request; `None`: the caller has closed the connection.
+    /// Reads the next request, or returns `None` if the caller closed the connection.
     pub(crate) async fn request_if_any(&mut self) -> Option<Received> {
         while self.buffer.is_empty() {
             if !self.stream.read_buf(&mut self.buffer).await.is_ok_and(|bytes| bytes > 0) {
@@ -129,7 +129,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         Some(self.request().await)
     }
 
-    /// What comes of this, unless the caller closes the connection before.
+    /// Waits for `awaited`, unless the caller closes the connection first.
     pub(crate) async fn or_closed<T>(&mut self, awaited: oneshot::Receiver<T>) -> Result<T, Closed> {
         tokio::select! {
             outcome = awaited => outcome.map_err(|_| Closed),
@@ -137,7 +137,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
     }
 
-    /// Takes a request and replies.
+    /// Reads a request and responds.
     pub(crate) async fn serve(&mut self, reply: &str) -> Received {
         let received = self.request().await;
         self.send(reply).await;
@@ -152,13 +152,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 }
 
 impl Connection<TcpStream> {
-    /// Ends it the hard way.
+    /// Aborts the connection with a TCP reset.
     pub(crate) fn reset(self) {
         self.stream.set_zero_linger().expect("a socket takes this");
     }
 }
 
-/// A caller that may go to these networks.
+/// Returns a caller that may connect to these networks.
 pub(crate) fn caller(networks: &[&'static str]) -> Caller {
     Caller::new(settings(networks))
 }
@@ -169,7 +169,7 @@ pub(crate) fn settings(networks: &[&'static str]) -> CallSettings {
     settings
 }
 
-/// A resolver of this answer.
+/// Installs `answer` as a stub resolver.
 pub(crate) fn resolving(
     settings: &mut CallSettings,
     answer: impl Fn(String, u16) -> Vec<SocketAddr> + Send + Sync + 'static,
@@ -189,7 +189,7 @@ pub(crate) async fn call(caller: &Caller, url: impl AsRef<str>) -> Result<Reply,
     caller.call(request(url.as_ref()), oneshot::channel().0).await
 }
 
-/// Calls a target that is expected not to be reached, and gives the error.
+/// Calls a target that must be unreachable, and returns the error.
 pub(crate) async fn unreachable(caller: &Caller, url: &str) -> String {
     match call(caller, url).await {
         Err(CallError::Unreachable { error }) => error,

@@ -26,7 +26,7 @@ pub(crate) fn caller() -> Arc<Caller> {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Anyone, on an open server.
+    /// Any client of an open server.
     Anonymous,
     /// An access key or an OIDC token.
     Key,

@@ -171,7 +171,8 @@ fn signing_keys(document: &Value) -> Result<SigningKeys, Failure> {
     }
 }
 
-/// Anyone who could alter a plain HTTP response could supply their own keys.
+/// Parses a URL and checks that it is secure. Anyone who could alter a plain HTTP response could supply their
+/// own keys.
 fn secure_url(text: &str) -> Result<Uri, Failure> {
     let url: Uri = text.parse()?;
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);

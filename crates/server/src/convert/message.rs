@@ -19,14 +19,14 @@ use millpond_core::row::{self, Data, DeadLetter, DeadReason, DeliveryRow, Delive
 use crate::error::ApiError;
 use crate::extract::ResourcePath;
 
-/// The attribute that tells events apart.
+/// The attribute that identifies an event.
 const ID: &str = "id";
 /// Attributes that a dead letter carries.
 const DEAD_LETTER_QUEUE: &str = "deadletterqueue";
 const DEAD_LETTER_REASON: &str = "deadletterreason";
 const DEAD_LETTER_TIME: &str = "deadlettertime";
 
-/// What is stored of an event.
+/// Converts an event to its stored form.
 pub(crate) fn content_of(event: Event) -> MessageContent {
     let attributes = event.attributes_json().into_boxed_str();
     let (data_kind, data) = match event.data {
@@ -36,14 +36,14 @@ pub(crate) fn content_of(event: Event) -> MessageContent {
     MessageContent { attributes, data_kind, data: data.into() }
 }
 
-/// The content type as it was sent; JSON has one even if its event does not say.
+/// Returns the content type as it was sent. A JSON payload has one even if its event omits it.
 pub(crate) fn content_type_of(content: &MessageContent) -> Result<String, ApiError> {
     let event = Event::from_stored(&content.attributes, None)
         .map_err(|error| ApiError::internal(format!("stored attributes cannot be read: {error}")))?;
     Ok(vercel::content_type(&event, kind_from_core(content.data_kind)).to_owned())
 }
 
-/// Where data is that is too large to be in an answer; `None`: it is in there.
+/// Returns the download URL of a chunked payload, or `None` if the payload is inlined.
 pub(crate) fn data_url(home: &ResourceName, message: MessageId, content: &MessageContent) -> Option<String> {
     match content.data {
         Data::Chunked { .. } => Some(format!("/v1/{home}/messages/{message}/data")),
@@ -57,7 +57,7 @@ pub(crate) fn new_message(content: MessageContent, options: SendOptions) -> NewM
     NewMessage { content: Arc::new(content), delay, priority, time_to_live }
 }
 
-/// The answer to a lease call.
+/// Renders the response to a lease request.
 pub(crate) fn render_grants(
     path: &ResourcePath<'_>,
     grants: &[Grant],
@@ -81,7 +81,7 @@ pub(crate) fn render_grants(
         event,
         data_url: url.as_deref(),
         lease_generation: grant.generation.0,
-        // Of a queue the delivery is the message's own.
+        // In a queue, the message ID already identifies the delivery.
         delivery: (path.kind == Kind::Topic).then_some(grant.delivery.0),
         delivery_count: u64::from(grant.delivery_count),
         lease_expire_time: grant.lease_until.as_millis(),
@@ -90,7 +90,7 @@ pub(crate) fn render_grants(
     Ok(if as_batch { render_leased_batch(&messages) } else { render_leased(&messages) })
 }
 
-/// A message of the queue that `place` names.
+/// Builds the resource for a message of the queue or group at `path`.
 pub(crate) fn message_of(
     row: &DeliveryRow,
     content: &MessageContent,
@@ -100,7 +100,7 @@ pub(crate) fn message_of(
     let id = row.message_id();
     let dead_letter = row.dead_letter.as_deref();
     let death = dead_letter.map(|dead| {
-        // A group is named by its path; of a queue the id is told.
+        // The core names a group by its path, but a queue by its bare ID.
         let within = if dead.queue.contains('/') { "" } else { "queues/" };
         let queue = format!("{}/{within}{}", path.environment.name, dead.queue);
         MessageDeath { time: dead.at.as_millis(), reason: reason_of(dead.reason), queue }
@@ -116,7 +116,7 @@ pub(crate) fn message_of(
         home,
         group,
         state,
-        // As it was sent: the resource has fields of its own for what became of it.
+        // The event as it was sent, because the resource has its own dead-letter fields.
         event: event_of(id, None, content)?,
         priority: row.priority,
         delivery_count: row.delivery_count,
@@ -133,7 +133,7 @@ pub(crate) fn message_of(
     })
 }
 
-/// The event as it is shown: with its data, unless that is elsewhere.
+/// Builds the event for a response, including its payload unless that is chunked.
 pub(crate) fn event_of(
     message: MessageId,
     dead_letter: Option<&DeadLetter>,
@@ -147,7 +147,7 @@ pub(crate) fn event_of(
     let mut event = Event::from_stored(&content.attributes, data).map_err(|error| {
         ApiError::internal(format!("attributes of message {message} cannot be read: {error}"))
     })?;
-    // Messages that were sent in another form than an event have no id of their own.
+    // A message that was not sent as an event has no event ID.
     if event.attribute(ID).is_none() {
         event.attributes.insert(0, (ID.to_owned(), AttributeValue::String(message.to_string())));
     }
@@ -179,7 +179,7 @@ pub(super) fn reason_of(reason: DeadReason) -> &'static str {
     }
 }
 
-/// The state that a peek looks into.
+/// Converts the state that a peek selects.
 pub(crate) fn state_to_core(state: MessageState) -> DeliveryState {
     match state {
         MessageState::Cancelled => DeliveryState::Cancelled,

@@ -6,17 +6,17 @@
 use millpond_api::InputError;
 use millpond_api::name::{EnvironmentName, Kind, ResourceName};
 
-/// A topic as the core knows it.
+/// Returns the core's name for a topic.
 pub(crate) fn topic(id: &str) -> Box<str> {
     format!("topics/{id}").into()
 }
 
-/// A group or a partition as the core knows it.
+/// Returns the core's name for a group or partition.
 pub(crate) fn part(topic: &str, kind: Kind, id: &str) -> Box<str> {
     format!("topics/{topic}/{}/{id}", kind.collection()).into()
 }
 
-/// The whole name of what the core calls so.
+/// Converts one of the core's names to a full resource name.
 pub(crate) fn whole(environment: EnvironmentName, name: &str) -> Result<ResourceName, InputError> {
     if name.contains('/') {
         return ResourceName::new(environment, name);
@@ -24,7 +24,7 @@ pub(crate) fn whole(environment: EnvironmentName, name: &str) -> Result<Resource
     ResourceName::new(environment, &format!("queues/{name}"))
 }
 
-/// What the core's name is of, and how a sentence calls it.
+/// Returns the kind of resource that a core name refers to, and a description for use in messages.
 pub(crate) fn called(name: &str) -> (Kind, String) {
     let parts: Vec<_> = name.split('/').collect();
     match parts[..] {

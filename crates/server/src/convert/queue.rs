@@ -18,13 +18,13 @@ use serde_json::{Map, Value, json};
 use crate::convert::{name, spec, why};
 use crate::error::ApiError;
 
-/// Persisted, as keys of the annotations' JSON.
+/// A key of the annotations JSON. These keys are persisted.
 const DISPLAY_NAME: &str = "display_name";
 const LABELS: &str = "labels";
 const ANNOTATIONS: &str = "annotations";
 pub(crate) const NO_ANNOTATIONS: &str = "{}";
 
-/// The command that makes the queue.
+/// Builds the command that creates the queue.
 pub(crate) fn to_create(
     kind: Kind,
     queue: Box<str>,
@@ -37,7 +37,7 @@ pub(crate) fn to_create(
     Ok(CreateQueue { name: queue, start, spec, annotations, validate_only })
 }
 
-/// Where a new group begins.
+/// Converts a new group's start position.
 pub(crate) fn start_to_core(start: queue::Start) -> Start {
     match start {
         queue::Start::Earliest => Start::Earliest,
@@ -45,7 +45,7 @@ pub(crate) fn start_to_core(start: queue::Start) -> Start {
     }
 }
 
-/// Policies and annotations as they will be: what a call names, laid over the queue as it is, or over the defaults.
+/// Applies a request to the current queue, or to the defaults, and returns the new spec and annotations.
 pub(crate) fn merge(
     kind: Kind,
     current: Option<&QueueView>,
@@ -63,7 +63,7 @@ pub(crate) fn merge(
     ))
 }
 
-/// The policies of what is made without any.
+/// Returns the default spec for a kind of resource.
 pub(crate) fn default_of(kind: Kind) -> QueueSpec {
     match kind {
         Kind::Queue => QueueSpec::default(),
@@ -72,7 +72,8 @@ pub(crate) fn default_of(kind: Kind) -> QueueSpec {
     }
 }
 
-/// Labels, annotations and display name as they will be: what is named is replaced, or removed if it is not given.
+/// Merges labels, annotations and the display name. A field that the update names is replaced, or removed if
+/// it has no value.
 pub(super) fn merge_annotations(base: &str, update: &QueueUpdate) -> Box<str> {
     let mut entries: Map<String, Value> = serde_json::from_str(base).unwrap_or_default();
     let QueueUpdate { body, mask } = update;
@@ -93,7 +94,7 @@ pub(super) fn merge_annotations(base: &str, update: &QueueUpdate) -> Box<str> {
     Value::Object(entries).to_string().into_boxed_str()
 }
 
-/// The id of a queue that a call refers to in `field`. One of another environment is refused.
+/// Returns the ID of a queue that a request refers to in `field`. One of another environment is refused.
 pub(crate) fn queue_of(
     field: &str,
     reference: &QueueReference,
@@ -107,7 +108,7 @@ pub(crate) fn queue_of(
     Ok(name.queue().into())
 }
 
-/// The same of a topic, as the core knows it.
+/// Like [`queue_of`], but returns the core's name for a topic.
 pub(crate) fn topic_of(
     field: &str,
     reference: TopicReference,
@@ -132,7 +133,7 @@ pub(crate) fn topic_id_of(
     }
 }
 
-/// What a purge removes.
+/// Converts the target of a purge.
 pub(crate) fn purge_target(target: PurgeTarget) -> command::PurgeTarget {
     match target {
         PurgeTarget::All => command::PurgeTarget::All,
@@ -141,7 +142,7 @@ pub(crate) fn purge_target(target: PurgeTarget) -> command::PurgeTarget {
     }
 }
 
-/// The path under which a client knows a field that the core refuses on creation.
+/// Returns the request path of a field that the core rejects on creation.
 pub(crate) fn path_of(field: &str) -> String {
     match field {
         "etag" | "group_id" | "idempotency-key" | "queue_id" | "topic_id" => field.to_owned(),
@@ -152,7 +153,7 @@ pub(crate) fn path_of(field: &str) -> String {
     }
 }
 
-/// The resource, with what its kind has.
+/// Builds the resource, with the fields that apply to its kind.
 pub(crate) fn from_view(view: &QueueView, name: ResourceName) -> Queue {
     let row = &view.queue;
     let meta = meta_from(row.generation, view.etag(), [row.created_at, row.updated_at], &row.annotations);

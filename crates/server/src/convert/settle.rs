@@ -19,13 +19,13 @@ use crate::convert::queue::{queue_of, topic_of};
 use crate::error::ApiError;
 use crate::making::make;
 
-/// What the core is asked to settle.
+/// Converts lease IDs to the core's settlements.
 pub(crate) fn settlements(queue: &str, leases: &[LeaseId], action: SettleAction) -> Vec<Settlement> {
     let known = leases.iter().filter_map(lease_ref);
     known.map(|lease| settlement(queue, lease, action)).collect()
 }
 
-/// Returns the errors of the leases that could be held.
+/// Returns the nack errors of the leases whose IDs are well-formed.
 pub(crate) fn nack_errors<'a>(errors: impl Iterator<Item = (&'a LeaseId, &'a String)>) -> NackErrors {
     errors.filter_map(|(id, error)| Some((lease_ref(id)?.delivery, error.as_str().into()))).collect()
 }
@@ -34,12 +34,13 @@ fn settlement(queue: &str, lease: LeaseRef, action: SettleAction) -> Settlement 
     Settlement { queue: queue.into(), lease, action, holder: Holder::default() }
 }
 
-/// Whether the core can be asked about this lease.
+/// Returns whether a lease ID is well-formed, so that it can be passed to the core.
 pub(crate) fn could_be_held(id: &LeaseId) -> bool {
     lease_ref(id).is_some()
 }
 
-/// A settle call as a command. `own` is where sends go that do not say. Leases that could not be held are left out.
+/// Converts a settle request to a command, omitting malformed leases. `own` is the default destination of its
+/// sends.
 pub(crate) fn to_settle(
     queue: &str,
     own: &str,
@@ -78,15 +79,15 @@ fn to_send(at: usize, send: SettleSend, own: &str, environment: &EnvironmentName
     Ok(Send { queue, messages: send.events.into_iter().map(message).collect(), idempotency: None })
 }
 
-/// The partitions that a settle call sends to, which it makes if they are not there.
+/// Returns the commands that create the partitions to which a settle sends, in case they are missing.
 pub(crate) fn partitions_of(settle: &Settle) -> Vec<CreateQueue> {
     let names: BTreeSet<_> = settle.sends.iter().map(|send| &send.queue).collect();
     let partitions = names.into_iter().filter(|name| called(name).0 == Kind::Partition);
     partitions.map(|name| make(name.clone(), Start::default())).collect()
 }
 
-/// The path under which a client of a settle call knows a field that only the core refuses. The core does not say which
-/// entry it stood in.
+/// Returns the request path of a settle field that only the core validates. The core does not report the
+/// entry's index.
 pub(crate) fn path_in_settle(field: &str) -> String {
     match field {
         "visibility_timeout" => "extends[].visibility_timeout".to_owned(),
@@ -95,8 +96,8 @@ pub(crate) fn path_in_settle(field: &str) -> String {
     }
 }
 
-/// The leases to answer as stale: those that the core lists and those that it never saw. `stale` are its leases in
-/// request order; a lease that was named twice is taken to be stale where it stood last.
+/// Returns the leases to report as stale: the malformed ones and those in `stale`, which is in request order.
+/// For a lease that is listed twice, the last occurrence counts as the stale one.
 pub(crate) fn stale_of(leases: Vec<LeaseId>, stale: &[Stale]) -> Vec<LeaseId> {
     let mut rest = stale;
     let mut answer: Vec<LeaseId> = leases

@@ -9,7 +9,7 @@ use millpond_core::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLea
 use crate::convert::queue::queue_of;
 use crate::error::ApiError;
 
-/// A backoff of which only some is given: 1 s, doubled, at most an hour, no jitter.
+/// The defaults for a partially specified backoff: 1 s, doubling up to an hour, without jitter.
 const BACKOFF_DEFAULT: Backoff = Backoff {
     initial: Duration::from_secs(1),
     factor_permille: 2_000,
@@ -17,8 +17,8 @@ const BACKOFF_DEFAULT: Backoff = Backoff {
     jitter_permille: (1_000, 1_000),
 };
 
-/// The spec that a call makes of `base`: what its mask leaves out stays, what it names is taken from the body or else has its
-/// default. Where a name of another environment stands, it is refused.
+/// Applies a request to `base`. Fields outside the mask are unchanged; fields in it take the body's value or
+/// their default. A reference to another environment is refused.
 pub(crate) fn merge(
     base: &QueueSpec,
     default: &QueueSpec,
@@ -70,7 +70,7 @@ pub(crate) fn merge(
     })
 }
 
-/// Chooses between what is given, what there is, and the default.
+/// An update mask, which chooses between the requested, current and default value of a field.
 struct Named<'m> {
     mask: &'m UpdateMask,
 }
@@ -96,8 +96,9 @@ fn order_to_core(order: wire::QueueOrder) -> Order {
     }
 }
 
-/// Two fields of the wire are one policy. A queue without a limit, which only other surfaces make, keeps none unless one of
-/// the two is named. A group has none unless it is given one, so that what it counts is lost with it.
+/// Merges `max_deliveries` and `limit_counts`, which form one policy. A queue without a limit, which only
+/// other APIs create, stays unlimited unless the mask names either. A group has no limit by default, and
+/// without a limit `limit_counts` is not stored.
 fn merge_attempt_limit(
     base: Option<AttemptLimit>,
     default: Option<AttemptLimit>,
@@ -119,7 +120,8 @@ fn merge_attempt_limit(
     max.map(|max| AttemptLimit { max, counts })
 }
 
-/// What is changed of a lost lease's meaning; parts that are not given stay, or have their defaults if it is replaced.
+/// Merges the lost-lease policy. Omitted parts are unchanged, or reset to their defaults if the whole policy
+/// is replaced.
 fn merge_lost_lease(
     base: LostLease,
     default: LostLease,
@@ -144,7 +146,7 @@ fn merge_lost_lease(
     }
 }
 
-/// Two fields of the wire are one policy: with a dead-letter queue, `at_limit` says what happens once that is gone.
+/// Merges two fields that form one policy. With a dead-letter queue, `at_limit` is the fallback if that is deleted.
 fn merge_at_limit(
     base: &AtLimit,
     default: &AtLimit,
@@ -178,8 +180,8 @@ fn at_limit_from_core(at_limit: &AtLimit) -> (wire::AtLimit, Option<Box<str>>) {
     }
 }
 
-/// Parts of a backoff that there is stay as they are, and the core refuses what does not go together. A backoff that is
-/// made has defaults that give way.
+/// Merges the backoff. Omitted parts of an existing backoff are unchanged, and the core rejects inconsistent
+/// results. In a new backoff, the defaults adapt to the given parts.
 fn merge_backoff(base: Option<Backoff>, given: Option<&wire::Backoff>, naming: Naming) -> Option<Backoff> {
     match (naming, base, given) {
         (Naming::Kept, base, _) => base,
@@ -197,7 +199,7 @@ fn merge_backoff(base: Option<Backoff>, given: Option<&wire::Backoff>, naming: N
     }
 }
 
-/// A bound that is not given gives way to one that is.
+/// Converts a new backoff, adjusting each default bound so that it does not contradict a given one.
 fn backoff_to_core(backoff: &wire::Backoff) -> Backoff {
     let (low, high) = BACKOFF_DEFAULT.jitter_permille;
     let initial = backoff.initial;
@@ -212,7 +214,7 @@ fn backoff_to_core(backoff: &wire::Backoff) -> Backoff {
     }
 }
 
-/// The spec as it is answered: everything that applies to this kind.
+/// Renders the settings that apply to this kind of resource.
 pub(crate) fn from_core(spec: &QueueSpec, kind: Kind, home: &EnvironmentName) -> wire::QueueSpec {
     match kind {
         Kind::Group => of_leases(spec, home),
@@ -226,12 +228,12 @@ pub(crate) fn from_core(spec: &QueueSpec, kind: Kind, home: &EnvironmentName) ->
     }
 }
 
-/// What concerns messages as they are sent.
+/// Renders the settings that apply to sends.
 fn of_sends(spec: &QueueSpec) -> wire::QueueSpec {
     wire::QueueSpec { retention: spec.retention, delay: Some(spec.delay), ..wire::QueueSpec::default() }
 }
 
-/// What concerns leases and their ends.
+/// Renders the settings that apply to leases and settlements.
 fn of_leases(spec: &QueueSpec, home: &EnvironmentName) -> wire::QueueSpec {
     let (at_limit, dead_letter_queue) = at_limit_from_core(&spec.at_limit);
     let dead_letter_queue = dead_letter_queue.map(|queue| QueueReference::Id(queue.into()).resolve(home));

@@ -13,7 +13,7 @@ use crate::convert::queue::queue_of;
 use crate::error::ApiError;
 use crate::pushes::{PushRecord, PushStatistics, millis};
 
-/// The trigger to be made. `path` is that of the body's fields: empty, or `triggers[n].`.
+/// Converts a new trigger. `path` is the prefix of its fields in errors: empty, or `triggers[n].`.
 pub(crate) fn to_core(
     id: String,
     body: TriggerBody,
@@ -39,7 +39,7 @@ pub(crate) fn to_core(
     })
 }
 
-/// A trigger as it is at a time.
+/// Builds the trigger resource, with its state at `now`.
 pub(crate) fn from_view(
     view: TriggerView,
     statistics: Option<&PushStatistics>,
@@ -82,7 +82,7 @@ pub(crate) fn from_view(
     }
 }
 
-/// A deployment of these triggers, which are in their order.
+/// Builds a deployment resource from its triggers, which are already in order.
 pub(crate) fn deployment(
     id: &str,
     triggers: Vec<Trigger>,
@@ -100,7 +100,7 @@ pub(crate) fn deployment(
     }
 }
 
-/// The triggers of a deployment to be made.
+/// Converts the triggers of a new deployment.
 pub(crate) fn of_deployment(
     id: &str,
     bodies: Vec<TriggerBody>,
@@ -112,7 +112,7 @@ pub(crate) fn of_deployment(
     triggers.map(trigger).collect()
 }
 
-/// What became of a trigger's pushes.
+/// Converts a trigger's push statistics.
 pub(crate) fn pushes(statistics: Option<PushStatistics>, now: Timestamp) -> TriggerPushes {
     let pushes = statistics.as_ref().map(|statistics| counts(statistics, statistics.is_failing(now)));
     let last = statistics.map(|statistics| statistics.last).unwrap_or_default();

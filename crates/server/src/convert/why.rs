@@ -13,7 +13,7 @@ use super::job::at;
 
 const DAY: u64 = 86_400;
 
-/// The `why` of a queue's status, its sentence in `detail`.
+/// Returns the `why` of a queue's status, with its sentence in `detail`.
 pub(crate) fn why_of(view: &QueueView) -> Why {
     let counts = &view.counters;
     let ready = numbered(counts.ready, "ready");
@@ -72,7 +72,7 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
             let dead = numbered(counts.dead, "dead-lettered");
             because("all_dead", format!("{dead}{} and none is ready", attempt_limit(view)))
         }
-        // How long messages are kept is its topic's to say.
+        // A group has no retention of its own; its topic's applies.
         CoreWhy::Empty if matches!(view.queue.role, Role::Group { .. }) => {
             because("empty", "the group has no backlog".to_owned())
         }
@@ -82,7 +82,7 @@ pub(crate) fn why_of(view: &QueueView) -> Why {
     }
 }
 
-/// The same for a job queue, whose keys, groups and flows can also hold jobs back.
+/// Returns the `why` of a job queue, whose keys, groups and flows can also block jobs.
 pub(crate) fn job_why(view: &JobQueueView) -> Why {
     let jobs = |count: u64| if count == 1 { "1 job is".to_owned() } else { format!("{count} jobs are") };
     let (ready, failed) = (jobs(view.counts.ready), jobs(view.queue.counters.dead));
@@ -146,7 +146,7 @@ fn held(leased: u64, since: Timestamp) -> String {
     )
 }
 
-/// `1 message is ready`, `2 messages are ready`.
+/// Formats a count, as in `1 message is ready` or `2 messages are ready`.
 fn numbered(count: u64, how: &str) -> String {
     if count == 1 { format!("1 message is {how}") } else { format!("{count} messages are {how}") }
 }
@@ -166,7 +166,7 @@ fn kept(view: &QueueView) -> String {
     )
 }
 
-/// Adds what is known of the times.
+/// Methods that add the known timestamps to a `why`.
 trait Times {
     fn since(self, since: Option<Timestamp>) -> Self;
     fn until(self, until: Option<Timestamp>, what: &str) -> Self;

@@ -166,12 +166,12 @@ fn etag_mismatch(current: String) -> ApiError {
     error
 }
 
-/// The core names all that it serves in one way; a client is told which of them is meant.
+/// Reports a duplicate name with the code for its kind of resource. The core uses one rejection for all kinds.
 fn already_exists(name: &str) -> ApiError {
     let (kind, called) = called(name);
     let code = match kind {
         Kind::Group => ErrorCode::GroupAlreadyExists,
-        // Nobody makes a partition but by sending to it.
+        // Partitions are only created implicitly, by a send, so they have no code of their own.
         Kind::Partition | Kind::Queue => ErrorCode::QueueAlreadyExists,
         Kind::Topic => ErrorCode::TopicAlreadyExists,
     };

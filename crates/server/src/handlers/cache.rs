@@ -16,7 +16,7 @@ use crate::error::ApiError;
 use crate::extract::{self, Query, Target};
 use crate::runtime_cache::RuntimeCache;
 
-/// What Vercel's clients send: the one for Python nothing, the one for Node text.
+/// The accepted content types. Vercel's Python client sends none, and its Node client sends text.
 const CONTENT_TYPES: &str = "application/json, text/plain or none";
 
 pub(crate) async fn get(
@@ -73,7 +73,7 @@ pub(crate) async fn revalidate(
     if tags.is_empty() {
         return Err(missing(TAGS));
     }
-    // Every value is looked at, which the threads that serve should not wait for.
+    // This scans every entry, so it must not block the async workers.
     let removing = tokio::task::spawn_blocking(move || cache.revalidate(&tags));
     removing.await.map_err(|error| ApiError::internal(format!("values could not be removed: {error}")))?;
     Ok(json("{}"))

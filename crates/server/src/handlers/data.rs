@@ -31,9 +31,9 @@ use crate::error::ApiError;
 use crate::extract::{Query, ResourcePath};
 use crate::stream::DataStream;
 
-/// Names the reader's lease.
+/// The header that identifies the reader's lease.
 const LEASE_GENERATION: &str = "millpond-lease-generation";
-/// The same, in the `data_url` of a batch's message.
+/// The equivalent query parameter, used in the `data_url` of a batch's message.
 const IN_QUERY: &str = "lease_generation";
 
 pub(crate) async fn get(
@@ -44,7 +44,7 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     let query = Query::of(&parts.uri, if path.kind == Kind::Queue { &[IN_QUERY] } else { &[] })?;
     let generation = lease_generation(&parts.headers)?.or(generation_in(&query)?);
-    // A topic's message is there for every group, whoever else holds it.
+    // Every group can read a topic's message, even while another group has it leased.
     let generation = generation.filter(|_| path.kind == Kind::Queue);
     if generation.is_none() && path.kind == Kind::Queue {
         caller().require(Scope::Read, "a download without a lease")?;
@@ -84,7 +84,7 @@ pub(crate) async fn get(
     if let Ok(tag) = HeaderValue::try_from(tag) {
         headers.insert(ETAG, tag);
     }
-    // A browser that follows the address must not take what somebody sent for a page of this server.
+    // A browser must not render an untrusted payload as a page of this origin.
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("default-src 'none'; sandbox"));
     if part.is_some() {
@@ -124,7 +124,7 @@ fn lease_generation(headers: &HeaderMap) -> Result<Option<LeaseGeneration>, ApiE
     }
 }
 
-/// The bytes asked for, if it is a part. What is not one range of bytes is passed over, as RFC 9110 allows.
+/// Returns the requested byte range, if any. Anything but a single byte range is ignored, as RFC 9110 allows.
 fn wanted_range(headers: &HeaderMap, tag: &str, total: u64) -> Result<Option<Range<u64>>, ApiError> {
     let Some(text) = headers.get(RANGE).and_then(|value| value.to_str().ok()) else { return Ok(None) };
     if headers.get(IF_RANGE).is_some_and(|value| value.as_bytes() != tag.as_bytes()) {
@@ -137,7 +137,7 @@ fn wanted_range(headers: &HeaderMap, tag: &str, total: u64) -> Result<Option<Ran
     Ok(Some(range))
 }
 
-/// `bytes=A-B`, `bytes=A-` or `bytes=-N`.
+/// Parses `bytes=A-B`, `bytes=A-` or `bytes=-N`.
 fn parse_range(text: &str, total: u64) -> Option<Range<u64>> {
     let (unit, range) = text.split_once('=')?;
     if !unit.trim().eq_ignore_ascii_case("bytes") {

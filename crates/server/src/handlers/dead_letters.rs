@@ -45,7 +45,7 @@ pub(crate) async fn list(
         until: list.died.end.map(Timestamp::from_millis),
         limit: usize::try_from(list.page_size).unwrap_or(usize::MAX),
         contents: true,
-        // The engine names the call.
+        // The engine assigns the ID.
         waiter: WaiterId(0),
     };
     let _share = app.reads.reserve(&path.environment, Read::Page).await?;
@@ -55,7 +55,7 @@ pub(crate) async fn list(
     Ok(json(render_dead_letters(&messages, &token)))
 }
 
-/// Makes dead letters ready again where they are.
+/// Makes dead letters ready again in the same queue or group.
 pub(crate) async fn replay(
     app: &App,
     path: &ResourcePath<'_>,
@@ -93,7 +93,7 @@ pub(crate) async fn redrive(
     Ok(mark(json(render_redriven(done.tally.done, skipped)), done.repeated))
 }
 
-/// What a selection comes to, and how many of its ids are no message ids, so that nothing of that name can be there.
+/// A converted selection, and the number of malformed IDs in it, which cannot match any message.
 struct Selected {
     which: Which,
     unknown: u64,

@@ -38,7 +38,7 @@ pub(crate) async fn create(
     let new = trigger::of_deployment(id, body.triggers, &environment.name)?;
     let put = PutTriggers { deployment: Some(id.into()), triggers: new, validate_only };
     let mut views = triggers::put(app, environment, put).await?;
-    // As it would be.
+    // Also with `validate_only`, show the deployment as current, which it would become.
     views.iter_mut().for_each(|view| view.current = true);
     Ok(json(show(app, environment, id, views).render()))
 }
@@ -86,7 +86,7 @@ pub(crate) async fn delete(
     triggers::delete_these(app, &target.environment, of, parts, body).await
 }
 
-/// A deployment with its triggers in the order in which they were given, which is that of their numbers.
+/// Builds a deployment resource, sorting its triggers by number to restore their request order.
 fn show(app: &App, environment: &Environment, id: &str, mut views: Vec<TriggerView>) -> Deployment {
     views.sort_by_key(|view| view.trigger.number);
     let statistics: Vec<_> = views.iter().map(|view| triggers::statistics(app, environment, view)).collect();

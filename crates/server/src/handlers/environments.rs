@@ -30,7 +30,7 @@ pub(crate) async fn create(
     let env = query.text("env_id").ok_or_else(|| ApiError::missing("env_id"))?;
     let name = EnvironmentName::new(org, project, env)?;
     caller().require_within(&name.to_string())?;
-    // Making it again does no harm, so that a key is looked at and not remembered.
+    // Creation is idempotent, so the key is validated but not stored.
     Key::of(&parts.headers)?;
     extract::check_no_fields(&extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?)?;
     let name = name.to_string();

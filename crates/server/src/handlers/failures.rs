@@ -37,10 +37,10 @@ struct Walk<'a> {
     after: Option<Cursor>,
     /// The latest time of failure that it covers.
     end: Timestamp,
-    /// Whether it passes over dead letters whose failed job is listed in its own queue.
+    /// Whether it skips dead letters whose failed job is listed in its own queue.
     excludes_copies: bool,
     examined: usize,
-    /// The examined jobs whose failure another job stands for.
+    /// The number of jobs skipped because another job represents their failure.
     passed: usize,
 }
 
@@ -82,8 +82,8 @@ impl<'a> Walk<'a> {
         Ok(Some(failures))
     }
 
-    /// Returns the size of a listing's next step, or `None` at its limit. Jobs that were passed over do not count
-    /// towards that, because they would hide later failures.
+    /// Returns the size of a listing's next step, or `None` at its limit. Skipped jobs do not count towards
+    /// the limit, because they would hide later failures.
     fn step_within(&self, limit: usize) -> Option<usize> {
         let left = limit.checked_sub(self.examined - self.passed).filter(|left| *left > 0)?;
         let most = (EXAMINED_MAX as usize).saturating_sub(self.examined).min(STEP_MESSAGES);

@@ -58,7 +58,7 @@ pub(crate) async fn lease(
         visibility_timeout: request.visibility_timeout,
         wait: request.wait,
         max_wait: request.max_wait,
-        // The engine names the call.
+        // The engine assigns the ID.
         waiter: WaiterId(0),
         reading,
     };
@@ -152,7 +152,7 @@ fn respond(
     response
 }
 
-/// Whether the client asks for a batch of CloudEvents by name; our own form is what it gets otherwise.
+/// Returns whether `Accept` explicitly lists the CloudEvents batch format. The default is the native format.
 fn wants_batch(headers: &HeaderMap) -> bool {
     let values = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let mut ranges = values.flat_map(|value| value.split(','));

@@ -18,7 +18,7 @@ use crate::convert::queue;
 use crate::error::ApiError;
 use crate::extract::{Query, ResourcePath};
 
-/// Pages of the core that one call looks at. A filter that takes few of many queues gets short pages.
+/// The pages of the core that one request examines. A filter that selects few queues gets short pages.
 const PAGES_LOOKED_AT_MAX: usize = 5;
 
 pub(crate) async fn list(
@@ -48,22 +48,22 @@ pub(crate) async fn list(
     Ok(json(render_queues(path.kind, &page.queues, &token)))
 }
 
-/// A page in the making.
+/// A page of queues that is being filled.
 struct Page {
     queues: Vec<Queue>,
-    /// The last queue that was looked at.
+    /// The last queue that was examined.
     after: Option<String>,
-    /// Others lie behind it.
+    /// Whether more queues follow.
     more: bool,
 }
 
 impl Page {
-    /// How many queues it still lacks.
+    /// Returns the number of queues needed to fill the page.
     fn wants(&self, list: &ListQueuesRequest) -> usize {
         usize::try_from(list.page_size).unwrap_or(usize::MAX).saturating_sub(self.queues.len())
     }
 
-    /// Looks at one page of the core's.
+    /// Adds the matching queues from the core's next page.
     async fn extend(
         &mut self,
         app: &App,

@@ -54,7 +54,7 @@ pub(crate) async fn delete(
     }
 }
 
-/// The message that a path names. What is no message id names none; whether there is such a queue still matters.
+/// Returns the message that a path names. A malformed ID is not found, but a missing queue is reported first.
 pub(super) async fn named(app: &App, path: &ResourcePath<'_>) -> Result<MessageRef, ApiError> {
     let queue = path.queue()?;
     if let Ok(message) = path.message.parse() {
@@ -85,7 +85,7 @@ pub(crate) async fn peek(
         until: None,
         limit: usize::try_from(request.max_messages).unwrap_or(usize::MAX),
         contents: true,
-        // The engine names the call.
+        // The engine assigns the ID.
         waiter: WaiterId(0),
     };
     let _share = app.reads.reserve(&path.environment, Read::Page).await?;
@@ -94,7 +94,7 @@ pub(crate) async fn peek(
     Ok(json(render_messages(&messages, token.as_deref())))
 }
 
-/// A page of messages, and where the next one begins.
+/// Returns a page of messages and the cursor for the next page.
 pub(super) async fn browse_messages(
     app: &App,
     path: &ResourcePath<'_>,

@@ -21,9 +21,9 @@ use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark, no_arguments};
 
-/// Characters of an id that the server makes: 32 of them, so that five bits choose one.
+/// The alphabet of generated IDs, with five bits per character.
 const ID_ALPHABET: &[u8; 32] = b"0123456789abcdefghjkmnpqrstvwxyz";
-/// Random characters of such an id: 60 bits.
+/// The number of random characters in a generated ID: 60 bits.
 const ID_LENGTH: usize = 12;
 
 pub(crate) async fn create(
@@ -46,7 +46,7 @@ pub(crate) async fn create(
     Ok(mark(show(outcome, path)?, repeated))
 }
 
-/// The name by the id from the query, by the name in the body, or by an id that the server makes.
+/// Returns the new resource's name: from the ID in the query, else from the name in the body, else generated.
 fn new_name(
     given: Option<Box<str>>,
     body: &QueueBody,
@@ -68,7 +68,7 @@ fn new_name(
     Ok(own)
 }
 
-/// An id that nobody has, for all that can be known, and that starts so.
+/// Generates a random ID with this prefix.
 pub(super) fn made_id(prefix: &str) -> String {
     let random = RandomState::new().hash_one("id");
     let digit = |at: usize| ID_ALPHABET[usize::try_from((random >> (5 * at)) & 31).unwrap_or(0)];

@@ -73,7 +73,7 @@ fn answer(sent: &Sent) -> Response {
     mark(json(render_sent(&ids)), sent.repeated)
 }
 
-/// The messages, each with the options of the call.
+/// Returns the messages, each with the request's options.
 fn with_options(options: SendOptions, request: SendRequest) -> Result<Vec<NewMessage>, ApiError> {
     if options.delay.is_some() && request.delay.is_some() {
         let value = duration::render(options.delay.unwrap_or_default());

@@ -77,12 +77,12 @@ async fn read(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
     extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await
 }
 
-/// Who holds the leases: the queue that the path names, or the group of the topic.
+/// Returns the core's name for the queue in the path, or for the topic's group.
 fn reader(path: &ResourcePath<'_>, group: Option<&str>) -> Result<Box<str>, ApiError> {
     group.map_or_else(|| path.queue(), |group| path.part(Kind::Group, group))
 }
 
-/// Refuses what is about a queue that does not exist.
+/// Fails if the queue does not exist.
 async fn check_queue(app: &App, path: &ResourcePath<'_>, queue: &str) -> Result<(), ApiError> {
     app.submit(&path.environment, Command::GetQueue { queue: queue.into() }).await.map(drop)
 }
@@ -97,7 +97,7 @@ async fn settle(
 ) -> Result<Response, ApiError> {
     let settlements = settlements(queue, &leases, action);
     if settlements.is_empty() {
-        // Nothing that could be held is named; whether there is such a queue still matters.
+        // No lease ID is well-formed, but a missing queue is still an error.
         check_queue(app, path, queue).await?;
         return Ok(json(render_stale(&leases)));
     }
@@ -113,7 +113,7 @@ async fn settle(
     }
 }
 
-/// Acks, nacks, extensions and sends in one commit.
+/// Applies acks, nacks, extensions and sends in one commit.
 pub(crate) async fn together(
     app: &App,
     path: &ResourcePath<'_>,
@@ -131,7 +131,7 @@ pub(crate) async fn together(
     let leases: Vec<LeaseId> = request.leases().cloned().collect();
     let all_or_nothing = request.require_all || !request.sends.is_empty();
     let unknown: Vec<_> = leases.iter().filter(|lease| !could_be_held(lease)).collect();
-    // The core cannot be asked about what is no message id. Whether there is such a queue still matters.
+    // Malformed IDs cannot be passed to the core. A missing queue is still reported first.
     if all_or_nothing && !unknown.is_empty() {
         check_queue(app, path, &queue).await?;
         let ids: Vec<_> = unknown.iter().map(|lease| &lease.message_id).collect();

@@ -42,7 +42,7 @@ pub(crate) async fn rotate(
 
 async fn submit(app: &App, environment: &Environment, set: SetSecret) -> Result<Response, ApiError> {
     let Outcome::Secret(row) = app.submit(environment, Command::SetSecret(set)).await?.outcome else {
-        // What it was instead may hold the secret.
+        // Do not log the outcome, which may contain the secret.
         return Err(ApiError::internal("unexpected outcome of setting a secret"));
     };
     let secret = SigningSecret {

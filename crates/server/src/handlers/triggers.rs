@@ -21,7 +21,7 @@ use crate::extract::{self, Environment, Query, Target};
 use crate::idempotency::Key;
 use crate::pushes::{self, PushStatistics, TargetRefusal};
 
-/// What ids start with that the server makes.
+/// The prefix of generated trigger IDs.
 const MADE_ID_PREFIX: &str = "trg_";
 
 pub(crate) async fn create(
@@ -92,7 +92,7 @@ pub(crate) async fn delete(
     delete_these(app, &target.environment, of, parts, body).await
 }
 
-/// The removal of a trigger, or of all of a deployment.
+/// Deletes one trigger, or all the triggers of a deployment.
 pub(super) async fn delete_these(
     app: &App,
     environment: &Environment,
@@ -111,14 +111,14 @@ pub(super) async fn delete_these(
     Ok(json("{}"))
 }
 
-/// The body of a call that is not retargeted under a key: a repetition does no harm, or is refused. The key is looked at
-/// even so.
+/// Reads a request body. The idempotency key is validated but not stored, because a repeated request is
+/// either harmless or refused.
 pub(super) async fn body_of(app: &App, parts: &Parts, body: Body) -> Result<Bytes, ApiError> {
     Key::of(&parts.headers)?;
     extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await
 }
 
-/// Puts triggers whose targets are allowed; answers them in the order of their ids.
+/// Checks the triggers' targets, stores the triggers and returns them in ID order.
 pub(super) async fn put(
     app: &App,
     environment: &Environment,
@@ -139,7 +139,7 @@ pub(super) async fn put(
     }
 }
 
-/// Every trigger of an environment, in the order of their ids.
+/// Returns every trigger of an environment, in ID order.
 pub(super) async fn all(app: &App, environment: &Environment) -> Result<Vec<TriggerView>, ApiError> {
     match app.submit(environment, Command::ListTriggers).await?.outcome {
         Outcome::Triggers(views) => Ok(views),
@@ -154,7 +154,7 @@ async fn one(app: &App, target: &Target<'_>) -> Result<TriggerView, ApiError> {
     found.ok_or_else(|| Rejection::TriggerNotFound { of: TriggersOf::Id(id.into()) }.into())
 }
 
-/// The trigger as it is now.
+/// Builds the trigger resource, with its current state.
 pub(super) fn show(app: &App, environment: &Environment, view: TriggerView) -> Trigger {
     let statistics = statistics(app, environment, &view);
     trigger::from_view(view, statistics.as_ref(), &environment.name, app.engine.now())
@@ -164,7 +164,7 @@ pub(super) fn statistics(app: &App, environment: &Environment, view: &TriggerVie
     app.pushes.as_ref()?.statistics(&environment.text, view.trigger.uid)
 }
 
-/// What is removed is pushed no more when this ends.
+/// Notifies push delivery of a change, and waits until removed triggers have stopped pushing.
 pub(super) async fn changed(app: &App, environment: &Environment) {
     if let Some(pushes) = &app.pushes {
         pushes.changed(&environment.text).await;
@@ -176,7 +176,7 @@ pub(super) fn check_target(app: &App, target: &str) -> Result<(), TargetRefusal>
     app.pushes.as_ref().map_or(Ok(()), |pushes| pushes.check_target(target))
 }
 
-/// The path of a field of one of the triggers.
+/// Returns the request path of a field of the trigger at index `at`.
 fn path_of(put: &PutTriggers, at: usize, field: &str) -> String {
     if put.deployment.is_some() { format!("triggers[{at}].{field}") } else { field.to_owned() }
 }
@@ -195,7 +195,7 @@ pub(super) fn url_refused(field: &str, target: &str, refusal: TargetRefusal) -> 
     ApiError::field(field, target, detail).with_code(code)
 }
 
-/// What the core refuses, by the names of the call.
+/// Converts a rejection to an error that uses the request's field names.
 fn refused(put: &PutTriggers, rejection: Rejection) -> ApiError {
     let of_deployment = put.deployment.is_some();
     let field = match &rejection {

@@ -19,17 +19,17 @@ use crate::error::ApiError;
 use crate::extract::{Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark};
 
-/// How often a change is laid over what there is anew, because others were quicker. Each time one of them got through.
+/// The maximum number of attempts after write conflicts. Each conflict means that a concurrent update succeeded.
 pub(super) const TRIES_MAX: usize = 100;
 
 /// An etag that no queue has.
 const NO_ETAG: &str = "";
 
-/// What is asked for.
+/// A requested update.
 struct Change {
     queue: Box<str>,
     update: QueueUpdate,
-    /// The etag that the client has in mind.
+    /// The etag that the client expects.
     etag: Option<Box<str>>,
     allow_missing: bool,
     validate_only: bool,
@@ -66,7 +66,7 @@ pub(crate) async fn update(
 }
 
 impl Change {
-    /// Lays it over what there is until it goes through. With an etag of the client's it is tried once.
+    /// Merges and writes the update, retrying on conflicts. If the client supplied an etag, it tries only once.
     async fn carry_out(&self, app: &App, path: &ResourcePath<'_>) -> Result<(Outcome, bool), ApiError> {
         let mut tries = 1;
         loop {
@@ -79,7 +79,7 @@ impl Change {
         }
     }
 
-    /// The queue as it is, if it is there.
+    /// Returns the queue, if it exists.
     async fn current(&self, app: &App, path: &ResourcePath<'_>) -> Result<Option<QueueView>, ApiError> {
         let command = Command::GetQueue { queue: self.queue.clone() };
         match app.submit(&path.environment, command).await.map(|answer| answer.outcome) {
@@ -97,7 +97,7 @@ impl Change {
                 queue::to_create(path.kind, self.queue.clone(), &self.update, home, self.validate_only);
             return Ok(Command::CreateQueue(create?));
         }
-        // A queue that was not there when it was looked for must not be changed as if it had been seen.
+        // If the queue was missing, the update must not overwrite one that has been created since.
         let seen = current.map_or_else(|| NO_ETAG.into(), |view| view.etag().into());
         let (spec, annotations) = queue::merge(path.kind, current, &self.update, home)?;
         Ok(Command::UpdateQueue(UpdateQueue {
@@ -110,7 +110,7 @@ impl Change {
         }))
     }
 
-    /// Whether somebody else was quicker, and that does not matter to the client.
+    /// Returns whether the error is a conflict with a concurrent request that can be retried transparently.
     fn is_race(&self, error: &ApiError) -> bool {
         let quicker = [
             ErrorCode::EtagMismatch,
@@ -122,11 +122,11 @@ impl Change {
     }
 }
 
-/// The header `If-Match`.
+/// The `If-Match` header.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum IfMatch {
     Absent,
-    /// Whatever is there.
+    /// `*`, which matches any etag.
     Any,
     Etag(String),
 }
@@ -154,11 +154,11 @@ impl IfMatch {
     }
 }
 
-/// Characters of the longest etag that is looked at: no queue has one as long.
+/// The maximum length of an etag in a request. Real etags are shorter.
 pub(super) const ETAG_CHARS_MAX: usize = 63;
 
-/// The etag of a call, which may stand in several places. One that no queue can have is refused whether or not there is
-/// a queue.
+/// Returns the request's etag, which may be given in several places. A malformed one is refused whether or
+/// not the queue exists.
 pub(super) fn one_etag<const N: usize>(given: [Option<&str>; N]) -> Result<Option<&str>, ApiError> {
     if let Some(long) = given.iter().flatten().find(|etag| etag.chars().count() > ETAG_CHARS_MAX) {
         let detail = format!("etag has {} characters, limit {ETAG_CHARS_MAX}", long.chars().count());

@@ -13,13 +13,13 @@ use crate::router::{Label, ROUTER};
 /// How a request ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ending {
-    /// With this status.
+    /// A response with this status.
     Status(u16),
-    /// The client left before there was an answer.
+    /// The client disconnected before the response.
     HungUp,
 }
 
-/// Endings as a label has them, in the order of [`Ending::number`].
+/// The label values of endings, indexed by [`Ending::number`].
 const ENDINGS: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "hung_up"];
 
 impl Ending {
@@ -34,15 +34,15 @@ impl Ending {
     }
 }
 
-/// The counts.
+/// The request and connection counters.
 #[derive(Debug)]
 pub(crate) struct HttpMetrics {
-    /// By verb and ending, in that order.
+    /// Indexed by verb, then by ending.
     durations: Vec<Histogram>,
     in_flight: AtomicI64,
     body_bytes_in: AtomicU64,
     body_bytes_out: AtomicU64,
-    /// By the number of the code.
+    /// Indexed by error code.
     refused: Vec<AtomicU64>,
     slow: AtomicU64,
     connections: AtomicI64,

@@ -155,7 +155,7 @@ pub(super) const QUEUE_CONSUMER_AGE: Family = family(
     "Seconds since the last lease request, or since creation if there was none; 0 during a long poll.",
 );
 
-/// What queues count over their whole lives; for a queue, and for all of an environment.
+/// The lifetime counters of queues, each per queue and summed per environment.
 pub(super) const TOTALS: [(Family, Family); 6] = [
     (
         family("millpond_queue_messages_sent_total", Counter, "Messages sent or moved in."),
@@ -211,7 +211,7 @@ pub(super) const TOTALS: [(Family, Family); 6] = [
     ),
 ];
 
-// What this page leaves out.
+// Series omitted from the scrape.
 pub(super) const QUEUES_LEFT_OUT: Family = family(
     "millpond_metrics_queues_left_out",
     Gauge,
@@ -237,7 +237,7 @@ pub(super) const CACHE_HITS: Family = family("millpond_cache_hits_total", Counte
 pub(super) const CACHE_MISSES: Family =
     family("millpond_cache_misses_total", Counter, "Runtime cache misses, including expired values.");
 
-// The process; names that all exporters share.
+// The process, under the standard Prometheus names.
 pub(super) const PROCESS_RESIDENT_MEMORY: Family =
     family("process_resident_memory_bytes", Gauge, "Resident memory, in bytes.");
 pub(super) const PROCESS_CPU: Family = family("process_cpu_seconds_total", Counter, "CPU time in seconds.");

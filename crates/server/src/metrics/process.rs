@@ -5,10 +5,10 @@ use std::fs;
 use super::names;
 use super::text::Text;
 
-/// Parts of a second in which the system counts processor time for programs: the same on every Linux we run on.
+/// `USER_HZ`, the unit of CPU time in `/proc`. It is the same on every supported Linux platform.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What was read; what could not be is `None`.
+/// Process statistics. A value that could not be read is `None`.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 struct Process {
     resident_bytes: Option<u64>,
@@ -42,7 +42,7 @@ impl Process {
         Self {
             resident_bytes: number_after(&read("/proc/self/status"), "VmRSS:").map(|kib| kib * 1_024),
             cpu_seconds: ticks(11).zip(ticks(12)).map(|(user, system)| (user + system) / TICKS_PER_SECOND),
-            // The directory that is being read is one of them.
+            // Exclude the descriptor that reads this directory.
             open_fds: fs::read_dir("/proc/self/fd").ok().map(|entries| entries.count() as u64 - 1),
             max_fds: number_after(&read("/proc/self/limits"), "Max open files"),
             start_seconds: boot_seconds
@@ -52,13 +52,13 @@ impl Process {
     }
 }
 
-/// The fields of a `stat` line from the state on. What precedes it is a name that may hold anything.
+/// Returns the fields of a `stat` line from the state on. The command name before it may contain any character.
 fn fields_of(stat: &str) -> Vec<&str> {
     let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
     rest.split_whitespace().collect()
 }
 
-/// The first number on the line that starts so.
+/// Returns the first number on the line that begins with `start`.
 fn number_after(text: &str, start: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(start))?;
     rest.split_whitespace().next()?.parse().ok()
@@ -92,7 +92,7 @@ mod tests {
         assert!(process.open_fds.is_some_and(|count| count >= 3), "{process:?}");
         let start = process.start_seconds.expect("it was started");
         let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970").as_secs_f64();
-        // Both are made of the same clock, but for what it was set by since the system was started.
+        // Both come from the wall clock, which may have been adjusted since boot.
         assert!(start > 1.5e9 && start < now + 3_600.0, "{start} {now}");
     }
 }

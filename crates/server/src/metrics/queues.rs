@@ -17,11 +17,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::names;
 use super::text::{Family, Text};
 
-/// Queues that an environment looks at in one turn.
+/// The number of queues that an environment reads in one step.
 const PAGE_QUEUES: usize = 250;
-/// Environments on a page.
+/// The maximum number of environments in a scrape.
 const ENVIRONMENTS_MAX: usize = 1_000;
-/// How long one environment may take to answer, and all of them.
+/// The timeouts for reading one environment, and for reading all of them.
 pub(super) const ENVIRONMENT_WAIT_MAX: Duration = Duration::from_secs(1);
 const SURVEY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The part of that time in which environments are opened.
@@ -48,7 +48,7 @@ const TOTALS: [Count; 6] = [
     |counters| counters.total_expired,
 ];
 
-/// All that was seen.
+/// The queue statistics collected by one scrape.
 #[derive(Debug)]
 pub(crate) struct Queues {
     now: Timestamp,
@@ -60,11 +60,11 @@ pub(crate) struct Queues {
 #[derive(Debug, Default)]
 struct Environment {
     name: Box<str>,
-    /// `None`: it is closed, and nobody looks at its store.
+    /// `None` if the environment is closed, so its storage is not monitored.
     space_low: Option<bool>,
     space_exhausted: Option<bool>,
     clock_ahead: Duration,
-    /// Those that are shown.
+    /// The queues that get their own series.
     queues: Vec<QueueReading>,
     sums: Sums,
 }
@@ -79,7 +79,7 @@ struct Sums {
     ready_since: Option<Timestamp>,
 }
 
-/// What was shown of environments' totals. They may only rise, but their sums fall when a queue is deleted.
+/// The environment totals last reported. Counters must not decrease, but their sums do when a queue is deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Risen {
     environments: HashMap<Box<str>, RisenTotals>,
@@ -92,14 +92,14 @@ struct RisenTotals {
 }
 
 impl Queues {
-    /// Looks at everything; `most` queues are shown singly.
+    /// Reads the environments within `parent`. At most `most` queues get their own series.
     pub(crate) async fn survey(engine: &Engine, parent: &Parent, most: usize, risen: &mut Risen) -> Self {
         let until = Instant::now() + SURVEY_WAIT_MAX;
         // If the store does not respond, the environments that the engine knows are still reported.
         let unseen =
             timeout(ENVIRONMENT_WAIT_MAX, engine.environments_unseen()).await.ok().and_then(Result::ok);
         let unseen: BTreeSet<Box<str>> = unseen.into_iter().flatten().map(String::into_boxed_str).collect();
-        // In this order: what is closed or opened meanwhile is in one of them, or in both.
+        // In this order, an environment that closes or opens meanwhile is in at least one of the lists.
         let names = engine.environments_remembered().into_iter().chain(engine.environments_open());
         let names: BTreeSet<Box<str>> =
             names.chain(unseen.iter().cloned()).filter(|name| parent.contains(name)).collect();
@@ -196,7 +196,8 @@ impl Queues {
         family(&names::QUEUE_WAITING_CALLS, &|queue| Some(queue.waiting as f64));
         family(&names::QUEUE_OLDEST_READY_AGE, &|queue| match queue.ready_since {
             Some(since) => Some(self.age(since)),
-            // Some are ready and the first of them is not known yet: nothing is better than something wrong.
+            // If messages are ready but the oldest has not been loaded yet, omit the age rather than report a
+            // wrong one.
             None => (queue.counters.ready == 0).then_some(0.0),
         });
         family(&names::QUEUE_CONSUMER_AGE, &|queue| Some(consumer_age(queue, self.now)));
@@ -215,7 +216,7 @@ impl Queues {
         }
     }
 
-    /// Seconds since then. Stamps may be ahead of the wall clock for a while.
+    /// Returns the seconds elapsed since `since`, which may briefly be ahead of the wall clock.
     fn age(&self, since: Timestamp) -> f64 {
         self.now.since(since).as_millis() as f64 / 1_000.0
     }
@@ -239,8 +240,8 @@ pub(super) fn consumer_age(queue: &QueueReading, now: Timestamp) -> f64 {
 }
 
 impl Environment {
-    /// Looks at all queues of an environment and keeps the first `room` of them. `None`: it is closed and not remembered,
-    /// or its store fails.
+    /// Sums all queues of an environment and keeps the first `room` of them. Returns `None` if it is closed
+    /// and has no cached counts, or its store fails.
     async fn look(engine: &Engine, name: Box<str>, room: usize) -> Option<Self> {
         let Conditions { space_exhausted, clock_ahead, .. } = engine.survey_conditions(&name).await?;
         let mut seen = Self { name: name.clone(), space_exhausted, clock_ahead, ..Self::default() };
@@ -288,8 +289,8 @@ impl Sums {
 }
 
 impl Risen {
-    /// Makes of an environment's sums what may be shown: a sum that fell since it was last seen stands still, and rises on
-    /// from there.
+    /// Makes an environment's totals monotonic: a decrease since the last scrape is ignored, and later
+    /// increases are added.
     fn raise(&mut self, name: &str, totals: &mut [u64; TOTALS.len()]) {
         let summed = *totals;
         let Some(known) = self.environments.get_mut(name) else {
@@ -303,7 +304,7 @@ impl Risen {
         *totals = known.shown;
     }
 
-    /// Forgets environments that are not shown any more, once they are many.
+    /// Evicts environments that are no longer reported, once there are many.
     fn forget(&mut self, shown: &[Environment]) {
         if self.environments.len() > 4 * ENVIRONMENTS_MAX {
             let shown: BTreeSet<&str> = shown.iter().map(|environment| &*environment.name).collect();
@@ -329,7 +330,7 @@ mod tests {
             totals[0]
         };
         assert_eq!([show(100), show(130)], [100, 130]);
-        // A queue that had counted 90 is deleted; the others go on.
+        // A queue with a count of 90 is deleted, and the others keep counting.
         assert_eq!([show(40), show(45), show(45)], [130, 135, 135]);
     }
 }

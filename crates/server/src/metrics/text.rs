@@ -7,18 +7,18 @@ use millpond_engine::histogram::HistogramReading;
 /// The content type of the format.
 pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// How a value behaves.
+/// A Prometheus metric type.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Kind {
-    /// Only rises, until the server is started anew.
+    /// A value that only increases until the server restarts.
     Counter,
-    /// Is what it is now.
+    /// A value that can increase or decrease.
     Gauge,
-    /// Counts of values by their size.
+    /// Counts of observations in buckets.
     Histogram,
 }
 
-/// A metric: its name, how it behaves, and what it says, with its unit.
+/// A metric's name, type and help text, which includes its unit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Family {
     pub(crate) name: &'static str,
@@ -29,14 +29,14 @@ pub(crate) struct Family {
 /// A label with its value.
 pub(crate) type Label<'a> = (&'static str, &'a str);
 
-/// A page in the making. Families come one after the other, each with all of its samples.
+/// A scrape response under construction. Each family's samples must be written together.
 #[derive(Debug, Default)]
 pub(crate) struct Text {
     text: String,
 }
 
 impl Text {
-    /// Begins a family.
+    /// Writes a family's `HELP` and `TYPE` lines.
     pub(crate) fn begin(&mut self, family: &Family) {
         let Family { name, kind, help } = family;
         let kind = match kind {
@@ -47,18 +47,18 @@ impl Text {
         let _ = writeln!(self.text, "# HELP {name} {help}\n# TYPE {name} {kind}");
     }
 
-    /// A family of one value without labels.
+    /// Writes a family with one unlabelled sample.
     pub(crate) fn only(&mut self, family: &Family, value: impl Display) {
         self.begin(family);
         self.sample(family, &[], value);
     }
 
-    /// One sample of the family that was begun last.
+    /// Writes a sample of the current family.
     pub(crate) fn sample(&mut self, family: &Family, labels: &[Label<'_>], value: impl Display) {
         self.line(family.name, "", labels, None, value);
     }
 
-    /// One histogram of the family that was begun last. `unit`: what its integers are divided by.
+    /// Writes a histogram of the current family, dividing its integer observations by `unit`.
     pub(crate) fn histogram(
         &mut self,
         family: &Family,
@@ -118,7 +118,7 @@ impl Text {
         }
     }
 
-    /// The whole page.
+    /// Returns the complete text.
     pub(crate) fn finish(self) -> String {
         self.text
     }

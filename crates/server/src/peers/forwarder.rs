@@ -1,6 +1,7 @@
 //! Sends a request to another server and streams the response back.
 //!
-//! Dropping the call closes its connection or resets its HTTP/2 stream, so the other server sees a client's disconnect and revokes any leases.
+//! Dropping the call closes its connection or resets its HTTP/2 stream, so the other server sees a client's
+//! disconnect and revokes any leases.
 
 use std::error::Error;
 use std::pin::Pin;
@@ -80,7 +81,8 @@ impl Forwarder {
         matches!(self, Self::Network(_))
     }
 
-    /// Forwards `request` to the server `id` at `url` with the headers `marks`, unless `give_up` ends before the response begins.
+    /// Forwards `request` to the server `id` at `url` with the headers `marks`, unless `give_up` completes
+    /// before the response begins.
     pub(super) async fn forward(
         &self,
         request: Request,

@@ -29,16 +29,16 @@ use crate::delivery::Deliveries;
 use crate::error::ApiError;
 use crate::stream::DataStream;
 
-/// An answer in the making.
+/// A response under construction.
 pub(super) struct Writer {
     form: AnswerForm,
     boundary: String,
-    /// Written and not in `pieces` yet.
+    /// Buffered output that has not been moved to `pieces` yet.
     text: Vec<u8>,
     pieces: VecDeque<Piece>,
-    /// Of the grants whose messages end in `text`.
+    /// The receipts of the messages that end in `text`.
     ended: Vec<Receipt>,
-    /// Of grants that are not in the answer yet.
+    /// The receipt for the grants that have not been added yet.
     receipt: Option<Receipt>,
     deliveries: Option<Deliveries>,
     streams: bool,
@@ -46,9 +46,9 @@ pub(super) struct Writer {
 }
 
 enum Piece {
-    /// Bytes, and what is delivered with the last of them.
+    /// Buffered bytes, and the receipts to confirm once they are written.
     Text(Bytes, Vec<Receipt>),
-    /// A payload; in a line it is encoded on its way.
+    /// A streamed payload. For NDJSON it is encoded on the fly.
     Payload(DataStream, Option<PayloadEncoder>),
 }
 
@@ -66,7 +66,7 @@ impl Writer {
         self.text.is_empty() && self.pieces.is_empty()
     }
 
-    /// Adds a message that was granted to the group with this tag; its data is in `content`, or comes as a stream.
+    /// Adds a message leased by the group with this tag. Its payload is in `content` or streamed.
     pub(super) fn push(
         &mut self,
         group_tag: u32,
@@ -138,7 +138,7 @@ impl Writer {
         self.pieces.push_back(Piece::Text(text, std::mem::take(&mut self.ended)));
     }
 
-    /// The answer. What is held of it counts against the bound on answers.
+    /// Builds the response. Its buffered bytes count against the response memory budget.
     pub(super) fn finish(mut self, answers: &Answers) -> Result<Response, ApiError> {
         if self.form == AnswerForm::Parts {
             multipart::push_end(&mut self.text, &self.boundary);
@@ -168,18 +168,18 @@ impl Writer {
     }
 }
 
-/// The body of an answer.
+/// The body of a receive response.
 struct AnswerBody {
     pieces: VecDeque<Piece>,
-    /// Without a connection (a router called directly) whoever takes the bytes is the consumer.
+    /// `None` if the router is called without a connection. Reading the body then confirms the receipts.
     deliveries: Option<Deliveries>,
     left: u64,
-    /// Of the memory of answers, until all of this is written.
+    /// The memory reservation, held until the whole body is written.
     _share: Option<OwnedSemaphorePermit>,
 }
 
 impl AnswerBody {
-    /// These bytes go out now, and what is delivered with them.
+    /// Emits a frame, and passes on the receipts that it completes.
     fn hand_over(&mut self, bytes: Bytes, receipts: Vec<Receipt>) -> Option<Frame<Bytes>> {
         for receipt in receipts {
             match &self.deliveries {
@@ -212,7 +212,7 @@ impl http_body::Body for AnswerBody {
                     let (bytes, goes_on) = match read {
                         Some(Ok(frame)) => (frame.into_data().unwrap_or_default(), true),
                         Some(Err(error)) => {
-                            // What was not whole by now is taken back.
+                            // Revoke the leases of the messages that were not completely written.
                             self.pieces.clear();
                             return Poll::Ready(Some(Err(error)));
                         }

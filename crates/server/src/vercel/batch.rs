@@ -28,16 +28,16 @@ use crate::handlers::unexpected;
 use crate::idempotency::Key;
 use crate::incoming::{self, Draft};
 
-/// Bytes of the messages of one commit, if it has more than one: others do not wait for longer.
+/// The size limit for a commit of several messages, which bounds how long other requests wait for it.
 const COMMIT_BYTES: usize = 1 << 20;
 
 const _: () = assert!(CHUNK_BYTES <= COMMIT_BYTES);
 
 /// How the message of a part is sent.
 enum Order<'a> {
-    /// By itself: its payload comes in chunks.
+    /// Separately, because its payload is chunked.
     Alone(Box<Draft<'a>>, Bytes),
-    /// With others.
+    /// In a commit with other messages.
     Together(Send),
 }
 
@@ -78,7 +78,7 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
     Ok(response)
 }
 
-/// What a part asks for.
+/// Converts a part to a send.
 fn order_of<'a>(call: &'a Call<'_>, body: &Bytes, part: &Part<'_>) -> Result<Order<'a>, Refusal> {
     let SendHeaders { key, options } = SendHeaders::read(|name| part.header(name))?;
     let of_call = |name: &str| TRACE_HEADERS.contains(&name).then(|| call.header(name)).flatten();
@@ -105,7 +105,7 @@ fn failed(refusal: &Refusal) -> BatchResult {
     }
 }
 
-/// Messages that are stored together, with their places in the batch.
+/// Messages that are stored together, with their indexes in the batch.
 #[derive(Default)]
 struct Commit {
     places: Vec<usize>,
@@ -130,7 +130,7 @@ fn bytes_of(send: &Send) -> usize {
 }
 
 struct Batch {
-    /// By place; `None`: not known yet.
+    /// The result of each part, or `None` while it is pending.
     results: Vec<Option<BatchResult>>,
     stored: bool,
 }
@@ -144,7 +144,7 @@ impl Batch {
         self.note(&places, send_together(app, call, sends).await)
     }
 
-    /// What became of the messages in these places.
+    /// Records the result for the parts at these indexes.
     fn note(&mut self, places: &[usize], result: Result<Vec<Sent>, Refusal>) -> Result<(), Refusal> {
         match result {
             Ok(sent) => {

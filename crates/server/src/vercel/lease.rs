@@ -34,7 +34,7 @@ pub(crate) async fn acknowledge(app: &App, call: &Call<'_>, _: Body) -> Result<R
     Ok(response)
 }
 
-/// Renewal, retry after a while and release in one.
+/// Changes a lease's visibility timeout, which serves to extend it, to retry after a delay and to release it.
 pub(crate) async fn change(app: &App, call: &Call<'_>, body: Body) -> Result<Response, Refusal> {
     let handle = handle_of(call)?;
     let body = app.bodies.read_json(body, VERCEL_VISIBILITY_BODY_BYTES_MAX).await?;
@@ -112,7 +112,7 @@ async fn settle(
     }
 }
 
-/// That a message was acknowledged already is what a holder wants who acknowledges it.
+/// Returns the error for a stale lease. Acking an already acked message succeeds, so that acks are idempotent.
 fn no_longer_held(why: WhyStale, action: SettleAction) -> Result<(), Refusal> {
     let text = match why {
         WhyStale::Acked if action == SettleAction::Ack => return Ok(()),
@@ -125,7 +125,8 @@ fn no_longer_held(why: WhyStale, action: SettleAction) -> Result<(), Refusal> {
     Err(Refusal::new(ErrorCode::LeaseStale, 409, text))
 }
 
-/// A lease of another group says nothing about this one, for which the message is not in flight by it.
+/// Returns the error for a receipt handle of another group: not in flight if the message exists, otherwise
+/// not found.
 async fn of_another_group(app: &App, call: &Call<'_>, message: MessageId) -> Result<Refusal, Refusal> {
     let command = Command::GetMessage(MessageRef { queue: call.log(), message });
     match app.ask(&call.environment, command).await?.outcome {

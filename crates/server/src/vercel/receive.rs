@@ -38,7 +38,7 @@ pub(crate) async fn receive(app: &App, call: &Call<'_>, _: Body) -> Result<Respo
         visibility_timeout: options.visibility,
         wait: std::time::Duration::ZERO,
         max_wait: None,
-        // The engine names the call.
+        // The engine assigns the ID.
         waiter: WaiterId(0),
         reading: reading(call, &options),
     });
@@ -78,7 +78,7 @@ pub(crate) async fn receive_by_id(app: &App, call: &Call<'_>, _: Body) -> Result
     });
     let mut answer = app.ask(&call.environment, command.clone()).await?;
     if let Outcome::Rejected(Rejection::QueueNotFound { .. }) = answer.outcome {
-        // A group is not made for a message that is not there.
+        // Do not create a group for a message that does not exist.
         find(app, call, message).await?;
         let makes = call.makes_group(Start::default());
         answer = app.ask_making(&call.environment, &makes, command).await?;
@@ -90,7 +90,7 @@ pub(crate) async fn receive_by_id(app: &App, call: &Call<'_>, _: Body) -> Result
     }
 }
 
-/// Refuses a call about a message that is not there.
+/// Fails if the message does not exist.
 async fn find(app: &App, call: &Call<'_>, message: MessageId) -> Result<(), Refusal> {
     let command = Command::GetMessage(MessageRef { queue: call.log(), message });
     match app.ask(&call.environment, command).await?.outcome {
@@ -100,7 +100,7 @@ async fn find(app: &App, call: &Call<'_>, message: MessageId) -> Result<(), Refu
     }
 }
 
-/// What was sent under a known key is not there itself; its original may be.
+/// Returns the error for the ID of a deduplicated send. It names the original message, if that still exists.
 async fn duplicate(app: &App, call: &Call<'_>, original: String) -> Result<Refusal, Refusal> {
     let message = original.parse().map_err(|_| Refusal::not_found())?;
     find(app, call, message).await?;
@@ -108,7 +108,7 @@ async fn duplicate(app: &App, call: &Call<'_>, original: String) -> Result<Refus
         .with("originalMessageId", Detail::Text(original)))
 }
 
-/// Why a message that is named by its id is not handed out.
+/// Converts the rejection of a receive by ID.
 fn not_by_id(rejection: Rejection, now: Timestamp) -> Refusal {
     let later = |code, until: Timestamp, text: String| {
         let milliseconds = u64::try_from(until.as_millis() - now.as_millis()).unwrap_or(0);
@@ -126,7 +126,7 @@ fn not_by_id(rejection: Rejection, now: Timestamp) -> Refusal {
     }
 }
 
-/// The messages that were granted, as far as they fit into one answer.
+/// Renders as many of the granted messages as fit into one response.
 async fn respond(
     app: &App,
     call: &Call<'_>,
@@ -134,7 +134,7 @@ async fn respond(
     tag: u32,
     mut answer: Answer,
 ) -> Result<Response, Refusal> {
-    // Nothing of what is only looked at has to be taken back.
+    // A peek holds no lease, so there is nothing to revoke.
     if options.visibility.is_none()
         && let Some(receipt) = answer.receipt.take()
     {
@@ -149,7 +149,7 @@ async fn respond(
         return Err(ApiError::internal(cause).into());
     }
     let mut writer = Writer::new(options.form, receipt, call.deliveries.clone());
-    // Everything is opened before anything is answered.
+    // Open every payload before the response starts.
     for (grant, content) in grants.iter().zip(contents) {
         match open(app, call, grant, &content).await? {
             Opened::Whole => writer.push(tag, grant, &content, None)?,
@@ -165,7 +165,7 @@ async fn respond(
     Ok(writer.finish(&app.answers)?)
 }
 
-/// How many of these messages one answer has: one at least, and no more than [`VERCEL_RECEIVE_BYTES_MAX`] of them.
+/// Returns how many messages fit into [`VERCEL_RECEIVE_BYTES_MAX`]. The first always counts as fitting.
 fn fitting(contents: &[Arc<MessageContent>]) -> usize {
     let mut bytes = 0u64;
     let fits = contents.iter().take_while(|content| {
@@ -175,13 +175,13 @@ fn fitting(contents: &[Arc<MessageContent>]) -> usize {
     fits.count().max(1)
 }
 
-/// Where the data of a message is.
+/// The location of a message's payload.
 enum Opened {
-    /// In its content.
+    /// Inline, in its content.
     Whole,
-    /// In chunks, which stay as long as this does.
+    /// In chunks, which stay pinned until this is dropped.
     Stream(DataStream),
-    /// Nowhere: its message has expired since it was granted.
+    /// Deleted, because the message expired after it was granted.
     Gone,
 }
 
@@ -192,7 +192,7 @@ async fn open(
     content: &MessageContent,
 ) -> Result<Opened, Refusal> {
     let Data::Chunked { bytes } = content.data else { return Ok(Opened::Whole) };
-    // The topic's message is nobody's: leases are the groups'.
+    // No lease generation, because leases belong to groups, not to the topic's message.
     let open = OpenData { queue: call.topic(), message: grant.message, generation: None };
     let Answer { outcome, pin, .. } = app.ask(&call.environment, Command::OpenData(open)).await?;
     match (outcome, pin) {

@@ -14,19 +14,19 @@ use millpond_core::Rejection;
 use crate::access::CALLER;
 use crate::error::ApiError;
 
-/// Seconds after which a client may try again, unless something says otherwise.
+/// The default `Retry-After`.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
-/// A refused call.
+/// An error of the Vercel API.
 #[derive(Debug)]
 pub(crate) struct Refusal(Box<Particulars>);
 
 #[derive(Debug)]
 struct Particulars {
-    /// What it is counted as.
+    /// The error code in metrics.
     code: ErrorCode,
     status: u16,
-    /// Empty: there is no body.
+    /// The error text. If it is empty, the response has no body.
     text: String,
     details: Vec<(&'static str, Detail)>,
     retry_after_seconds: Option<u64>,
@@ -34,7 +34,7 @@ struct Particulars {
     cause: Option<String>,
 }
 
-/// On a refusal's response: what is counted and logged of it.
+/// A response extension with the error's details for metrics and logs.
 #[derive(Clone, Debug)]
 pub(crate) struct Refused {
     pub(crate) code: ErrorCode,
@@ -49,18 +49,18 @@ impl Refusal {
         Self(Box::new(Particulars { code, status, text, details, retry_after_seconds, allow, cause }))
     }
 
-    /// There is no such message, or none that this call may know of.
+    /// Reports a message that does not exist or is not visible to this request.
     pub(super) fn not_found() -> Self {
         Self::new(ErrorCode::MessageNotFound, 404, answer::NOT_FOUND)
     }
 
-    /// The same with something more in its body.
+    /// Adds a field to the body.
     pub(super) fn with(mut self, name: &'static str, detail: Detail) -> Self {
         self.0.details.push((name, detail));
         self
     }
 
-    /// The same with the time after which to try again.
+    /// Sets `Retry-After`.
     pub(super) fn retry_after(mut self, seconds: u64) -> Self {
         self.0.retry_after_seconds = Some(seconds.max(1));
         self
@@ -74,7 +74,7 @@ impl Refusal {
         &self.0.text
     }
 
-    /// The same call may go well later.
+    /// Returns whether a retry may succeed.
     pub(super) fn is_retryable(&self) -> bool {
         matches!(self.0.status, 408 | 429 | 500..)
     }
@@ -83,13 +83,13 @@ impl Refusal {
 fn status_of(code: ErrorCode) -> u16 {
     match code {
         ErrorCode::DurabilityLost | ErrorCode::ShuttingDown | ErrorCode::StorageFull => 429,
-        // The credential names an environment that nobody has created, which no retry will change.
+        // The credential names an environment that does not exist, so a retry cannot help.
         ErrorCode::EnvironmentNotFound
             if CALLER.try_with(|caller| caller.environment.is_some()).unwrap_or(false) =>
         {
             403
         }
-        // A path names a region at most: that its environment is missing is a fault of the server's settings.
+        // A path names at most a region, so a missing environment is a server misconfiguration.
         ErrorCode::EnvironmentNotFound | ErrorCode::OutcomeUnknown | ErrorCode::StorageUnavailable => 500,
         other => other.status(),
     }
@@ -101,7 +101,7 @@ impl From<ApiError> for Refusal {
         let cause = error.cause().map(str::to_owned);
         let problem = error.problem("");
         let text = match code {
-            // Whatever of topic, partition, group and message is missing: the message is not found.
+            // A missing topic, partition, group or message is always reported as a missing message.
             ErrorCode::GroupNotFound
             | ErrorCode::MessageNotFound
             | ErrorCode::PartitionNotFound

@@ -41,7 +41,7 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
     Ok(response)
 }
 
-/// The id that the sender of one message gets: the message's own, or a new one that names it if the key was known.
+/// Returns the message ID for the response. A deduplicated send gets a new ID that encodes the original's.
 pub(super) fn answered_id(sent: &Sent) -> Result<String, ApiError> {
     let id = sent.ids.first().ok_or_else(|| ApiError::internal("a send without an id"))?.to_string();
     Ok(if sent.repeated { duplicate_id(&id, random()) } else { id })

@@ -1,5 +1,5 @@
-//! Backups over HTTP. That one is made of a store that makes copies is for the binary (`crates/cli/tests/it/moving.rs`); here the store
-//! makes none.
+//! The backup API, on a store that does not support backups. `crates/cli/tests/it` tests successful backups
+//! against the binary.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ async fn with_directory(directory: &std::path::Path) -> Server {
     Server::made(engine, CONNECTIONS, |app| app.with_backups(directory.to_owned(), None)).await
 }
 
-/// Asks until it is no longer made.
+/// Polls until the backup has ended.
 async fn ended(server: &Server, name: &str) -> Value {
     eventually_async("the backup ends", async || {
         let shown = server.get(&format!("/v1/{name}")).await.ok();
@@ -42,7 +42,7 @@ async fn a_backup_is_begun_looked_at_and_says_why_it_failed() {
     let left = std::fs::read_dir(directory.path()).expect("it is read").count();
     assert_eq!(left, 1, "what a server that was killed left is removed");
     assert!(directory.path().join("another.part").exists());
-    // One that has ended is in nobody's way.
+    // A backup that has ended does not block the next one.
     server.post("/v1/backups", json!({})).await.ok();
 }
 

@@ -1,4 +1,4 @@
-//! The runtime cache: what Vercel's clients ask for, its bounds, and time that the test moves.
+//! The runtime cache: requests of Vercel's clients, limits and expiry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +38,7 @@ impl Server {
         assert_eq!(reply.ok(), json!({}));
     }
 
-    /// What is answered under a key, if there is anything.
+    /// Returns the cached value, if there is one.
     async fn kept(&self, path: &str) -> Option<String> {
         let reply = self.get(path).await;
         if reply.status == 404 {
@@ -47,7 +47,7 @@ impl Server {
         }
         reply.ok();
         assert_eq!(reply.header("content-type"), "application/json");
-        // Without it Vercel's client for Node takes the answer for none.
+        // Without this header, Vercel's Node client treats the response as a miss.
         assert_eq!(reply.header("x-vercel-cache-state"), "fresh");
         Some(String::from_utf8(reply.body).expect("utf-8"))
     }
@@ -87,7 +87,7 @@ async fn one_key_may_be_written_in_several_ways() {
     server.keep("/v1/cache/users%2F1$%C3%A4", &[], "1").await.ok();
     assert_eq!(server.kept("/v1/cache/%75sers%2f1%24%c3%a4").await.as_deref(), Some("1"));
     assert_eq!(server.kept("/v1/cache/users%2F1$").await, None);
-    // It stands for a call where it is not encoded.
+    // Unencoded, this path would be the `revalidate` operation.
     server.keep("/v1/cache/%72evalidate", &[], "2").await.ok();
     assert_eq!(server.kept("/v1/cache/%72evalidate").await.as_deref(), Some("2"));
     assert_eq!(server.get("/v1/cache/revalidate").await.refusal(), refused(405, "method_not_allowed"));
@@ -105,7 +105,7 @@ async fn a_value_is_gone_when_its_time_is_over() {
     server.keep(KEY, &[("x-vercel-revalidate", "31536000")], "3").await.ok();
     clock.advance(Duration::from_secs(31_535_999));
     assert_eq!(server.kept(KEY).await.as_deref(), Some("3"));
-    // Kept anew it begins anew.
+    // Setting the value again restarts its TTL.
     server.keep(KEY, &[("x-vercel-revalidate", "2")], "4").await.ok();
     clock.advance(Duration::from_secs(1));
     assert_eq!(server.kept(KEY).await.as_deref(), Some("4"));
@@ -137,7 +137,7 @@ async fn a_tag_removes_what_has_it_and_nothing_else() {
         server.revalidate(tags).await;
         assert_eq!(there().await, left, "{tags}");
     }
-    // A value that is kept anew has the tags that it is kept with.
+    // Replacing a value replaces its tags.
     server.keep(&path("one"), &[("x-vercel-cache-tags", "a")], "1").await.ok();
     server.keep(&path("one"), &[], "2").await.ok();
     server.revalidate("a").await;

@@ -12,13 +12,13 @@ use tokio::task::JoinHandle;
 
 use crate::harness::{Server, lease_request, read_answer, read_head};
 
-/// A client of a connection that holds so many bytes on their way, and the server's end of it.
+/// Opens an in-memory connection with this buffer size. Returns the client's end and the server's task.
 fn connect(server: &Server, bytes_on_the_way: usize) -> (DuplexStream, JoinHandle<()>) {
     let (client, stream) = duplex(bytes_on_the_way);
     (client, tokio::spawn(serve_connection(stream, server.router.clone(), server.shutdown.watch())))
 }
 
-/// The same over TCP.
+/// Like `connect`, over TCP.
 async fn connect_tcp(server: &Server) -> (TcpStream, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -28,7 +28,7 @@ async fn connect_tcp(server: &Server) -> (TcpStream, JoinHandle<()>) {
     (client.expect("a connection"), serving)
 }
 
-/// What the engine counts: grants, of which taken back, of which held.
+/// Returns the numbers of leases granted, revoked and currently held.
 async fn counts(server: &Server) -> [u64; 3] {
     let counters = server.view().await.counters;
     [counters.total_delivered, counters.total_undone, counters.leased]
@@ -54,7 +54,7 @@ async fn an_answer_that_the_connection_did_not_take_whole_is_taken_back() {
     const ON_THE_WAY: usize = 64;
     let server = Server::with_queue(json!({ "max_deliveries": 1 })).await;
     server.send(&["1", "2", "3"]).await;
-    // From the first byte of the body on, each connection leaves one byte more than the way holds.
+    // Each client reads some of the body, but leaves at least one byte more than the connection can buffer.
     for read_further in [0, 1, usize::MAX] {
         let (mut client, serving) = connect(&server, ON_THE_WAY);
         client.write_all(lease_request(10).as_bytes()).await.expect("written");
@@ -75,7 +75,8 @@ async fn an_answer_that_the_connection_did_not_take_whole_is_taken_back() {
 #[tokio::test]
 async fn over_tcp_too() {
     let server = Server::with_queue(json!({})).await;
-    // More than the buffers of two sockets hold; 33 of them fit into one answer, the others go back at once.
+    // More than two sockets can buffer. 33 messages fit into one response, and the other leases are revoked
+    // at once.
     let event = json!({ "id": "1", "source": "/s", "type": "t", "data": "x".repeat(250_000) });
     for _ in 0..32 {
         server.post("/v1/queues/q:send", json!({ "events": vec![event.clone(); 4] })).await.ok();
@@ -133,7 +134,7 @@ async fn pipelined_answers_are_each_delivered_once_written() {
     assert_eq!(counts(&server).await, [3, 1, 2]);
 }
 
-/// Takes writes and never lets a flush through.
+/// A stream that accepts writes but never completes a flush.
 struct NeverFlushes(DuplexStream);
 
 impl tokio::io::AsyncRead for NeverFlushes {
@@ -179,7 +180,7 @@ async fn written_is_not_delivered_before_it_is_flushed() {
     assert_eq!(counts(&server).await, [1, 1, 0]);
 }
 
-/// A client that looks for its answer only when it has sent everything finds it, and can go on.
+/// A client that reads only after sending its whole body still gets the error, and can reuse the connection.
 #[tokio::test]
 async fn a_refusal_is_there_for_who_sends_the_whole_body_first() {
     let server = Server::with_queue(json!({})).await;
@@ -195,7 +196,7 @@ async fn a_refusal_is_there_for_who_sends_the_whole_body_first() {
             "POST /v1/queues/{queue}:send HTTP/1.1\r\nhost: localhost\r\n{headers}content-length: {length}\r\n\r\n"
         );
         client.write_all(head.as_bytes()).await.expect("written");
-        // What is refused by its length is read all the same.
+        // A body that is refused for its length is drained too.
         for _ in (0..length).step_by(1 << 20) {
             client.write_all(&vec![b' '; 1 << 20]).await.expect("it is taken");
         }

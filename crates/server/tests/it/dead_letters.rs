@@ -1,4 +1,4 @@
-//! Dead letters: listed page by page, brought back, moved.
+//! Listing, replaying and redriving dead letters.
 
 use axum::http::Method;
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ const LIST: &str = "/v1/queues/q/dead-letters";
 const REPLAY: &str = "/v1/queues/q:replay";
 const REDRIVE: &str = "/v1/queues/q:redrive";
 
-/// Lets what is ready in `q` die, and answers the message ids.
+/// Sends `count` messages to `q`, dead-letters the ready messages, and returns the new IDs.
 async fn kill(server: &Server, count: usize) -> Vec<String> {
     let ids: Vec<String> = (0..count).map(|number| format!("{number:04}")).collect();
     let mut messages = Vec::new();
@@ -21,7 +21,7 @@ async fn kill(server: &Server, count: usize) -> Vec<String> {
     messages
 }
 
-/// A queue in which a message dies with its first nack.
+/// Returns a server whose queue dead-letters a message on its first nack.
 async fn mortal() -> Server {
     Server::with_queue(json!({ "max_deliveries": 1 })).await
 }
@@ -97,7 +97,7 @@ async fn a_replay_under_a_key_is_done_once() {
     let again = call().await;
     assert_eq!(again.header("millpond-idempotent-replay"), "true");
     assert_eq!(again.ok(), json!({ "replayed_count": "2" }));
-    // What `kill` leased was what had come back, of which one was sent anew.
+    // `kill` dead-lettered the two replayed messages and one new one.
     assert_eq!(count(&server).await, [0, 3]);
 }
 
@@ -114,7 +114,7 @@ async fn a_redrive_moves_to_another_queue() {
         server.post(REDRIVE, named).await.ok(),
         json!({ "redriven_count": "0", "skipped_count": "1" })
     );
-    // What was moved on purpose is no dead letter any more.
+    // A redriven message is no longer a dead letter.
     let back = server.post_nothing("/v1/queues/other:redrive").await.ok();
     assert_eq!(back, json!({ "redriven_count": "0", "skipped_count": "0" }));
 }

@@ -1,4 +1,4 @@
-//! Deployments: triggers that are put and removed together.
+//! Deployments: sets of triggers that are replaced and removed together.
 
 use serde_json::{Value, json};
 

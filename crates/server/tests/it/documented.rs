@@ -1,7 +1,8 @@
-//! Every answer that a test gets is in the OpenAPI document: its status, its content type, its body, and its code.
+//! Validates the status, content type, body and error code of every response in the tests against the OpenAPI
+//! document.
 //!
-//! Objects that are answered are open in the document, so that clients stay ready for more; here they are closed, so that
-//! nothing is answered that is not written down.
+//! The document allows additional properties in responses, so that clients tolerate new fields. Here they are
+//! forbidden, so that an undocumented field fails a test.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex};
@@ -36,11 +37,11 @@ impl Document {
         Self { whole, components, validators: Mutex::default() }
     }
 
-    /// The operation that a request is, if it is documented.
+    /// Returns the documented operation that matches a request, if any.
     fn operation(&self, method: &Method, path: &str) -> Option<(String, &Value)> {
         let paths = self.whole["paths"].as_object().expect("an object");
         let mut templates: Vec<_> = paths.keys().filter(|template| is_like(template, path)).collect();
-        // With a verb before without one, which would take the verb for a part of the id.
+        // Try templates with a verb first, because the others would match the verb as part of the ID.
         templates.sort_by_key(|template| std::cmp::Reverse(template.contains("}:")));
         let template = templates.first()?;
         let method = method.as_str().to_lowercase();
@@ -48,7 +49,7 @@ impl Document {
         Some((format!("{method} {template}"), operation))
     }
 
-    /// A response with its reference followed.
+    /// Returns a documented response, resolving its `$ref`.
     fn response<'d>(&'d self, operation: &'d Value, status: StatusCode) -> Option<&'d Value> {
         let response = operation["responses"].get(status.as_str())?;
         match response["$ref"].as_str() {
@@ -85,7 +86,7 @@ impl Document {
     }
 }
 
-/// Closes every object of a schema that does not say whether it is open.
+/// Forbids additional properties in every object schema that does not specify them.
 fn close(schema: &mut Value) {
     match schema {
         Value::Object(members) => {
@@ -114,7 +115,7 @@ fn segment_is_like(wanted: &str, given: &str) -> bool {
 
 fn check_body(name: &str, response: &Value, reply: &Reply) {
     let contents = &response["content"];
-    // What a message holds is not the server's to say.
+    // A payload is the sender's, so it has no schema.
     if contents.get("*/*").is_some() {
         return;
     }
@@ -129,7 +130,7 @@ fn check_body(name: &str, response: &Value, reply: &Reply) {
     assert!(errors.is_empty(), "{name} is documented otherwise: {errors:#?}\n{text}");
 }
 
-/// Holds an answer against the document. What asks for something that is not documented is passed over.
+/// Validates a response against the document. Requests to undocumented operations are skipped.
 #[track_caller]
 pub(crate) fn check(method: &Method, path: &str, reply: &Reply) {
     let Some((name, operation)) = DOCUMENT.operation(method, path) else { return };
@@ -177,7 +178,7 @@ async fn every_documented_operation_is_routed() {
             .chain(&["trigger", "deployment"])
             .fold(template.clone(), |path, name| path.replace(&format!("{{{name}}}"), "x"));
         for method in item.as_object().expect("an object").keys() {
-            // Which backups there are changes with each start; that one is asked for is tested in `backups`.
+            // Backup IDs differ on each run, so `backups` tests this route.
             if template == "/v1/backups/{backup}" {
                 continue;
             }

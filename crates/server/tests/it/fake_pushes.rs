@@ -1,4 +1,4 @@
-//! A part that pushes nothing: it tells what the test wants, and notes what it is told.
+//! A fake for push delivery, which returns preset statistics and records change notifications.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -13,18 +13,18 @@ use tokio::sync::Semaphore;
 use crate::harness::Server;
 
 pub(crate) struct FakePushes {
-    /// Environments that changed, in order; each is noted when the call begins.
+    /// The environments passed to `changed`, recorded at the start of each call.
     changed: Mutex<Vec<String>>,
-    /// By the text form of the trigger's identity.
+    /// Keyed by trigger UID.
     pub(crate) statistics: Mutex<HashMap<String, PushStatistics>>,
-    /// A call about a change has begun.
+    /// Gets a permit when a `changed` call starts.
     pub(crate) began: Semaphore,
-    /// It may end.
+    /// Each permit lets one `changed` call complete.
     pub(crate) may_end: Semaphore,
 }
 
 impl FakePushes {
-    /// A server with such a part, whose calls end at once.
+    /// Starts a server with a fake whose calls complete immediately.
     pub(crate) async fn serve() -> (Server, Arc<Self>) {
         let pushes = Arc::new(Self {
             changed: Mutex::default(),
@@ -38,7 +38,7 @@ impl FakePushes {
         (server, pushes)
     }
 
-    /// The environments that changed since this was last asked.
+    /// Returns the environments that changed since the last call.
     pub(crate) fn take_changed(&self) -> Vec<String> {
         std::mem::take(&mut self.changed.lock().expect("no test fails with it"))
     }

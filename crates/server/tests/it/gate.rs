@@ -1,4 +1,4 @@
-//! A store whose commits wait while a test holds them.
+//! A store whose commits a test can block.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex};
@@ -10,7 +10,7 @@ use millpond_store::{Opened, Resolution, Store, StoreError, StoreFactory, StoreR
 use millpond_test_stores::TestStore;
 use millpond_test_wait::eventually_async;
 
-/// The store that tests run on, behind a gate; a clone is another handle.
+/// The test store behind a gate. Clones share the state.
 #[derive(Clone, Default)]
 pub(crate) struct GatedDisk {
     store: TestStore,
@@ -26,11 +26,11 @@ struct Gate {
 #[derive(Default)]
 struct State {
     held: bool,
-    /// A commit waits.
+    /// Whether a commit is blocked.
     begun: bool,
 }
 
-/// Lets commits through when it is dropped.
+/// A guard that unblocks commits when it is dropped.
 pub(crate) struct Held(Arc<Gate>);
 
 impl Drop for Held {
@@ -41,14 +41,14 @@ impl Drop for Held {
 }
 
 impl GatedDisk {
-    /// From now on commits of this environment wait.
+    /// Blocks this environment's commits.
     pub(crate) fn hold(&self, environment: &str) -> Held {
         let gate = self.gate(environment);
         *gate.state.lock().expect("no panic") = State { held: true, begun: false };
         Held(gate)
     }
 
-    /// Waits until a commit waits.
+    /// Waits until a commit is blocked.
     pub(crate) async fn begun(&self, environment: &str) {
         let gate = self.gate(environment);
         eventually_async("a commit starts", async || gate.state.lock().expect("no panic").begun).await;

@@ -25,7 +25,7 @@ async fn listen(server: &Server) -> std::net::SocketAddr {
     address
 }
 
-/// A client whose long poll waits in the queue.
+/// Connects a client and waits until its long poll is registered.
 async fn waiting_client(server: &Server, address: std::net::SocketAddr) -> TcpStream {
     let mut client = TcpStream::connect(address).await.expect("a connection");
     client.write_all(lease_request(1).as_bytes()).await.expect("written");
@@ -73,7 +73,7 @@ async fn a_client_that_stays_gets_the_message_that_another_left() {
     second.write_all(lease_request(1).as_bytes()).await.expect("written");
     server.until(|view| view.waiting == 2).await;
     drop(first);
-    // Before it is noticed, its socket might still take the answer.
+    // Until the server notices the disconnect, the socket might still accept the response.
     server.until(|view| view.waiting == 1).await;
     server.send(&["1"]).await;
     let (_, body) = crate::harness::read_answer(&mut second).await;
@@ -82,7 +82,7 @@ async fn a_client_that_stays_gets_the_message_that_another_left() {
     assert_eq!(answer["messages"][0]["delivery_count"], 1);
 }
 
-/// The server's end of a connection, writing down what the other side took.
+/// The server's end of a connection, which records the bytes written to it.
 struct Recorded<S> {
     stream: S,
     taken: Arc<Mutex<Vec<u8>>>,
@@ -118,7 +118,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Recorded<S> {
     }
 }
 
-/// Messages in answers that were taken to their last byte.
+/// Counts the messages in completely written responses.
 fn messages_taken(mut taken: &[u8]) -> u64 {
     let mut count = 0;
     while let Some((head, rest)) = split_head(taken) {
@@ -130,7 +130,7 @@ fn messages_taken(mut taken: &[u8]) -> u64 {
     count
 }
 
-/// Splitmix: what each client does follows from its number alone.
+/// SplitMix, so that each client's behaviour depends only on its number.
 fn random(seed: u64) -> u64 {
     let mut value = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(0x9e37_79b9_7f4a_7c15);
     value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -138,7 +138,7 @@ fn random(seed: u64) -> u64 {
     value ^ (value >> 31)
 }
 
-/// Asks, then hangs up: after some turns, or after it has read some bytes.
+/// Sends a request, then disconnects after a few yields or after reading some bytes.
 async fn impatient(mut stream: impl AsyncRead + AsyncWrite + Unpin, number: u64) {
     let most = 1 + u32::try_from(random(number) % 3).expect("small");
     if stream.write_all(lease_request(most).as_bytes()).await.is_err() {
@@ -157,7 +157,7 @@ async fn impatient(mut stream: impl AsyncRead + AsyncWrite + Unpin, number: u64)
     }
 }
 
-/// Starts the server's end of one connection and its impatient client.
+/// Starts the server's end of one connection, and a client that will disconnect.
 async fn start_pair(
     server: &Server,
     listener: &TcpListener,
@@ -205,7 +205,7 @@ async fn every_spent_delivery_belongs_to_an_answer_that_was_taken_whole() {
     }
     let taken: u64 = records.iter().map(|record| messages_taken(&record.lock().expect("no panic"))).sum();
 
-    // Whatever is still to be taken back is; the view comes after it in the queue's one order.
+    // Wait for pending revocations. Commands are applied in order, so the view below reflects them.
     server.until(|view| view.counters.leased <= taken).await;
     let counters = server.view().await.counters;
     assert_eq!(counters.leased, taken);

@@ -1,4 +1,4 @@
-//! A server on the store that tests run on, and calls to its router.
+//! A server on the test store, and helpers that call its router.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -22,10 +22,10 @@ use tower::ServiceExt as _;
 
 use crate::documented;
 
-/// How long [`Server::until`] looks.
+/// The timeout of [`Server::until`].
 const NOTICED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Where the queues of short paths are.
+/// The environment that short paths address.
 pub(crate) const HOME: &str = DEFAULT_ENVIRONMENT;
 
 pub(crate) struct Server {
@@ -33,8 +33,7 @@ pub(crate) struct Server {
     pub(crate) engine: Engine,
     pub(crate) connections: Connections,
     pub(crate) shutdown: Shutdown,
-    /// What is stored, unless the engine is the test's own.
-    /// What the engine keeps its rows in, unless it is the test's own.
+    /// The engine's store, or `None` if the test supplied its own engine.
     pub(crate) store: Option<TestStore>,
 }
 
@@ -82,14 +81,14 @@ impl Reply {
         self.headers.get(name).map_or("", |value| value.to_str().expect("ascii"))
     }
 
-    /// The answer, which must be a success.
+    /// Asserts success and returns the JSON body.
     #[track_caller]
     pub(crate) fn ok(&self) -> Value {
         assert_eq!(self.status, StatusCode::OK, "{}", String::from_utf8_lossy(&self.body));
         self.json()
     }
 
-    /// The code of the answer, which must be an error with a whole problem body.
+    /// Asserts an error with a complete problem body, and returns its code.
     #[track_caller]
     pub(crate) fn code(&self) -> String {
         let problem = self.json();
@@ -99,14 +98,14 @@ impl Reply {
         problem["code"].as_str().expect("a code").to_owned()
     }
 
-    /// Status and code in one.
+    /// Returns the status and the error code.
     #[track_caller]
     pub(crate) fn refusal(&self) -> (u16, String) {
         (self.status.as_u16(), self.code())
     }
 }
 
-/// What `refusal` is compared with.
+/// Builds an expected value for `refusal`.
 pub(crate) fn refused(status: u16, code: &str) -> (u16, String) {
     (status, code.to_owned())
 }
@@ -116,23 +115,23 @@ impl Server {
         Self::on(EngineSettings::default(), new_store()).await
     }
 
-    /// A server on an engine with these settings and a store of the test's own.
+    /// Starts a server with these engine settings and this store.
     pub(crate) async fn on(settings: EngineSettings, store: TestStore) -> Self {
         let engine = Engine::start(settings, Arc::new(store.clone()));
         Self { store: Some(store), ..Self::over(engine).await }
     }
 
-    /// A server on an engine of the test's own.
+    /// Starts a server on this engine.
     pub(crate) async fn over(engine: Engine) -> Self {
         Self::bounded(engine, METRICS_QUEUES, CONNECTIONS).await
     }
 
-    /// The same with so many queues shown singly in metrics, and so many connections.
+    /// Like `over`, with limits on per-queue metric series and on connections.
     pub(crate) async fn bounded(engine: Engine, metrics_queues: usize, connections: usize) -> Self {
         Self::made(engine, connections, |app| app.with_metrics_queues(metrics_queues)).await
     }
 
-    /// The same with further settings.
+    /// Like `over`, with a connection limit and a function that configures the app.
     pub(crate) async fn made(engine: Engine, connections: usize, set: impl FnOnce(App) -> App) -> Self {
         engine.create_environment(HOME).await.expect("it is made");
         let shutdown = Shutdown::default();
@@ -143,14 +142,14 @@ impl Server {
         Self { router: app(served), engine, connections, shutdown, store: None }
     }
 
-    /// A server with the queue `q`.
+    /// Starts a server with the queue `q`.
     pub(crate) async fn with_queue(spec: Value) -> Self {
         let server = Self::start().await;
         server.post("/v1/queues?queue_id=q", json!({ "spec": spec })).await.ok();
         server
     }
 
-    /// One request, with nothing added to it. Its answer must be documented.
+    /// Sends a request unchanged, and validates the response against the OpenAPI document.
     pub(crate) async fn raw(&self, request: Request<Body>) -> Reply {
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let Ok(response) = self.router.clone().oneshot(request).await;
@@ -161,7 +160,7 @@ impl Server {
         reply
     }
 
-    /// One request with these headers and the right host.
+    /// Sends a request with these headers and a valid `Host`.
     pub(crate) async fn call(
         &self,
         method: Method,
@@ -187,25 +186,25 @@ impl Server {
         self.call(Method::DELETE, path, &[], Body::empty()).await
     }
 
-    /// A POST of JSON.
+    /// Posts a JSON body.
     pub(crate) async fn post(&self, path: &str, body: Value) -> Reply {
         let headers = [("content-type", "application/json")];
         self.call(Method::POST, path, &headers, body.to_string()).await
     }
 
-    /// A POST without a body or content type.
+    /// Posts without a body or content type.
     pub(crate) async fn post_nothing(&self, path: &str) -> Reply {
         self.call(Method::POST, path, &[], Body::empty()).await
     }
 
-    /// Sends events with these ids to `q`; answers the message ids.
+    /// Sends events with these IDs to `q`, and returns the message IDs.
     pub(crate) async fn send(&self, ids: &[&str]) -> Vec<String> {
         let events: Vec<Value> = ids.iter().map(|id| event(id)).collect();
         let sent = self.post("/v1/queues/q:send", json!({ "events": events })).await.ok();
         strings(&sent["message_ids"])
     }
 
-    /// Begins to send an event to `q`; the status of the answer comes in its time.
+    /// Sends an event to `q` in a task, which returns the response status.
     pub(crate) fn begin_send(&self) -> JoinHandle<StatusCode> {
         let router = self.router.clone();
         let body = json!({ "events": [event("1")] }).to_string();
@@ -217,14 +216,15 @@ impl Server {
         })
     }
 
-    /// Leases from `q`; answers the messages.
+    /// Leases from `q` and returns the messages.
     pub(crate) async fn lease(&self, body: Value) -> Vec<Value> {
         let leased = self.post("/v1/queues/q:lease", body).await.ok();
         leased["messages"].as_array().expect("a list").clone()
     }
 
-    /// Waits until `q` is so. Nothing sleeps: each look is a command that takes its turn. A hang-up is noticed by what
-    /// the kernel says and not by a time that is over, so the limit is far below the longest wait of 20 s.
+    /// Polls `q` until the condition holds. It needs no sleep, because each poll waits its turn as a command.
+    /// The timeout is well below the 20 s of a long poll, to prove that a disconnect is detected on the
+    /// socket and not by the poll's expiry.
     #[track_caller]
     pub(crate) fn until(&self, is_so: impl Fn(&QueueView) -> bool) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
@@ -240,12 +240,12 @@ impl Server {
         }
     }
 
-    /// What is stored.
+    /// Returns the store's contents.
     pub(crate) fn stored(&self) -> Stored {
         self.store.as_ref().expect("the engine is not the test's own").stored(HOME)
     }
 
-    /// The core's view of `q`.
+    /// Returns the core's view of `q`.
     pub(crate) async fn view(&self) -> QueueView {
         view_of(&self.engine).await
     }
@@ -269,7 +269,7 @@ pub(crate) fn leases(messages: &[Value]) -> Value {
     json!({ "leases": messages.iter().map(|message| message["lease"].clone()).collect::<Vec<_>>() })
 }
 
-/// The text of a lease call that asks for so many messages and waits up to 20 s.
+/// Returns a raw HTTP lease request that waits up to 20 s.
 pub(crate) fn lease_request(max_messages: u32) -> String {
     let body = json!({ "max_messages": max_messages, "wait": "20s" }).to_string();
     format!(
@@ -279,7 +279,7 @@ pub(crate) fn lease_request(max_messages: u32) -> String {
     )
 }
 
-/// Reads one answer from a connection: its head, then its body by `content-length`.
+/// Reads one response from a connection: its headers, then its body by `content-length`.
 pub(crate) async fn read_answer(stream: &mut (impl AsyncRead + Unpin)) -> (String, Vec<u8>) {
     let (head, mut body, length) = read_head(stream).await;
     let start = body.len();
@@ -288,7 +288,7 @@ pub(crate) async fn read_answer(stream: &mut (impl AsyncRead + Unpin)) -> (Strin
     (head, body)
 }
 
-/// Reads the head of an answer; what came of the body with it, and how long the body is.
+/// Reads a response's headers. Returns them, the part of the body read with them, and the body's length.
 pub(crate) async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> (String, Vec<u8>, usize) {
     let mut read = Vec::new();
     loop {
@@ -302,7 +302,7 @@ pub(crate) async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> (String,
     }
 }
 
-/// An answer's head and what follows it.
+/// Splits a response into its headers and the remaining bytes.
 pub(crate) fn split_head(answer: &[u8]) -> Option<(String, &[u8])> {
     let end = answer.windows(4).position(|window| window == b"\r\n\r\n")? + 4;
     Some((String::from_utf8_lossy(&answer[..end]).into_owned(), &answer[end..]))

@@ -1,4 +1,4 @@
-//! `Idempotency-Key` on every call that changes something.
+//! `Idempotency-Key` on every mutating request.
 
 use axum::http::Method;
 use serde_json::{Value, json};
@@ -12,7 +12,8 @@ async fn keyed(server: &Server, method: &Method, path: &str, key: &str, body: &s
     server.call(method.clone(), path, &headers, body.to_owned()).await
 }
 
-/// A call, twice under one key: the second gets the first one's answer and says so. Then others under that key.
+/// Checks that a repeat with the same key replays the first response, and that other requests with that key
+/// are refused.
 async fn check(server: &Server, method: Method, path: &str, body: Value) -> Value {
     let (key, text) = (format!("{method} {path}"), body.to_string());
     let first = keyed(server, &method, path, &key, &text).await;

@@ -1,4 +1,4 @@
-//! Data on its way out: in answers, and by itself.
+//! Reading payloads: inline in responses, and as downloads.
 
 use axum::body::Body;
 use axum::http::{Method, Request};

@@ -1,4 +1,4 @@
-//! `:lease`, and what ends a lease.
+//! Leasing and settling messages.
 
 use axum::http::Method;
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ async fn a_batch_is_filled_for_at_most_so_long() {
     server.send(&["1"]).await;
     let call =
         |max_wait| json!({ "max_messages": 3, "min_messages": 2, "wait": "20s", "max_wait": max_wait });
-    // Nothing to wait for: what is there is taken.
+    // Without a wait, the lease returns whatever is ready.
     assert_eq!(server.lease(call("0s")).await.len(), 1);
     let (messages, _) = tokio::join!(server.lease(call("20s")), async {
         server.until(|view| view.waiting > 0).await;

@@ -1,4 +1,4 @@
-//! Bounds on input: at the limit taken, one past it refused.
+//! Input limits: a value at the limit is accepted, and one past it is refused.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -13,7 +13,7 @@ async fn post(server: &Server, path: &str, body: impl Into<Body>) -> Reply {
     server.call(Method::POST, path, &[("content-type", "application/json")], body).await
 }
 
-/// A body whose length nobody tells beforehand, in pieces.
+/// Returns a chunked body without a declared length.
 fn in_pieces(body: Vec<u8>) -> Body {
     let pieces: Vec<_> = body.chunks(100_000).map(|piece| Ok::<_, std::io::Error>(piece.to_vec())).collect();
     Body::from_stream(futures_util::stream::iter(pieces))
@@ -54,7 +54,7 @@ async fn a_body_that_is_told_to_be_too_long_is_not_read() {
     assert_eq!(reply.refusal(), refused(413, "payload_too_large"));
 }
 
-/// Has a length, but whoever reads it fails the test.
+/// A body with a declared length that fails the test if it is read.
 struct Unreadable(u64);
 
 impl http_body::Body for Unreadable {

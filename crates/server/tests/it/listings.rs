@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Server, refused};
 
-/// A server with queues `q00`, `q01`, …; every third is labelled, every fifth paused.
+/// Returns a server with queues `q00`, `q01`, …; every third is labelled, every fifth paused.
 async fn with_queues(count: usize) -> Server {
     let server = Server::start().await;
     for number in 0..count {
@@ -30,7 +30,7 @@ fn ids(page: &Value) -> Vec<String> {
         .collect()
 }
 
-/// All pages of a list.
+/// Returns all pages of a list.
 async fn pages(server: &Server, query: &str) -> Vec<Vec<String>> {
     let (mut pages, mut token) = (Vec::new(), String::new());
     loop {

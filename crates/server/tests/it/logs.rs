@@ -1,4 +1,4 @@
-//! What the log says of requests.
+//! Request logging.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -13,7 +13,7 @@ use tracing_subscriber::EnvFilter;
 use crate::gate::GatedDisk;
 use crate::harness::{HOME, Reply, Server, event};
 
-/// The log of this thread, as long as it lives.
+/// A capture of this thread's log, which lasts until it is dropped.
 pub(crate) struct Log {
     written: Arc<Mutex<Vec<u8>>>,
     _here: DefaultGuard,
@@ -34,7 +34,7 @@ impl io::Write for Sink {
 }
 
 impl Log {
-    /// As `--log FILTER --log-format json` has it.
+    /// Starts capturing, as with `--log FILTER --log-format json`.
     pub(crate) fn start(filter: &str) -> Self {
         let written = Arc::new(Mutex::new(Vec::new()));
         let sink = Sink(Arc::clone(&written));
@@ -47,7 +47,7 @@ impl Log {
         String::from_utf8(self.written.lock().expect("no panic").clone()).expect("utf-8")
     }
 
-    /// Lines with this message.
+    /// Returns the lines with this message.
     pub(crate) fn lines(&self, message: &str) -> Vec<Value> {
         let text = self.text();
         let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("json"));

@@ -1,4 +1,4 @@
-//! Black-box tests: through the router without a socket, and of connections over real ones.
+//! Black-box tests. Most call the router directly; connection tests use real sockets.
 
 mod access;
 mod app;

@@ -1,4 +1,4 @@
-//! Messages as resources: looked at, looked up, deleted.
+//! Peeking at, getting and deleting messages.
 
 use axum::http::Method;
 use serde_json::{Value, json};

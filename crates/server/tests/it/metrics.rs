@@ -1,4 +1,4 @@
-//! What `/metrics` says, read by a parser that is not ours.
+//! `/metrics`, read with a third-party parser.
 
 mod details;
 
@@ -19,7 +19,7 @@ use tokio::io::{AsyncWriteExt as _, duplex};
 use crate::gate::GatedDisk;
 use crate::harness::{HOME, ManualClock, Server, event, lease_request, leases, read_head, refused};
 
-/// A page: its text, and its values by name and labels, these in the order of their names.
+/// A scrape: its text, and its values keyed by metric name and sorted labels.
 struct Page {
     text: String,
     types: BTreeMap<String, &'static str>,
@@ -80,13 +80,13 @@ impl Page {
         *value.unwrap_or_else(|| panic!("no {key} in\n{:#?}", self.values.keys().collect::<Vec<_>>()))
     }
 
-    /// Of the home environment.
+    /// Returns a metric of the default environment.
     #[track_caller]
     fn home(&self, metric: &str) -> f64 {
         self.value(&format!("millpond_environment_{metric} environment={HOME}"))
     }
 
-    /// Of the queue `q` there.
+    /// Returns a metric of the queue `q` in the default environment.
     #[track_caller]
     fn queue(&self, metric: &str) -> f64 {
         self.value(&format!("millpond_queue_{metric} environment={HOME} queue=q"))
@@ -97,7 +97,7 @@ impl Page {
         self.value(&format!("millpond_queue_messages environment={HOME} queue=q state={state}"))
     }
 
-    /// What changed since, but for what passes with time.
+    /// Returns the changes since `before`, except in metrics that depend on elapsed time.
     fn changes_since(&self, before: &Self) -> BTreeMap<String, f64> {
         let passes = |key: &str| key.starts_with("process_") || key.contains("_seconds_sum");
         let values = self.values.iter().filter(|(key, _)| !passes(key));
@@ -166,7 +166,7 @@ async fn names_and_order_follow_the_conventions() {
         assert!(name.starts_with("millpond_") || name.starts_with("process_"), "{name}");
         assert_eq!(name.ends_with("_total"), *kind == "counter", "{name}");
     }
-    // Each family in one piece: help, type, samples.
+    // Each family is contiguous: help, type, samples.
     let mut family = "";
     let mut seen = BTreeSet::new();
     let mut lines = page.text.lines();
@@ -200,9 +200,10 @@ async fn alerts_name_metrics_that_exist() {
     assert!(named.len() >= 5, "{named:?}");
 }
 
-/// What changes when three are sent, two are leased, one of these is acked and one nacked with a delay, a send is refused,
-/// and a page was read before; of bytes apart. A send writes two rows a message, what follows one, and each the counters.
-/// The nack also writes the message's attempt history and the queue's last failure.
+/// The expected changes, apart from byte counts, after one scrape, a send of three messages, a lease of two,
+/// an ack, a nack with a delay and a refused send. A send writes two rows per message, each later command
+/// one, and every command writes the counters. The nack also writes the message's attempt history and the
+/// queue's last failure.
 const CHANGES: &str = "
 millpond_commands_total 4
 millpond_commit_commands_count 4
@@ -378,7 +379,7 @@ async fn the_front_of_a_backlog_is_read_for_who_asks_again() {
     server.send(&["1"]).await;
     let sent_at = clock.now();
     close(&server, &clock).await;
-    // Nobody leases: an opened environment knows how many there are, and not since when.
+    // Without a lease, a reopened environment knows the number of ready messages but not their age.
     server.view().await;
     let key = format!("millpond_queue_oldest_ready_age_seconds environment={HOME} queue=q");
     let first = Page::of(&server).await;
@@ -414,13 +415,14 @@ async fn queues_beyond_the_limit_are_in_the_sums_alone() {
     let all = all.map(|queue| format!("millpond_queue_paused environment={HOME} queue={queue}"));
     assert_eq!(shown, all.iter().collect::<Vec<_>>());
 
-    // What a deleted queue had counted does not leave the sum.
+    // A deleted queue's counts stay in the total.
     assert_eq!(server.delete("/v1/queues/q-299").await.status, 200);
     let page = Page::of(&server).await;
     assert_eq!([page.home("queues"), page.home("messages_sent_total")], [599.0, 3.0]);
 }
 
-/// In real time: while time is paused it is over before the other environment's thread has answered.
+/// Uses real time, because with a paused clock the timeout would fire before the other environment's thread
+/// responds.
 #[tokio::test]
 async fn an_environment_that_does_not_answer_is_left_out() {
     const OTHER: &str = "orgs/o/projects/p/envs/other";

@@ -1,4 +1,4 @@
-//! Queues as resources: made, shown, explained, paused, emptied, removed.
+//! Creating, getting, explaining, pausing, purging and deleting queues.
 
 use serde_json::json;
 

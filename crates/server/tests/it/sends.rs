@@ -143,7 +143,7 @@ async fn a_key_makes_a_send_repeatable() {
         assert_eq!(reply.refusal(), refused(409, "idempotency_key_reused"));
         assert_eq!(reply.json()["field"], "idempotency-key");
     }
-    // These headers make another form of it, which is faulty as such: the key is not even looked at.
+    // These headers select another body format, in which the request is invalid, so the key is never checked.
     assert_eq!(send(&server, PATH, &with_header, &body).await.status, 400);
     assert_eq!(server.view().await.counters.total_sent, 2);
 }

@@ -16,7 +16,7 @@ fn with(mut lease: Value, name: &str, value: &str) -> Value {
     lease
 }
 
-/// A server whose queue `q` has so many messages, all leased; and a queue `next`.
+/// Returns a server with `count` leased messages in the queue `q`, and a queue `next`.
 async fn with_leases(count: usize) -> (Server, Vec<Value>) {
     let server = Server::with_queue(json!({})).await;
     server.post_nothing("/v1/queues?queue_id=next").await.ok();

@@ -1,4 +1,4 @@
-//! How the server stops.
+//! Graceful shutdown.
 
 use millpond_server::{bind, serve};
 use serde_json::{Value, json};
@@ -48,7 +48,7 @@ async fn a_stop_lets_a_request_that_is_being_read_come_to_its_end() {
         let mut client = TcpStream::connect(address).await.expect("a connection");
         let request = lease_request(1).replace("\"20s\"", "\"00s\"");
         let (first, second) = request.split_at(request.len() - 1);
-        // The interim answer tells that the handler is reading the body.
+        // `100 Continue` shows that the handler is reading the body.
         let first = first.replace("host:", "expect: 100-continue\r\nhost:");
         client.write_all(first.as_bytes()).await.expect("written");
         let mut interim = [0; 25];

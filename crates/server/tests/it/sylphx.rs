@@ -1,5 +1,5 @@
-//! Rules of Sylphx Events' queues about minutes, hours and days, by their numbers in `docs/compatibility/sylphx.md`, on a
-//! clock that the tests move. The other rules are tested against the real binary, in the crate blackbox.
+//! The time-dependent rules of Sylphx Events' queues, numbered as in `docs/compatibility/sylphx.md`, on a
+//! manual clock. The `blackbox` crate tests the other rules against the real binary.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::harness::{ManualClock, Reply, Server, event, leases, refused};
 const HOUR: u64 = 3_600;
 const DAY: u64 = 24 * HOUR;
 
-/// A server with the queue `q`, in a time of its own.
+/// A server with the queue `q` and a manual clock.
 struct Timed {
     server: Server,
     clock: Arc<ManualClock>,
@@ -40,7 +40,7 @@ impl Timed {
         self.pass_millis(1_000 * seconds);
     }
 
-    /// Waits until `q` has so many ready, leased, delayed and dead messages.
+    /// Waits until `q` has these numbers of ready, leased, delayed and dead messages.
     #[track_caller]
     fn until(&self, expected: [u64; 4]) -> impl Future<Output = ()> {
         self.server.until(move |view| {
@@ -55,7 +55,7 @@ impl Timed {
         self.server.post("/v1/queues/q:send", body).await.ok();
     }
 
-    /// Leases one message of `q`, which is there or comes.
+    /// Leases one message from `q`, waiting for it if necessary.
     async fn take(&self, visibility_timeout: &str) -> Vec<Value> {
         let call = json!({ "visibility_timeout": visibility_timeout, "wait": "20s" });
         let messages = self.server.lease(call).await;
@@ -144,7 +144,7 @@ async fn s11_a_replay_never_expires_what_it_brings_back() {
     assert_eq!(replayed, json!({ "replayed_count": "2" }));
     timed.pass_millis(59_999);
     assert_eq!(timed.take("3600s").await[0]["event"]["id"], "1", "it has a minute to live");
-    // What is over is looked for once a second.
+    // The expiry sweep runs once a second.
     timed.pass(1);
     timed.until([0, 1, 0, 0]).await;
 }
@@ -201,7 +201,7 @@ async fn s15_dead_letters_in_the_own_set_live_from_their_send() {
     assert_eq!(timed.settle("nack", &held).await, json!([]));
     timed.pass_millis(1_000 * DAY - 1);
     timed.until([0, 0, 0, 1]).await;
-    // What is over is looked for once a second.
+    // The expiry sweep runs once a second.
     timed.pass(1);
     timed.until([0, 0, 0, 0]).await;
 }
@@ -232,7 +232,7 @@ async fn s20_a_key_is_remembered_for_24_hours() {
     assert_ne!(reply.ok(), answers[1]);
 }
 
-/// Sylphx's rate limit; here it is the bound on work that waits.
+/// The limit on queued commands takes the place of Sylphx's rate limit.
 #[tokio::test]
 async fn s25_a_server_with_too_much_to_do_says_when_to_come_back() {
     let core = CoreSettings { waiters: 1, ..CoreSettings::default() };

@@ -1,4 +1,4 @@
-//! Connections: how many there may be, and how long one may be without a request.
+//! The connection limit and the idle timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::{Instant, advance};
 use crate::harness::{Server, read_answer};
 
 const REQUEST: &[u8] = b"GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n";
-/// What a timer may be late by.
+/// The allowance for timer granularity.
 const TICK: Duration = Duration::from_millis(2);
 
 fn connect(server: &Server) -> (DuplexStream, JoinHandle<()>) {
@@ -31,7 +31,7 @@ async fn ask(client: &mut DuplexStream) {
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
 }
 
-/// How long it takes until the server ends the connection without another word.
+/// Returns the time until the server closes the connection without a response.
 async fn until_it_ends(client: &mut DuplexStream, serving: JoinHandle<()>) -> Duration {
     let begun = Instant::now();
     let mut rest = Vec::new();
@@ -46,12 +46,12 @@ async fn a_head_that_does_not_come_ends_the_connection() {
     let server = Server::start().await;
     for pieces in [&[][..], &["GET /heal"], &["GET /healthz HTTP/1.1\r\n", "host: ", "localhost\r\nx-y: "]] {
         let (mut client, serving) = connect(&server);
-        // Its time begins when it is served.
+        // The timeout starts when the connection's task first runs.
         tokio::task::yield_now().await;
         let mut passed = Duration::ZERO;
         for piece in pieces {
             client.write_all(piece.as_bytes()).await.expect("written");
-            // What comes piece by piece gains no time.
+            // Trickling bytes does not extend the timeout.
             advance(Duration::from_secs(30)).await;
             passed += Duration::from_secs(30);
         }
@@ -113,7 +113,7 @@ async fn one_connection_too_many_is_told_so() {
         }
 
         drop(first);
-        // A place is free as soon as the server has noticed.
+        // The slot is free once the server has noticed the disconnect.
         eventually_async("a connection is accepted", async || ask().await.1.starts_with("HTTP/1.1 200"))
             .await;
         stop.send(()).expect("it is heard");

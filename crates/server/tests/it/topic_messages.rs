@@ -1,4 +1,4 @@
-//! Messages of topics: sent, leased by groups, settled, looked at.
+//! Sending to topics, and leasing, settling and peeking through groups.
 
 use axum::http::Method;
 use millpond_core::Command;

@@ -24,7 +24,7 @@ fn trigger() -> Value {
     json!({ "topic": "orders", "group": "billing", "target": "http://127.0.0.1:3000/queue" })
 }
 
-/// The same with a field set.
+/// Returns the test trigger with one field set.
 fn with(field: &str, value: Value) -> Value {
     let mut body = trigger();
     body[field] = value;

@@ -1,4 +1,4 @@
-//! Changing queues: masks, etags, queues that are not there.
+//! Updating queues: masks, etags and missing queues.
 
 use axum::http::Method;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Large bodies on their way in (docs/decisions/0012).
+//! Uploads of large request bodies.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -22,17 +22,17 @@ use tokio::sync::mpsc;
 use crate::harness::{HOME, Reply, Server, refused, strings};
 
 const PATH: &str = "/v1/queues/q:send";
-/// A byte of the data that tests send.
+/// Returns the byte at this offset of the test payload.
 pub(crate) fn byte_at(at: usize) -> u8 {
     (at % 251) as u8 ^ (at / 65_536) as u8
 }
 
-/// So many bytes of it.
+/// Returns a test payload of this length.
 pub(crate) fn data(bytes: usize) -> Vec<u8> {
     (0..bytes).map(byte_at).collect()
 }
 
-/// A body that is made while it is read, in frames of an odd size; its length may be told or not.
+/// A body that is generated as it is read, in frames of an odd size, with or without a declared length.
 struct Made {
     at: usize,
     until: usize,
@@ -99,7 +99,7 @@ pub(crate) async fn send_binary(server: &Server, headers: &[(&str, &str)], body:
     server.call(Method::POST, PATH, &all, body).await
 }
 
-/// Waits until what is stored is so; each look is a command that takes its turn.
+/// Polls the store until the condition holds. Each poll waits its turn as a command.
 pub(crate) async fn until_stored(server: &Server, is_so: impl Fn(&Stored) -> bool) {
     eventually_async("the expected chunks are stored", async || {
         server.engine.submit(HOME, Command::Tick).await.expect("a response");
@@ -204,7 +204,7 @@ async fn what_can_be_refused_is_refused_before_a_byte_is_read() {
             refused(400, "invalid_field"),
         ),
     ] {
-        // Nothing ever comes of this body: whoever waits for it waits for ever.
+        // This body never arrives, so a handler that reads it would hang.
         let (_frames, body) = held(Some(large));
         let reply = server.call(Method::POST, &path, headers, body).await;
         assert_eq!(reply.refusal(), expected, "{path}");

@@ -1,4 +1,4 @@
-//! Vercel Queues' wire, endpoint by endpoint.
+//! The Vercel Queues API, endpoint by endpoint.
 
 mod batches;
 mod by_id;
@@ -28,13 +28,13 @@ const GROUP: &str = "/api/v3/topic/orders/consumer/mailer";
 const PARTS: (&str, &str) = ("accept", "multipart/mixed");
 const LINES: (&str, &str) = ("accept", "application/x-ndjson");
 
-/// A server in a time of its own.
+/// A server with a manual clock.
 struct Timed {
     server: Server,
     clock: Arc<ManualClock>,
 }
 
-/// A message as it was handed out.
+/// A received message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Message {
     id: String,
@@ -78,25 +78,25 @@ impl Timed {
         self.call(Method::POST, path, headers, body).await
     }
 
-    /// Sends to the topic; answers the id.
+    /// Sends to the topic and returns the message ID.
     async fn send(&self, headers: &[(&str, &str)], body: impl Into<Body>) -> String {
         sent(&self.post(TOPIC, headers, body).await)
     }
 
-    /// Receives up to ten messages, as parts.
+    /// Receives up to ten messages as multipart.
     async fn receive(&self, group: &str, headers: &[(&str, &str)]) -> Vec<Message> {
         let all = [&[PARTS, ("vqs-max-messages", "10")], headers].concat();
         messages(&self.post(group, &all, Body::empty()).await)
     }
 
-    /// Receives the one message that there is.
+    /// Receives exactly one message.
     async fn receive_one(&self, headers: &[(&str, &str)]) -> Message {
         let mut messages = self.receive(GROUP, headers).await;
         assert_eq!(messages.len(), 1, "{messages:?}");
         messages.remove(0)
     }
 
-    /// Receives the one message that there will be: what takes it back may still be on its way.
+    /// Polls for one message, whose previous lease may not have been revoked yet.
     async fn receive_one_soon(&self) -> Message {
         eventually_async("a message arrives", async || self.receive(GROUP, &[]).await.into_iter().next())
             .await
@@ -112,7 +112,7 @@ impl Timed {
     }
 }
 
-/// The id that a send was answered with.
+/// Returns the message ID from a send response.
 #[track_caller]
 fn sent(reply: &Reply) -> String {
     assert_eq!(reply.status, 201, "{}", String::from_utf8_lossy(&reply.body));
@@ -122,7 +122,7 @@ fn sent(reply: &Reply) -> String {
     id
 }
 
-/// Status and text of an error.
+/// Returns an error's status and text.
 #[track_caller]
 fn error(reply: &Reply) -> (u16, String) {
     assert_eq!(reply.header("content-type"), "application/json");
@@ -135,7 +135,7 @@ fn failure(status: u16, text: &str) -> (u16, String) {
     (status, text.to_owned())
 }
 
-/// The messages of an answer, which may be none.
+/// Returns the messages in a response, if any.
 #[track_caller]
 fn messages(reply: &Reply) -> Vec<Message> {
     if reply.status == 204 {
@@ -149,7 +149,7 @@ fn messages(reply: &Reply) -> Vec<Message> {
     }
 }
 
-/// Takes parts apart as strictly as the real clients do.
+/// Parses a multipart body as strictly as the real clients do.
 fn parts_of(content_type: &str, body: &[u8]) -> Vec<Message> {
     let boundary = content_type.strip_prefix("multipart/mixed; boundary=").expect("a boundary");
     assert!(boundary.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'), "{boundary}");
@@ -207,7 +207,7 @@ fn lines_of(body: &[u8]) -> Vec<Message> {
     text.split('\n').map(line).collect()
 }
 
-/// Standard base64 with padding, by hand.
+/// Decodes standard padded base64.
 fn decoded(text: &str) -> Vec<u8> {
     const DIGITS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     assert_eq!(text.len() % 4, 0);

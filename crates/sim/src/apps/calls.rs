@@ -1,4 +1,4 @@
-//! Requests in flight, and what was stored while each of them waited.
+//! Requests in flight, and the stored state that each of them has seen.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What the model remembers beyond the stored rows. A restore replaces it with the backup's.
+//! The model's state beyond the stored rows. A restore replaces it with the backup's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

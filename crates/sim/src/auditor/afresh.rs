@@ -1,5 +1,5 @@
-//! Dead letters that begin afresh: replayed in place, or moved. Answers leave in the order of these commands, so what is
-//! known of a message at that time is all that clients were told before.
+//! Checks replays and moves of dead letters. Their responses arrive in command order, so the model then holds
+//! every earlier response about the message.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use millpond_core::time::Timestamp;
 use crate::auditor::{Answered, Auditor, Breach, Life, Message, Verdict, demand};
 
 impl Auditor {
-    /// Whether a message may be in a queue: where it is known to be, or where it went as a dead letter.
+    /// Returns whether a message may be in a queue: its known one, or one that it was dead-lettered to.
     pub(super) fn may_be_in(&self, message: &Message, number: QueueNumber) -> bool {
         let Some(queue) = self.queues.get(&message.queue) else { return true };
         let moves = |spec: &QueueSpec| matches!(spec.at_limit, AtLimit::MoveTo { .. });
@@ -21,7 +21,7 @@ impl Auditor {
             || queue.specs_since(message.last_asked()).any(|spec| moves(spec) && message.may_be_out(spec))
     }
 
-    /// Whether a message may have died since it began.
+    /// Returns whether a message may have been dead-lettered since its attempts were last reset.
     fn may_have_died(&self, message: &Message) -> bool {
         let Some(queue) = self.queues.get(&message.queue) else { return true };
         message.dead_at.is_some()
@@ -36,14 +36,14 @@ impl Auditor {
         if is_open { Timestamp::NEVER } else { message.expires.1 }
     }
 
-    /// Whether a message is in the dead-letter set of a queue for sure.
+    /// Returns whether a message is certainly in a queue's dead-letter set.
     fn is_dead_in(&self, id: &MessageId, number: QueueNumber, now: Timestamp) -> bool {
         self.message(id).is_some_and(|message| {
             message.dead_at.is_some() && message.queue == number && message.expires.0 > now
         })
     }
 
-    /// Every message that was named is either done or skipped, in the order in which they were named.
+    /// Checks that every requested message was either processed or skipped, in request order.
     fn check_done(&self, named: &[MessageId], done: &[MessageId], skipped: &[MessageId]) -> Verdict {
         let mut seen = BTreeSet::new();
         let distinct: Vec<&MessageId> = named.iter().filter(|id| seen.insert(**id)).collect();
@@ -57,7 +57,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A message that is brought back was a dead letter in this queue.
+    /// Checks that a replayed or moved message was a dead letter in this queue.
     fn check_dead_letter(&self, id: MessageId, number: QueueNumber, answered: &Answered<'_>) -> Verdict {
         let Some(message) = self.message(&id) else {
             return Err(Breach(format!("{id} was brought back and never sent")));
@@ -75,7 +75,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Dead letters were replayed.
+    /// Checks and records a replay.
     pub fn revived(
         &mut self,
         revive: &Revive,
@@ -112,7 +112,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Dead letters were moved.
+    /// Checks and records a move.
     pub fn moved_away(
         &mut self,
         moves: &MoveMessages,

@@ -1,4 +1,4 @@
-//! Messages that a group takes by their ids: what may be answered of one that is known.
+//! Checks the responses to a group's leases by message ID.
 
 use std::ops::RangeInclusive;
 
@@ -16,14 +16,14 @@ use crate::auditor::{Answered, Auditor, Life, Message, Verdict, demand};
 use crate::names;
 
 impl Auditor {
-    /// A message was taken by its id, or shown.
+    /// Checks and records a lease or peek by ID.
     pub fn taken(&mut self, lease: &LeaseMessage, grants: &[Granted], answered: &Answered<'_>) -> Verdict {
         demand!(grants.len() <= 1, "{} messages were granted by one id", grants.len());
         demand!(answered.contents.len() == grants.len(), "contents are missing");
         let other = grants.iter().find(|grant| grant.message != lease.message);
         demand!(other.is_none(), "{} was asked for and {other:?} was granted", lease.message);
         if grants.is_empty() {
-            // It left before its content was read.
+            // The message was deleted before its content was read.
             self.perhaps_taken_back(lease, answered.index);
             let gone =
                 self.message(&lease.message).is_none_or(|known| self.may_be_taken_out(known, answered));
@@ -33,7 +33,7 @@ impl Auditor {
         self.granted_to_group(&Asked { name, timeout, reading, by_id: true }, grants, answered)
     }
 
-    /// A message was not granted.
+    /// Checks the rejection of a lease by ID.
     pub fn not_taken(&self, lease: &LeaseMessage, rejection: &Rejection, answered: &Answered<'_>) -> Verdict {
         let Some(group) = self.reader_named(&lease.queue) else { return answered.out_of_place() };
         let id = lease.message;
@@ -85,7 +85,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether a message certainly is in what a group reads, all the time since it was asked for.
+    /// Returns whether a message was certainly in the group's logs for the whole request.
     fn is_there(&self, known: &Message, lease: &LeaseMessage, answered: &Answered<'_>) -> bool {
         let topic = names::topic_of(&lease.queue).unwrap_or_default();
         let log = self.queues.get(&known.queue).filter(|log| log.alive).map(|log| &*log.name);
@@ -105,7 +105,7 @@ impl Auditor {
         reads && known.life == Life::Alive && known.expires.0 > answered.stamp
     }
 
-    /// Whether so many may be leased to a group, with this limit of its own or of the call.
+    /// Returns whether a group may have `in_flight` leases, with `limit` coming from the group or the request.
     #[must_use]
     pub fn may_be_in_flight(
         &self,
@@ -126,7 +126,7 @@ impl Auditor {
         fits && in_flight >= u64::from(limit) && self.leased_of(group, answered).contains(&in_flight)
     }
 
-    /// How many leases of a group may be counted. Those that ran out count until they are worked off.
+    /// Returns the possible range of a group's lease count. Expired leases count until the server processes them.
     pub(super) fn leased_of(&self, group: QueueNumber, answered: &Answered<'_>) -> RangeInclusive<u64> {
         let certain = u64::try_from(self.held_in(group, answered.stamp)).unwrap_or(u64::MAX);
         let open = |own: &&Message| {
@@ -137,7 +137,7 @@ impl Auditor {
         certain..=u64::try_from(open + self.unseen_in(group)).unwrap_or(u64::MAX)
     }
 
-    /// The counts of a topic or a part of one are such as can be, whatever is under way.
+    /// Checks that the counters of a topic, partition or group are possible, allowing for requests in flight.
     pub fn check_counters(&self, name: &str, counters: &CountersRow, answered: &Answered<'_>) -> Verdict {
         let Some(queue) = self.queue(name).filter(|queue| queue.role != Role::Queue) else { return Ok(()) };
         let kept = counters.dead + counters.completed + counters.cancelled;

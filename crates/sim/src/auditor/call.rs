@@ -1,4 +1,5 @@
-//! Calls with an idempotency key that are no sends: done once within a day, answered alike ever after.
+//! Checks idempotency keys on requests other than sends: within a day, a repeat returns the first response
+//! and has no effect.
 
 use millpond_core::Outcome;
 use millpond_core::command::{Command, Idempotency, Once};
@@ -11,14 +12,14 @@ use millpond_store::MemoryDump;
 use crate::auditor::doubt::Doubt;
 use crate::auditor::{Answered, Auditor, Breach, Verdict, demand};
 
-/// A call that the environment remembers.
+/// A request whose idempotency key is stored.
 #[derive(Clone, Debug)]
 pub struct RememberedCall {
-    /// What the key stands for.
+    /// The digest of the request.
     pub digest: u128,
-    /// The first answer.
+    /// The first response.
     pub answer: Outcome,
-    /// Until when, at the earliest and at the latest.
+    /// The earliest and latest expiry of the key.
     pub expires_at: (Timestamp, Timestamp),
 }
 
@@ -35,7 +36,7 @@ impl RememberedCall {
     }
 }
 
-/// Whether a call that was answered so is remembered.
+/// Returns whether this outcome stores the request's key.
 fn is_remembered(command: &Command, outcome: &Outcome) -> bool {
     let validates = match command {
         Command::CreateQueue(create) => create.validate_only,
@@ -47,7 +48,7 @@ fn is_remembered(command: &Command, outcome: &Outcome) -> bool {
     !validates && !reads && !matches!(outcome, Outcome::Rejected(_))
 }
 
-/// The answer as it will be repeated: of messages brought back only the number.
+/// Returns the outcome that a repeat gets. For a replay or move, it has only the counts.
 fn remembered(command: &Command, outcome: &Outcome) -> Outcome {
     let tally = |before: Tally, done: usize, skipped: &Vec<MessageId>| {
         Outcome::Tallied(before.and(done, skipped.len()))
@@ -59,7 +60,7 @@ fn remembered(command: &Command, outcome: &Outcome) -> Outcome {
         (Command::Revive(revive), Outcome::Revived { revived, skipped }) => {
             tally(revive.before, revived.len(), skipped)
         }
-        // Why leases were stale is not remembered.
+        // The reasons why leases were stale are not stored.
         (_, Outcome::Settled { stale, sent }) => {
             let stale = stale.iter().map(|stale| Stale { why: WhyStale::Over, ..*stale });
             Outcome::Settled { stale: stale.collect(), sent: sent.clone() }
@@ -69,7 +70,7 @@ fn remembered(command: &Command, outcome: &Outcome) -> Outcome {
 }
 
 impl Auditor {
-    /// A call was answered as repeated.
+    /// Checks a response that was marked as a repeat.
     pub fn call_repeated(
         &self,
         idempotency: &Idempotency,
@@ -89,7 +90,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether a key stands, or may stand, for another call.
+    /// Returns whether a key belongs, or may belong, to a different request.
     #[must_use]
     pub fn call_differs(&self, idempotency: &Idempotency, answered: &Answered<'_>) -> bool {
         self.calls.get(&idempotency.key).is_some_and(|known| {
@@ -97,7 +98,7 @@ impl Auditor {
         })
     }
 
-    /// A call is about to be done, so it must not have been done within a day.
+    /// Checks that a request that was applied had not already been applied within a day.
     pub fn check_call_is_new(&self, idempotency: &Idempotency, answered: &Answered<'_>) -> Verdict {
         let known = self.calls.get(&idempotency.key);
         demand!(
@@ -108,7 +109,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A call was done.
+    /// Records an applied request.
     pub fn call_done(&mut self, once: &Once, answered: &Answered<'_>) {
         if !is_remembered(&once.command, answered.outcome) {
             return;
@@ -122,7 +123,7 @@ impl Auditor {
         self.calls.insert(once.idempotency.key.clone(), call);
     }
 
-    /// What is stored of calls is what was answered, or belongs to lost ones, of which it is learnt.
+    /// Checks that each stored key matches a response or a lost request, and adopts those of lost requests.
     pub(super) fn compare_calls(&mut self, dump: &MemoryDump, doubt: &Doubt<'_>, now: Timestamp) -> Verdict {
         for row in dump.dedup.iter().filter(|row| row.key.queue.is_none()) {
             let key = &row.key.key;

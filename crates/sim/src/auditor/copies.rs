@@ -1,6 +1,8 @@
-//! Dead letters of groups: a message that a group gives up goes to a queue as one of its own, with a new id and the same content.
-//! The harness tells which copies a commit makes, because nobody else ever hears their ids; that they had to be made, and no
-//! others, is judged here.
+//! Checks groups' dead letters. A message that a group dead-letters is copied to a queue, with a new ID and
+//! the same content.
+//!
+//! No response contains those IDs, so the harness reports the copies in each commit. This module checks that
+//! exactly the required copies were created.
 
 use std::collections::BTreeSet;
 
@@ -16,24 +18,24 @@ use crate::auditor::message::Base;
 use crate::auditor::{Auditor, Breach, Message, Token, Verdict, demand, token_of};
 use crate::workload::data_of;
 
-/// Tokens of copies: no message that was sent has one of these.
+/// The bit that marks a copy's token. No sent message has it.
 const COPIES: Token = 1 << 62;
 
-/// A copy that a commit made.
+/// A copy that a commit created.
 #[derive(Clone, Debug)]
 pub struct CopyModel {
-    /// The message that it is of.
+    /// The original message.
     pub source: Token,
-    /// The group that gave it up.
+    /// The group that dead-lettered it.
     pub group: QueueNumber,
-    /// The delivery, as it was made.
+    /// Its initial delivery row.
     row: DeliveryRow,
-    /// The commit that made it, until that is durable.
+    /// The commit that created it, until that commit is durable.
     made_by: Option<CommitSequence>,
 }
 
 impl Auditor {
-    /// Names a message that is granted or stored: a copy has a name of its own.
+    /// Returns the token of a leased or stored message. A copy has its own.
     #[must_use]
     pub fn token_named(&self, sequence: Sequence, content: &MessageContent) -> Token {
         if self.is_copy(sequence) { COPIES | sequence.0 } else { token_of(content) }
@@ -56,12 +58,12 @@ impl Auditor {
         }
     }
 
-    /// Whether a message is a copy of which nobody knows yet whether it stays.
+    /// Returns whether a message is a copy whose commit is not durable yet.
     pub(super) fn is_tentative(&self, message: &Message) -> bool {
         self.copies.get(&message.id.sequence).is_some_and(|copy| copy.made_by.is_some())
     }
 
-    /// Whether a group's last word on a message was a copy of it.
+    /// Returns whether a group's delivery ended in a dead-letter copy.
     pub(super) fn is_copied(&self, own: &Message) -> bool {
         let of = |copy: &CopyModel| {
             Some(copy.group) == own.reader
@@ -71,7 +73,7 @@ impl Auditor {
         self.copies.values().any(of)
     }
 
-    /// A commit that makes copies is on its way.
+    /// Records the copies of a commit in flight.
     pub(super) fn told_copies(&mut self, changes: &ChangeSet, index: u64) -> Verdict {
         let mut made = BTreeSet::new();
         for copy in &changes.copies {
@@ -88,7 +90,7 @@ impl Auditor {
         self.know_copies(index)
     }
 
-    /// Takes in copies of what is known by now: the answer to a send may come after a copy was made of its message.
+    /// Adds the copies whose source is known. A send's response can arrive after its message was copied.
     fn know_copies(&mut self, index: u64) -> Verdict {
         for (from, row, commit) in std::mem::take(&mut self.copies_told) {
             let source = self.by_id.iter().find(|(id, _)| id.sequence == from).map(|(_, token)| *token);
@@ -109,7 +111,7 @@ impl Auditor {
     ) -> Verdict {
         let id = row.message_id();
         let group = row.dead_letter.as_ref().map(|dead| dead.queue.clone()).unwrap_or_default();
-        // Of groups of one name the last: one that was deleted gives nothing up.
+        // Take the newest group with this name, since a deleted one dead-letters nothing.
         let group = self.queues.values().filter(|queue| queue.name == group).map(|queue| queue.number).max();
         let Some(group) = group else {
             return Err(Breach(format!("{id} is a dead letter of {:?}", row.dead_letter)));
@@ -118,7 +120,7 @@ impl Auditor {
         demand!(sent.id.sequence != row.sequence && sent.id != id, "{id} is copied under its own id");
         demand!(sent.id.sent_at == id.sent_at, "{id} is a copy of {} and was not sent then", sent.id);
         let counts = (row.delivery_count, row.failure_count, row.lost_lease_count, row.lease_generation);
-        // A call that waited may have got it at once.
+        // A long poll may have leased it immediately.
         let granted = row.state == DeliveryState::Leased;
         let fresh = counts == (0, 0, 0, LeaseGeneration(0));
         demand!(granted || fresh, "{id} is a copy and counts {counts:?}");
@@ -155,7 +157,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A commit is durable, and all that was done in it is answered: its copies stay. Answers which they are.
+    /// Confirms and returns the copies of a durable commit whose responses have all arrived.
     pub fn copies_durable(
         &mut self,
         commit: CommitSequence,
@@ -174,7 +176,7 @@ impl Auditor {
         Ok(made)
     }
 
-    /// Whether a group had to give a message up, to this queue.
+    /// Checks that the group had to dead-letter the message to this queue.
     fn check_given_up(&self, sequence: Sequence, doubt: &Doubt<'_>, now: Timestamp) -> Verdict {
         let Some(copy) = self.copies.get(&sequence) else { return Ok(()) };
         let Some(own) = self.progress.get(&(copy.group, copy.source)) else {
@@ -209,7 +211,7 @@ impl Auditor {
         }
     }
 
-    /// After a failure: copies that are stored stay, the others were never made.
+    /// Reconciles copies after a failure: keeps the stored ones and discards the rest.
     pub(super) fn settle_copies(
         &mut self,
         stored: &Stored<'_>,
@@ -222,7 +224,7 @@ impl Auditor {
         let open: Vec<Sequence> = open.map(|(sequence, _)| *sequence).collect();
         for sequence in open {
             let token = COPIES | sequence.0;
-            // It may have been removed since, by a commit that is there as well. Then what it is a copy of has left its group.
+            // A later durable commit may have deleted the copy. In that case its source has left the group.
             let source = self.copies.get(&sequence).map(|copy| (copy.group, copy.source));
             let given_up = source.is_some_and(|(group, source)| stored.row(Some(group), source).is_none());
             if stored.rows.contains_key(&token) || given_up && self.removals.contains_key(&sequence) {
@@ -238,7 +240,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// These copies have the content of what they are copies of, chunks included.
+    /// Checks that copies have the content of their sources, including chunks.
     pub fn check_copied(&self, copies: &[Sequence], dump: &MemoryDump) -> Verdict {
         for stored in dump.messages.iter().filter(|stored| copies.contains(&stored.sequence)) {
             let to = stored.sequence;

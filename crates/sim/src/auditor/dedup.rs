@@ -1,4 +1,4 @@
-//! Sends with an idempotency key: sent once within the window, answered alike ever after.
+//! Checks idempotency keys on sends: within the window, a repeat returns the first response and sends nothing.
 
 use std::time::Duration;
 
@@ -11,14 +11,14 @@ use millpond_core::time::Timestamp;
 
 use crate::auditor::{Answered, Auditor, Breach, Verdict, demand};
 
-/// A send that its queue remembers.
+/// A send whose idempotency key is stored.
 #[derive(Clone, Debug)]
 pub struct Remembered {
-    /// What the key stands for.
+    /// The digest of the send.
     pub digest: u128,
-    /// The ids of the first answer, if it was seen.
+    /// The IDs in the first response, if it arrived.
     pub ids: Option<Vec<MessageId>>,
-    /// Until when.
+    /// When the key expires.
     pub expires_at: Timestamp,
 }
 
@@ -32,14 +32,14 @@ pub(super) fn remembered_until(spec: &QueueSpec, key: &str, sent_at: Timestamp) 
     sent_at.plus(spec.retention.unwrap_or(Duration::MAX).min(window_of(key)))
 }
 
-/// How long a topic remembers the key of a send at most: no longer than its messages live.
+/// Returns the shortest lifetime of a send's messages, which limits how long a topic keeps its key.
 fn shortest_life(send: &Send) -> Duration {
     let lives = send.messages.iter().filter_map(|message| message.time_to_live);
     lives.min().unwrap_or(IDEMPOTENCY_WINDOW_MAX)
 }
 
 impl Auditor {
-    /// A send was answered, alone or in a settle.
+    /// Checks and records a send's response, alone or as part of a settle.
     pub fn send_answered(&mut self, send: &Send, sent: &Sent, answered: &Answered<'_>) -> Verdict {
         demand!(!self.space_low, "a send was taken although there is no room");
         let Some(queue) = self.queue(&send.queue) else {
@@ -85,7 +85,7 @@ impl Auditor {
         self.check_quotas(answered)
     }
 
-    /// A key was refused because it stands for another send.
+    /// Returns whether a key may be rejected as belonging to a different send.
     pub fn key_reused(&self, send: &Send, answered: &Answered<'_>) -> bool {
         let Some(idempotency) = &send.idempotency else { return false };
         let Some(queue) = self.queue(&send.queue) else { return false };
@@ -95,7 +95,7 @@ impl Auditor {
         })
     }
 
-    /// Whether as many keys may be remembered as are allowed.
+    /// Returns whether the number of stored keys may have reached `limit`.
     #[must_use]
     pub fn keys_may_be_full(&self, limit: u64) -> bool {
         u64::try_from(self.dedup.len() + self.calls.len()).is_ok_and(|known| known >= limit)

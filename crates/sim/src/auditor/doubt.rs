@@ -1,4 +1,4 @@
-//! What lost commands may have done, and what of it is stored.
+//! The possible effects of lost commands, and checks of the effects that were stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,25 +14,25 @@ use crate::auditor::reach::{Reach, reaches};
 use crate::auditor::{Auditor, Message, Reader, Submitted, Token, Verdict, demand, token_of};
 use crate::names::{Kind, kind_of, topic_of};
 
-/// What lost commands may have done.
+/// The possible effects of lost commands.
 #[derive(Default)]
 pub(super) struct Doubt<'a> {
-    /// Leases that may have been settled or taken back.
+    /// Leases that may have been settled or revoked.
     pub(super) leases: BTreeSet<(Reader, MessageId, LeaseGeneration)>,
-    /// Those that may have been taken back.
+    /// Leases that may have been revoked.
     pub(super) undone: BTreeSet<(Reader, MessageId, LeaseGeneration)>,
-    /// Queues that may have been made, deleted, purged, paused or resumed.
+    /// Queues that may have been created, deleted, purged, paused or resumed.
     pub(super) names: BTreeSet<&'a str>,
-    /// Deliveries of these leases, those that were granted to somebody who never heard of it, and those that may have been
-    /// removed, replayed or moved.
+    /// The deliveries of those leases, those whose lease never reached a client, and those that may have been
+    /// deleted, replayed or moved.
     pub(super) messages: BTreeSet<(Reader, MessageId)>,
-    /// Those that may have been replayed or moved.
+    /// Messages that may have been replayed or moved.
     pub(super) afresh: BTreeSet<MessageId>,
-    /// Sends that may have been taken.
+    /// Sends that may have been applied.
     pub(super) sends: Vec<&'a Send>,
-    /// Changes of queues that may have been made.
+    /// Queue updates that may have been applied.
     pub(super) updates: Vec<&'a UpdateQueue>,
-    /// Calls that may be remembered.
+    /// Requests whose idempotency key may be stored.
     pub(super) calls: Vec<&'a Once>,
 }
 
@@ -48,13 +48,12 @@ impl<'a> Doubt<'a> {
         doubt
     }
 
-    /// Whether something may have happened unseen to a reader's delivery.
+    /// Returns whether a lost command may have affected a delivery.
     pub(super) fn is_about(&self, message: &Message) -> bool {
         self.messages.contains(&(message.reader, message.id))
     }
 
-    /// Whether what a name stands for may have been made, deleted, purged, paused or resumed; what belongs to a topic goes with
-    /// it.
+    /// Returns whether the named queue or its topic may have been created, deleted, purged, paused or resumed.
     pub(super) fn is_about_name(&self, name: &str) -> bool {
         self.names.contains(name) || topic_of(name).is_some_and(|topic| self.names.contains(topic))
     }
@@ -123,7 +122,7 @@ impl<'a> Doubt<'a> {
         }
     }
 
-    /// It may be another's lease that somebody got who asked by the message's id, and that is taken back.
+    /// Records that a lost lease by ID may have taken over a reservation, which may then have been revoked.
     fn note_taken(&mut self, lease: &LeaseMessage, since: u64, auditor: &Auditor) {
         let reader = auditor.reader_named(&lease.queue);
         let own = auditor.delivery(reader, &lease.message).filter(|_| reader.is_some());
@@ -131,26 +130,26 @@ impl<'a> Doubt<'a> {
         let last = own.and_then(|own| own.grants.keys().next_back());
         self.undone.extend(last.map(named));
         self.leases.extend(last.map(named));
-        // Another may have been granted since that one was over.
+        // A newer lease may have been granted after the reservation ended.
         let grants = own.into_iter().flat_map(|own| &own.grants);
         let reserved = grants.filter(|(_, grant)| grant.may_be_reserved(since));
         self.leases.extend(reserved.map(|(generation, _)| named(generation)));
     }
 
-    /// Changes of this queue that may have been made. A partition has the policies of its topic.
+    /// Iterates over the updates that may have been applied to a queue. A partition has its topic's policies.
     pub(super) fn updates_of<'b>(&'b self, name: &'b str) -> impl Iterator<Item = &'a UpdateQueue> + 'b {
         let topic = topic_of(name).filter(|_| kind_of(name) == Kind::Partition);
         let concerns = move |update: &&UpdateQueue| *update.name == *name || Some(&*update.name) == topic;
         self.updates.iter().copied().filter(concerns)
     }
 
-    /// Whether this may have been made by a change of what was not there.
+    /// Returns whether an update with `allow_missing` may have created the queue.
     pub(super) fn may_be_made(&self, name: &str) -> bool {
         self.updates.iter().any(|update| update.allow_missing && *update.name == *name)
     }
 }
 
-/// Whether a row only waits to be removed.
+/// Returns whether a row is only waiting to be swept.
 pub(crate) fn is_gone(row: &DeliveryRow, queue: &QueueRow) -> bool {
     let purged = match row.state {
         DeliveryState::Ready | DeliveryState::Delayed => row.entered <= queue.purged_through,
@@ -160,19 +159,19 @@ pub(crate) fn is_gone(row: &DeliveryRow, queue: &QueueRow) -> bool {
     queue.deleted || purged
 }
 
-/// The rows of a dump that are not gone, by token.
+/// The live rows of a dump, by token.
 pub(super) struct Stored<'a> {
     pub(super) rows: BTreeMap<Token, &'a DeliveryRow>,
-    /// Of groups.
+    /// Groups' delivery rows.
     pub(super) progress: BTreeMap<(QueueNumber, Token), &'a DeliveryRow>,
-    /// How far groups are with logs, by group and log.
+    /// Groups' cursors, by group and log.
     pub(super) reaches: BTreeMap<(QueueNumber, QueueNumber), Reach>,
-    /// Last leases of what groups had and only wait to have removed.
+    /// The last lease of each group delivery that is only waiting to be swept.
     left: BTreeMap<(QueueNumber, Token), LeaseGeneration>,
 }
 
 impl<'a> Stored<'a> {
-    /// `auditor` knows the cursors of the dump.
+    /// Indexes a dump. `auditor` must already know its cursors.
     pub(super) fn of(dump: &'a MemoryDump, auditor: &Auditor) -> Self {
         let queues: BTreeMap<QueueNumber, _> = dump.queues.iter().map(|row| (row.number, row)).collect();
         let tokens: BTreeMap<Sequence, Token> = dump
@@ -185,7 +184,7 @@ impl<'a> Stored<'a> {
         let (own, of_groups): (Vec<_>, Vec<_>) = live.into_iter().partition(|row| !row.is_progress());
         let rows = own.into_iter().filter_map(|row| Some((*tokens.get(&row.sequence)?, row))).collect();
         let key = |row: &DeliveryRow| {
-            // Its message may have left before it.
+            // Its message may have been deleted first.
             let token = tokens.get(&row.message).or_else(|| auditor.by_id.get(&row.message_id()))?;
             Some((auditor.place_of(row), *token))
         };
@@ -202,14 +201,15 @@ impl<'a> Stored<'a> {
         }
     }
 
-    /// The last lease of what a group had, if that only waits to be removed: until then the environment tells it from others.
+    /// Returns the last lease of a group delivery that is waiting to be swept. The server recognises that
+    /// lease until then.
     pub(super) fn last_lease(&self, reader: Reader, token: Token) -> Option<LeaseGeneration> {
         self.left.get(&(reader?, token)).copied()
     }
 }
 
 impl Auditor {
-    /// A lost send is there whole or not at all.
+    /// Checks that a lost send is stored entirely or not at all.
     fn check_whole(&self, send: &Send, stored: &Stored<'_>, doubt: &Doubt<'_>, now: Timestamp) -> Verdict {
         let found = |message: &NewMessage| stored.rows.get(&token_of(&message.content));
         let (present, absent): (Vec<_>, Vec<_>) =
@@ -223,7 +223,7 @@ impl Auditor {
             let life = [retention, message.time_to_live].into_iter().flatten().min();
             life.is_some_and(|life| sent_at.plus(life) <= now)
         };
-        // Some may have been granted already and be gone since; or a lost call repeated one that was done.
+        // Some messages may have been leased and deleted since, or the send may have repeated an earlier one.
         let granted = doubt.messages.iter().any(|(_, id)| !self.by_id.contains_key(id));
         let is_known = |message: &NewMessage| self.messages.contains_key(&token_of(&message.content));
         let repeated = send.messages.iter().any(is_known);
@@ -237,7 +237,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Takes over what is there of a lost send.
+    /// Adopts the stored messages of a lost send.
     pub(super) fn learn_send(
         &mut self,
         send: &Send,
@@ -249,7 +249,7 @@ impl Auditor {
         self.check_whole(send, stored, doubt, now)?;
         let found = |token: &Token| stored.rows.get(token).copied();
         let tokens: Vec<Token> = send.messages.iter().map(|message| token_of(&message.content)).collect();
-        // Under which of the policies that its queue may have had meanwhile, cannot be told.
+        // The send may have run under any policy that its queue had meanwhile.
         let changed = doubt.updates_of(&send.queue).next().is_some();
         for (message, token) in send.messages.iter().zip(&tokens) {
             let own_delay = message.delay;
@@ -281,7 +281,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A lost settle with sends: if a message was sent, no lease that it acked is still held; if none was, all are.
+    /// Checks that a lost settle with sends is atomic: its acks took effect if and only if its messages were sent.
     pub(super) fn check_all_or_none(
         &self,
         lost: &[Submitted],
@@ -317,7 +317,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A lost replay: all dead letters that it named are dead still, or none is.
+    /// Checks that a lost replay applied to all of its dead letters or to none.
     fn check_revived_whole(&self, lost: &[Submitted], stored: &Stored<'_>, now: Timestamp) -> Verdict {
         let touches = |submitted: &&Submitted| {
             matches!(

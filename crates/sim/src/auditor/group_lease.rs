@@ -1,4 +1,4 @@
-//! Leases of groups: who of a group holds what of its topic.
+//! Checks the leases that groups get on their topic's messages.
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use crate::auditor::{
 };
 use crate::names;
 
-/// How messages of a group were asked for.
+/// The parameters of a group's lease request.
 pub(super) struct Asked<'a> {
-    /// Name of the group.
+    /// The group's name.
     pub(super) name: &'a str,
     pub(super) timeout: Option<Duration>,
     pub(super) reading: &'a Reading,
-    /// One message was named.
+    /// Whether the request named one message.
     pub(super) by_id: bool,
 }
 
 impl Auditor {
-    /// A group was asked for messages, and these were granted or shown.
+    /// Checks and records the messages that a group leased or peeked at.
     pub(super) fn granted_to_group(
         &mut self,
         asked: &Asked<'_>,
@@ -70,7 +70,8 @@ impl Auditor {
         Ok(())
     }
 
-    /// A call may allow less than the group. Others that were granted something at the same stamp may have been later.
+    /// Checks the request's own in-flight limit. Other leases with the same stamp are ignored, as they may be
+    /// later.
     fn check_in_flight(
         &self,
         number: QueueNumber,
@@ -80,7 +81,7 @@ impl Auditor {
     ) -> Verdict {
         let Some(limit) = asked.reading.in_flight_max else { return Ok(()) };
         let own = self.deliveries_in(number).filter(|own| own.life == Life::Alive && self.is_reachable(own));
-        // One that somebody is taking by its message's id may be shorter than is known.
+        // A pending lease by ID may have shortened the lease.
         let own = own.filter(|own| !self.is_being_taken(own));
         let held = |grant: &Grant| grant.granted_at < at && grant.is_held(at);
         let held = own.filter(|own| own.grants.values().next_back().is_some_and(held)).count();
@@ -92,7 +93,8 @@ impl Auditor {
         Ok(())
     }
 
-    /// The name has changed hands meanwhile: the group that granted may be the present one or one before.
+    /// Records leases from a group that was recreated during the request, and so may be the current or an
+    /// earlier one.
     fn granted_to_some_group(&mut self, asked: &Asked<'_>, grants: &[Granted], index: u64) {
         let Some(&number) = self.names.get(asked.name).filter(|_| !asked.reading.look) else { return };
         for grant in grants {
@@ -124,7 +126,7 @@ impl Auditor {
         }
     }
 
-    /// A group gets what is visible and not over, of its own topic and of the partition that is asked for.
+    /// Checks that a message is visible, unexpired, and in the group's topic and the requested partition.
     fn check_visible(
         &self,
         asked: &Asked<'_>,
@@ -173,7 +175,7 @@ impl Auditor {
         );
         let group = self.queues.get(&number);
         let paused = group.is_some_and(|group| group.paused && group.pause_changed < index);
-        // A look at one message leases nothing, and is given of a paused group as well.
+        // A peek by ID leases nothing, so it also works on a paused group.
         let looks = asked.by_id && asked.reading.look;
         demand!(!paused || looks, "{id} was granted by {}, which is paused", asked.name);
         demand!(
@@ -244,7 +246,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A message is shown as it would be handed out: it is not held, and was not settled.
+    /// Checks that a peeked message could be delivered: it is neither leased nor settled.
     fn shown_to_group(
         &self,
         grant: &Granted,

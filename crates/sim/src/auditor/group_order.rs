@@ -1,5 +1,5 @@
-//! Who of a log may be handed out to a group before whom: messages in the order of their numbers, and, where the group wants it,
-//! those that it never had before those that came back.
+//! Checks the order in which a group receives a log's messages: by offset, and with first deliveries before
+//! retries if the group is configured that way.
 
 use millpond_core::command::Reading;
 use millpond_core::id::QueueNumber;
@@ -11,18 +11,18 @@ use millpond_core::time::Timestamp;
 use crate::auditor::{Answered, Auditor, Breach, Message, Token, Verdict};
 use crate::names::id_of;
 
-/// What a lease call of a group got of a log.
+/// The result of a group's lease request, for one log.
 #[derive(Clone, Debug)]
 pub(super) struct HandedOfLog {
-    /// When, or the latest time at which it can have been.
+    /// The time of the lease, or an upper bound on it.
     at: Timestamp,
-    /// When the call was submitted.
+    /// The index at which the request was submitted.
     asked: u64,
-    /// The partition that it read, by name; `None`: all.
+    /// The partition that it read, or `None` for all.
     pinned: Option<Box<str>>,
-    /// It read messages of no partition as well.
+    /// Whether it also read messages without a partition.
     unpinned: bool,
-    /// `None`: nothing.
+    /// `None` if the result was empty.
     got: Option<Got>,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct HandedOfLog {
 struct Got {
     log: QueueNumber,
     retried: bool,
-    /// When its send was answered: messages get their numbers in that order, unless they are delayed.
+    /// The index of its send's response. Messages get their offsets in that order, unless they are delayed.
     sent_index: u64,
 }
 
@@ -42,7 +42,7 @@ impl HandedOfLog {
 }
 
 impl Auditor {
-    /// Remembers what was handed out, for those who come later.
+    /// Records deliveries for later order checks.
     pub(super) fn hand_out_of_logs(
         &mut self,
         number: QueueNumber,
@@ -51,7 +51,7 @@ impl Auditor {
         answered: &Answered<'_>,
     ) {
         let Some(group) = self.queues.get(&number) else { return };
-        // What it leaves to deployments depends on the triggers that there are by then.
+        // The messages that this request leaves to deployments depend on the triggers at the time.
         if reading.pushes && reading.partition.is_none() {
             return;
         }
@@ -71,7 +71,7 @@ impl Auditor {
             let Some(message) = self.message(&grant.message) else { continue };
             let (log, sent_index) = (message.queue, message.sent_index);
             let retried = grant.delivery_count > 1;
-            // What was taken by its id and taken back comes uncounted, at its own time.
+            // A revoked lease by ID is redelivered out of order, without counting as a delivery.
             let known = self.delivery(Some(number), &grant.message);
             let unseen = self.unseen_of(Some(number), grant.message).is_some();
             let first = !unseen && known.is_some_and(Message::was_granted_once);
@@ -84,7 +84,7 @@ impl Auditor {
         }
     }
 
-    /// A group gets a message for the first time, at `at`: was it passed over before?
+    /// Checks that no earlier request skipped a message that a group first receives at `at`.
     pub(super) fn check_not_passed_over_in_log(
         &self,
         number: QueueNumber,

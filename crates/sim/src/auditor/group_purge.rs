@@ -1,5 +1,5 @@
-//! Purges of topics, partitions and groups. A topic's messages leave for all groups, but for what these have in hand; a group skips
-//! what is visible, and others do not.
+//! Checks purges of topics, partitions and groups. Purging a topic removes its messages for all groups,
+//! except those that are leased. Purging a group skips the visible messages for that group only.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use millpond_core::row::Role;
 use crate::auditor::{Answered, Auditor, Life, Message, Token, Verdict, demand};
 
 impl Auditor {
-    /// A topic or a partition was purged: so many of its messages left.
+    /// Checks and records the purge of a topic or partition, given the number of messages deleted.
     pub(super) fn purged_logs(
         &mut self,
         number: QueueNumber,
@@ -53,7 +53,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A group was purged: so many messages will not be handed out to it.
+    /// Checks and records the purge of a group, given the number of messages skipped.
     pub(super) fn purged_group(
         &mut self,
         number: QueueNumber,
@@ -66,7 +66,7 @@ impl Auditor {
             log && message.life == Life::Alive && self.topic_number(message.queue) == topic
         };
         let (mut skipped, mut unsure) = (Vec::new(), Vec::new());
-        // What came back may be counted for a while after its message has left.
+        // A pending redelivery may still be counted for a while after its message is deleted.
         let left = |own: &&Message| {
             own.life == Life::Alive && self.message(&own.id).is_none_or(|sent| sent.life != Life::Alive)
         };

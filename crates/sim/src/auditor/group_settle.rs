@@ -1,4 +1,4 @@
-//! What is special about leases of groups: why one is not held, how long it may last, and whose word counts.
+//! Checks specific to groups' leases: why one is stale, how long it may last, and which settlement wins.
 
 use millpond_core::command::{LeaseRef, SettleAction, Settlement};
 use millpond_core::id::{LeaseGeneration, QueueNumber};
@@ -10,18 +10,18 @@ use crate::auditor::doubt::Doubt;
 use crate::auditor::{Answered, Auditor, Grant, Life, Message, Reader, Verdict, demand};
 use crate::names::{Kind, id_of, kind_of};
 
-/// A lease of a group that was acked since memory was lost.
+/// A group's lease that was acked since the last restart.
 #[derive(Clone, Debug)]
 pub(super) struct Acked {
     pub(super) group: QueueNumber,
     pub(super) lease: LeaseRef,
-    /// The last stamp before that.
+    /// The last stamp before the ack.
     pub(super) at: Timestamp,
 }
 
 impl Auditor {
-    /// Whether a delivery may be of the partition that its holder names, and whether it certainly is. Messages of none are pushed to
-    /// deployments, whose handlers name these.
+    /// Returns whether a delivery may be, and whether it certainly is, in the partition that its holder
+    /// names. Messages without a partition are pushed to deployments, whose handlers name the deployment.
     pub(super) fn suits(
         &self,
         own: &Message,
@@ -40,7 +40,7 @@ impl Auditor {
         }
     }
 
-    /// Whether the holder of a lease asked for something else later, by its own clock, that came earlier.
+    /// Returns whether a settlement was overtaken by one that its holder sent later, by the holder's clock.
     pub(super) fn comes_late(&self, settlement: &Settlement) -> bool {
         let lease = settlement.lease;
         let own = self.delivery(self.reader_named(&settlement.queue), &lease.message);
@@ -49,7 +49,7 @@ impl Auditor {
         settlement.action != SettleAction::Ack && late
     }
 
-    /// The lease of a group does not outlive its message.
+    /// Checks that a group's lease does not outlive its message.
     pub(super) fn check_within_life(
         &self,
         reader: Reader,
@@ -70,7 +70,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether an extension among these may be refused because its message ends before it.
+    /// Returns whether one of these extensions may be rejected because its message expires first.
     #[must_use]
     pub fn may_be_beyond_expiry(
         &self,
@@ -97,7 +97,7 @@ impl Auditor {
         })
     }
 
-    /// Whether a lease is not held for this reason, as far as can be known.
+    /// Checks that the reported reason for a stale lease is possible.
     pub(super) fn check_why(
         &self,
         settlement: &Settlement,
@@ -128,7 +128,7 @@ impl Auditor {
             let unknown = self.unseen_of(Some(group), lease.message).is_none();
             let look = lease.generation == LeaseGeneration::default();
             let expected = if look { WhyStale::Returned } else { WhyStale::Unknown };
-            // A message whose time is over leaves when it is swept; until then its delivery may be known.
+            // An expired message stays until it is swept, so the server may still know its delivery.
             let over = self.message(&lease.message).is_some_and(|own| own.expires.0 <= answered.stamp);
             demand!(
                 !unknown || why == expected || over && why == WhyStale::Over,
@@ -139,7 +139,7 @@ impl Auditor {
         self.check_why_not_held(own, lease, why, answered)
     }
 
-    /// The group had the message under this delivery.
+    /// Checks the reason for a stale lease on a delivery that the group is known to have had.
     fn check_why_not_held(
         &self,
         own: &Message,
@@ -163,14 +163,14 @@ impl Auditor {
             WhyStale::Taken => !others && !unsure,
             WhyStale::Over => {
                 let stored = own.base.generation == lease.generation;
-                // Somebody who was not answered yet may have taken a reservation for a shorter time, which is over by now.
+                // A pending lease by ID may have taken the reservation with a shorter timeout, which has expired.
                 let perhaps_shorter = |grant: &Grant| {
                     grant.may_be_reserved(answered.submitted.index) && self.is_being_taken(own)
                 };
                 let held = |grant: &Grant| grant.is_held(answered.stamp) && !perhaps_shorter(grant);
                 taken || grant.map_or(!stored, held)
             }
-            // It was an earlier hold than the last.
+            // The lease is older than the latest one.
             WhyStale::Returned => !unsure && (taken || !look && !others),
             WhyStale::Unknown => stays || look,
         };

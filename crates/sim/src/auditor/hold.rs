@@ -1,4 +1,4 @@
-//! What is known of leases beyond their ends: whether their holders asked for another, and whether anybody was told of them.
+//! Tracks whether a lease was extended or reserved.
 
 use millpond_core::command::{LeaseMessage, LeaseRef, SettleAction, Settlement};
 use millpond_core::id::{MessageId, QueueNumber};
@@ -12,16 +12,16 @@ use crate::auditor::group_lease::Asked;
 use crate::auditor::queue::within;
 use crate::auditor::{Answered, Auditor, Ended, Grant, Life, Message, Token, Verdict, demand};
 
-/// What is known of a lease.
+/// The known state of a lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Hold {
-    /// Its end is that of its grant.
+    /// It has its original deadline.
     Granted,
-    /// Its holder asked for another end.
+    /// Its holder set a new deadline.
     Extended,
-    /// Nobody was told of it.
+    /// It is reserved for the first client that fetches the message by ID.
     Reserved,
-    /// Nobody can tell.
+    /// Its state is unknown.
     #[default]
     Unsure,
 }
@@ -42,15 +42,15 @@ impl Grant {
         self.hold_changed = index;
     }
 
-    /// Whether it was, or may have been, a reservation at some time since.
+    /// Returns whether it may have been reserved at any time since an index.
     pub(super) fn may_be_reserved(&self, since: u64) -> bool {
         matches!(self.hold, Hold::Reserved | Hold::Unsure) || self.hold_changed >= since
     }
 }
 
 impl Auditor {
-    /// Whether somebody asks for a delivery by the message's id and was not answered yet: a reservation that was there since then
-    /// may be that caller's. A lease that is none is nobody else's.
+    /// Returns whether a pending lease by ID may have taken over a delivery's reservation. Other leases
+    /// cannot be taken over.
     pub(super) fn is_being_taken(&self, own: &Message) -> bool {
         let Some(group) = own.reader.and_then(|group| self.queues.get(&group)) else { return false };
         let since = self.taking.get(&(group.name.clone(), own.id));
@@ -59,7 +59,7 @@ impl Auditor {
         since.is_some_and(|since| perhaps(*since))
     }
 
-    /// What a group has of a message is a lease that nobody was told of, for sure.
+    /// Returns whether a group's delivery is certainly reserved.
     pub(super) fn is_surely_reserved(&self, own: &Message, answered: &Answered<'_>) -> bool {
         let last = own.grants.values().next_back();
         let reserved = last.is_some_and(|last| {
@@ -74,7 +74,7 @@ impl Auditor {
         reserved && !unseen && self.is_reachable(own) && !self.is_being_taken(own)
     }
 
-    /// What a holder's call that ended, or its reservation, or its word on the end of its lease means. `None`: it is settled.
+    /// Records the effect of a settlement on a lease's state and on its earliest redelivery.
     pub(super) fn hold_settled(
         &mut self,
         settlement: &Settlement,
@@ -125,13 +125,13 @@ impl Auditor {
         }
     }
 
-    /// When what is given back can be had again at the earliest.
+    /// Returns the earliest time at which a nacked message can be redelivered.
     fn back_after(&self, own: &Message, settlement: &Settlement, answered: &Answered<'_>) -> Timestamp {
         let wait = match settlement.action {
             SettleAction::Nack(Some(delay)) => Some(delay),
             _ => {
                 let policies = self.policies_since(own, answered.submitted.index);
-                // The chance in other policies is not for clients to know.
+                // Clients cannot predict a backoff that has jitter.
                 let fixed = |spec: &millpond_core::spec::QueueSpec| {
                     let backoff = spec.backoff.filter(|backoff| backoff.jitter_permille == (1_000, 1_000));
                     backoff.map(|backoff| backoff.initial.min(backoff.max))
@@ -142,10 +142,10 @@ impl Auditor {
         answered.submitted.stamp.plus(wait.unwrap_or_default())
     }
 
-    /// A message that was given back does not come before its time.
+    /// Checks that a nacked message is not redelivered early.
     pub(super) fn check_not_before(&self, known: &Message, grant: &Granted) -> Verdict {
         let Some((queue, generation, at)) = known.not_before else { return Ok(()) };
-        // Out of attempts it may have gone to another queue, where it is ready at once.
+        // After its last attempt it may have moved to another queue, where it is ready immediately.
         let elsewhere = known.queue != queue;
         demand!(
             elsewhere || grant.generation <= generation || grant.leased_at >= at,
@@ -156,7 +156,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether a message that was asked for by its id came under a lease that is known already.
+    /// Returns whether a request by ID returned a lease that is already known.
     pub(super) fn is_about_reservation(
         &self,
         asked: &Asked<'_>,
@@ -171,7 +171,7 @@ impl Auditor {
         })
     }
 
-    /// A lease that nobody was told of went to who asked for the message: the same lease, counted once.
+    /// Checks and records the takeover of a reservation. It remains the same lease and counts as one delivery.
     pub(super) fn reservation_taken(
         &mut self,
         asked: &Asked<'_>,
@@ -181,7 +181,7 @@ impl Auditor {
     ) -> Verdict {
         let (id, since) = (grant.message, answered.submitted.index);
         let Some(own) = self.progress.get(&(number, token)) else { return Ok(()) };
-        // Of a look there is nothing more to say.
+        // A peek needs no further checks.
         let Some(known) = own.grants.get(&grant.generation) else { return Ok(()) };
         demand!(known.may_be_reserved(since), "{id} was granted again under {}: {known:?}", grant.generation);
         demand!(!known.void, "{id} was granted under {}, which a restore made void", grant.generation);
@@ -191,7 +191,7 @@ impl Auditor {
         );
         let ended = !matches!(known.ended, Ended::Open | Ended::PerhapsUndone) || own.life != Life::Alive;
         demand!(!ended || own.changed >= since, "{id} was granted under a lease that is over: {known:?}");
-        // Others may have taken it for longer and not heard of it, and its holder may have reserved it again.
+        // A request without a response may have taken it for longer, and its holder may have reserved it again.
         demand!(
             known.until.1 > answered.submitted.stamp || self.is_being_taken(own),
             "{id} was granted under a lease that ran out: {known:?}"
@@ -214,7 +214,7 @@ impl Auditor {
         let Some(known) = own.grants.get_mut(&grant.generation) else { return Ok(()) };
         let until = grant.lease_until;
         if own.changed >= since {
-            // What was told meanwhile came before it, or after.
+            // Concurrent responses may have been applied before or after this one.
             known.until = (known.until.0.min(until), known.until.1.max(until));
             known.is_now(Hold::Unsure, answered.index);
         } else {
@@ -226,7 +226,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A reservation is shown as it would be given.
+    /// Returns whether a peek shows a reservation as a lease by ID would return it.
     pub(super) fn is_reservation_shown(
         &self,
         own: &Message,
@@ -235,17 +235,17 @@ impl Auditor {
     ) -> bool {
         let (least, most) = own.deliveries();
         let last = own.grants.values().next_back();
-        // A look holds nothing: it is of now, whenever the reservation was made.
+        // A peek holds no lease, so its times are current regardless of when the reservation was made.
         let same = grant.leased_at == grant.lease_until
             && last.is_some_and(|last| last.may_be_reserved(answered.submitted.index));
-        // Its answer waited for the content, and the lease may have ended meanwhile.
+        // The response waited for the content, and the lease may have ended meanwhile.
         let later = own.changed >= answered.submitted.index;
         let over = last.is_some_and(|last| last.is_over(answered.submitted.stamp));
         same && (later || !over && (least..=most).contains(&grant.delivery_count))
             && within(grant.lease_until, (answered.submitted.stamp, answered.stamp))
     }
 
-    /// Somebody may be taking a reservation while its holder says something that comes late: nobody can tell what counted.
+    /// Marks a lease as uncertain if a takeover of its reservation races with a late settlement.
     pub(super) fn perhaps_late(&mut self, reader: Option<QueueNumber>, settlement: &Settlement, index: u64) {
         let own = self.delivery(reader, &settlement.lease.message);
         // A hold is unsure if the taker has had its response, but other calls overlapped with it.
@@ -262,7 +262,7 @@ impl Auditor {
         }
     }
 
-    /// A lease that was given to somebody who may not have heard of it may be taken back.
+    /// Records that a lease whose response may have been lost may have been revoked.
     pub fn perhaps_taken_back(&mut self, lease: &LeaseMessage, index: u64) {
         let token = self.by_id.get(&lease.message).copied();
         let Some((group, token)) = self.reader_named(&lease.queue).zip(token) else { return };
@@ -277,14 +277,14 @@ impl Auditor {
         }
     }
 
-    /// Somebody asked whether a lease is held.
+    /// Checks the response to a query of a lease's state.
     pub fn lease_state(
         &self,
         (queue, lease): (&str, LeaseRef),
         until: Option<Timestamp>,
         answered: &Answered<'_>,
     ) -> Verdict {
-        // Like the end of a call, it needs a lease that is in flight.
+        // Like `EndCall`, the query needs an active lease.
         let action = SettleAction::EndCall;
         let settlement = Settlement { queue: queue.into(), lease, action, holder: Default::default() };
         let (over, held) = self.standing(&settlement, answered);
@@ -314,7 +314,7 @@ impl Auditor {
         settle.settlements.iter().filter(is_settled).count()
     }
 
-    /// Whether somebody got a reservation that is known.
+    /// Returns whether a command took over a known reservation.
     #[must_use]
     pub fn takes_reservation(&self, command: &Command, outcome: &Outcome) -> bool {
         let (Command::LeaseMessage(lease), Outcome::Leased(grants)) = (command, outcome) else {
@@ -325,7 +325,7 @@ impl Auditor {
         !lease.reading.look && grants.iter().any(known)
     }
 
-    /// Calls that ask for messages of groups by their ids and were not answered yet.
+    /// Records the pending leases by ID.
     pub fn note_taking(&mut self, taking: impl Iterator<Item = (Box<str>, MessageId, u64)>) {
         self.taking.clear();
         for (group, message, since) in taking {

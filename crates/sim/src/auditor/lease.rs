@@ -1,4 +1,4 @@
-//! Leases: who holds what, and for how long.
+//! Checks leases: their exclusivity, duration and counts.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::auditor::{Answered, Auditor, Breach, Ended, Grant, Hold, Life, Messag
 use crate::names::{Kind, kind_of};
 
 impl Auditor {
-    /// A lease call got messages, or none.
+    /// Checks and records the response to a lease request, which may be empty.
     pub fn granted(&mut self, lease: &Lease, grants: &[Granted], answered: &Answered<'_>) -> Verdict {
         let most = usize::try_from(lease.max_messages).unwrap_or(usize::MAX);
         demand!(grants.len() <= most, "{} messages granted, asked for at most {most}", grants.len());
@@ -48,7 +48,8 @@ impl Auditor {
         Ok(())
     }
 
-    /// The name has changed hands meanwhile: which queue granted is not known.
+    /// Records leases from a queue that was recreated during the request, and so may be the current or an
+    /// earlier one.
     fn granted_by_some_queue(&mut self, lease: &Lease, grants: &[Granted], index: u64) {
         for grant in grants {
             let Some(token) = self.by_id.get(&grant.message).copied() else { continue };
@@ -76,7 +77,7 @@ impl Auditor {
         }
     }
 
-    /// A lease lasts as long as the call says, or else the queue.
+    /// Checks that a lease has the requested timeout, or by default the queue's.
     pub(super) fn check_length(
         &self,
         timeout: Option<Duration>,
@@ -100,7 +101,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Fewer than wanted are an answer only when the wait is over.
+    /// Checks that a long poll returns fewer than its minimum only after its wait has ended.
     fn check_wait(&self, lease: &Lease, got: usize, answered: &Answered<'_>) -> Verdict {
         let least = if lease.wait.is_zero() { 0 } else { lease.min_messages.max(1) };
         if lease.reading.look || !self.name_is_stable(&lease.queue, answered.submitted.index) {
@@ -110,8 +111,8 @@ impl Auditor {
         if group.is_some() && self.may_lack_grants(group, answered.stamp) {
             return Ok(());
         }
-        // What was granted may have ended before its contents were read.
-        // What is there is waited for to become more, but not for longer than that.
+        // A lease may have ended before its contents were read.
+        // A partial batch waits for more messages, but only up to `max_wait`.
         let fills_for = lease.max_wait.unwrap_or(lease.wait).min(lease.wait);
         let wait = if got == 0 { lease.wait } else { fills_for };
         let least_wait = if self.unseen.is_empty() { wait } else { wait.min(LEASE_MIN) };
@@ -123,7 +124,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether messages may have left although a group was granted them, before their contents were read.
+    /// Returns whether messages that a group leased may have been deleted before their contents were read.
     fn may_lack_grants(&self, group: Reader, now: Timestamp) -> bool {
         let has_left = |message: &Message| {
             let log = self.queues.get(&message.queue).is_some_and(|log| log.alive);
@@ -155,9 +156,9 @@ impl Auditor {
             return Err(Breach(format!("{id} was granted and never sent")));
         };
         demand!(message.id == id, "message {token} was granted as {id}, sent as {}", message.id);
-        // The answer waited for contents, and what came after was answered first.
+        // The response waited for contents, and a later one overtook it.
         let newer = message.grants.keys().next_back().is_some_and(|newest| *newest > grant.generation);
-        // Or it may be from before a replay or a move.
+        // Or it may predate a replay or a move.
         let late = newer || grant.generation <= message.unsure;
         demand!(late || message.life == Life::Alive, "{id} came back: it was {:?}", message.life);
         if message.queue != number && !late {
@@ -221,7 +222,7 @@ impl Auditor {
         }
     }
 
-    /// A message that was met in a new queue had been granted there before.
+    /// Counts a late response for a lease that a moved message already had in its new queue.
     fn count_late(&mut self, token: u64, grant: &Granted, number: QueueNumber) {
         if let Some(message) = self.messages.get_mut(&token)
             && message.queue == number
@@ -233,7 +234,7 @@ impl Auditor {
         }
     }
 
-    /// Generations rise with time, whatever happened between.
+    /// Checks that lease generations increase with time, across all faults.
     pub(super) fn check_history(
         &mut self,
         reader: Reader,
@@ -253,7 +254,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A message was met in another queue than it was known to be in.
+    /// Checks and records a message that appeared in a queue other than its known one.
     fn moved(&mut self, grant: &Granted, number: QueueNumber, granted_at: Timestamp) -> Verdict {
         let id = grant.message;
         let Some(token) = self.by_id.get(&id).copied() else { return Ok(()) };
@@ -277,7 +278,7 @@ impl Auditor {
         message.dead_at = None;
         message.home = grant.dead_letter.as_ref().map(|dead| dead.queue.clone());
         message.expires = (earliest, latest);
-        // Grants of this stay may be known already: they were answered when nobody could tell which stay they were of.
+        // Leases in the new queue may already be recorded, if their responses arrived before the move was known.
         let elsewhere =
             message.grants.range(..grant.generation).rev().find(|(_, other)| other.queue != number);
         let elsewhere = elsewhere.map_or(message.floor, |(generation, _)| message.floor.max(*generation));
@@ -285,7 +286,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// No more deliveries than the limit allows.
+    /// Checks that a message's deliveries do not exceed the limit.
     pub(super) fn check_counts(&self, message: &Message, grant: &Granted) -> Verdict {
         let newest = message.grants.range(grant.generation..).next().is_none();
         let least = message.deliveries().0;
@@ -303,7 +304,7 @@ impl Auditor {
             };
             spent < limit.max
         };
-        // What counted when its last lease ended.
+        // The policies that may have applied when its last lease ended.
         let policies = self.policies_since(message, message.asked_before(grant.generation));
         demand!(
             policies.iter().map(|spec| spec.attempt_limit).any(|limit| limit.is_none_or(has_attempt)),
@@ -315,7 +316,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// No more are held at once than the queue allows.
+    /// Checks the queue's concurrency limit.
     pub(super) fn check_concurrency(
         &self,
         number: QueueNumber,
@@ -337,7 +338,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Leases of a queue or a group that were certainly held at a time.
+    /// Returns the number of leases that a queue or group certainly had at a given time.
     pub(super) fn held_in(&self, number: QueueNumber, at: Timestamp) -> usize {
         let held = |grant: &&Grant| grant.queue == number && grant.granted_at <= at && grant.is_held(at);
         let alive = |message: &&Message| {
@@ -347,7 +348,7 @@ impl Auditor {
         alive.filter(|message| message.grants.values().rev().take(1).any(|one| held(&one))).count()
     }
 
-    /// Remembers what was handed out, for those who come later.
+    /// Records deliveries for later order checks.
     fn hand_out(&mut self, number: QueueNumber, grants: &[Granted], answered: &Answered<'_>) {
         let Some(queue) = self.queues.get(&number) else { return };
         let mut handed = Vec::new();

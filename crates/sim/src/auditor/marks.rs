@@ -1,4 +1,5 @@
-//! Where orders begin, against a full scan: whatever a server that starts has to find lies behind.
+//! Checks the low-water marks of the indexes against a full scan. Every row that a starting server must find
+//! has to be at or after its mark.
 
 use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
 use millpond_core::time::Timestamp;
@@ -7,7 +8,7 @@ use millpond_store::MemoryDump;
 
 use crate::auditor::{Verdict, demand};
 
-/// Checks every low-water mark. `now`: the latest stamp that can have been used.
+/// Checks every low-water mark. `now` is the latest stamp that can have been used.
 pub(super) fn check(dump: &MemoryDump, now: Timestamp) -> Verdict {
     for mark in &dump.low_water {
         let missed = match mark.order {
@@ -32,7 +33,7 @@ fn is_missed(dump: &MemoryDump, mark: &LowWater, row: &DeliveryRow, now: Timesta
             row.ready_key()
         }
         StoredOrder::Due(queue, state) if row.queue == queue && row.state == state => row.due_key().into(),
-        // Somebody holds it beyond its time.
+        // The lease outlives the message's expiry.
         StoredOrder::Expiry if row.state == DeliveryState::Leased && row.expires_at <= now => return false,
         StoredOrder::Expiry => row.expiry_key().into(),
         _ => return false,
@@ -42,7 +43,7 @@ fn is_missed(dump: &MemoryDump, mark: &LowWater, row: &DeliveryRow, now: Timesta
         && (mark.order == StoredOrder::Expiry || queue.is_some_and(|queue| !is_gone(queue, row)))
 }
 
-/// Waits for its removal after a purge or a deletion.
+/// Returns whether a row is waiting to be swept after a purge or a deletion.
 fn is_gone(queue: &QueueRow, row: &DeliveryRow) -> bool {
     let purged = matches!(row.state, DeliveryState::Ready | DeliveryState::Delayed);
     queue.deleted || (purged && row.entered <= queue.purged_through)

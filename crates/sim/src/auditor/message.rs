@@ -1,4 +1,4 @@
-//! One message as its sender and its consumers know it.
+//! The model of one message, as its sender and consumers see it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +12,16 @@ use millpond_core::time::Timestamp;
 
 use crate::auditor::{Breach, Hold, QueueModel, Reader, Verdict, demand};
 
-/// Names a message before it has an id: its attributes.
+/// A number in a message's attributes that identifies it before it has an ID.
 pub type Token = u64;
 
-/// The attributes that hold a token.
+/// Returns the attributes that hold a token.
 #[must_use]
 pub fn attributes_of(token: Token) -> Box<str> {
     token.to_string().into()
 }
 
-/// The token in a message's attributes.
+/// Returns the token in a message's attributes.
 #[must_use]
 pub fn token_of(content: &MessageContent) -> Token {
     content.attributes.parse().unwrap_or(0)
@@ -30,17 +30,17 @@ pub fn token_of(content: &MessageContent) -> Token {
 /// How a lease ended, as far as clients know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ended {
-    /// Not by a client; it may have run out.
+    /// No client has ended it. It may have expired.
     Open,
     /// Acked.
     Acked,
     /// Nacked.
     Nacked,
-    /// It ran out.
+    /// Expired.
     Lapsed,
-    /// Taken back, as if it had never been.
+    /// Revoked, without counting as a delivery.
     Undone,
-    /// Taken back, unless it had ended before.
+    /// Revoked, unless it had already ended.
     PerhapsUndone,
 }
 
@@ -49,68 +49,68 @@ pub enum Ended {
 pub struct Grant {
     /// The queue that granted it.
     pub queue: QueueNumber,
-    /// When it was asked for; 0: nobody knows.
+    /// The index at which it was requested, or 0 if unknown.
     pub asked: u64,
     /// When it was granted.
     pub granted_at: Timestamp,
-    /// The earliest and the latest time at which it can end by itself.
+    /// The earliest and latest time at which it can expire.
     pub until: (Timestamp, Timestamp),
     /// How it ended.
     pub ended: Ended,
-    /// A restore made it worth nothing.
+    /// Whether a restore voided it.
     pub void: bool,
-    /// When its holder last asked for something by its own clock, if the environment remembers that.
+    /// The time of its holder's last request, by the holder's clock, if the server has recorded it.
     pub asked_at: Option<Timestamp>,
-    /// Its call ended after an extension, so its holder can settle it until it runs out. That is certain if it counts as
-    /// nacked.
+    /// Whether its call ended after an extension, so that its holder can settle it until it expires. That is
+    /// certain if it counts as nacked.
     pub rescheduled: bool,
-    /// What is known of it beyond its end.
+    /// Whether it was extended or reserved.
     pub hold: Hold,
-    /// The last answer that changed that.
+    /// The index of the last response that changed `hold`.
     pub hold_changed: u64,
 }
 
 impl Grant {
-    /// Held for sure, by the time `now` at the latest.
+    /// Returns whether it is certainly held, given that the time is at most `now`.
     #[must_use]
     pub fn is_held(&self, now: Timestamp) -> bool {
         self.ended == Ended::Open && !self.void && self.until.0 > now
     }
 
-    /// Returns whether it is rescheduled for sure.
+    /// Returns whether it is certainly rescheduled.
     pub(super) fn is_rescheduled(&self) -> bool {
         self.rescheduled && self.ended == Ended::Nacked
     }
 
-    /// Its holder ended it, or it was taken back for sure.
+    /// Returns whether its holder ended it or it was certainly revoked.
     pub(super) fn is_settled(&self) -> bool {
         matches!(self.ended, Ended::Acked | Ended::Nacked | Ended::Undone)
     }
 
-    /// It may have been taken back, as if it had never been.
+    /// Returns whether it may have been revoked.
     pub(super) fn is_as_if_never(&self) -> bool {
         matches!(self.ended, Ended::Undone | Ended::PerhapsUndone) || self.void
     }
 
-    /// Over for sure, at the time `now` at the earliest.
+    /// Returns whether it has certainly ended, given that the time is at least `now`.
     #[must_use]
     pub fn is_over(&self, now: Timestamp) -> bool {
         self.void || self.until.1 <= now || !matches!(self.ended, Ended::Open | Ended::PerhapsUndone)
     }
 }
 
-/// What became of a message.
+/// The status of a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Life {
     /// It may be delivered.
     Alive,
-    /// Its ack was answered.
+    /// Its ack was confirmed.
     Acked,
-    /// It left otherwise, and may not come back.
+    /// It was removed in another way, and must not reappear.
     Gone,
 }
 
-/// The counts at the last look at what is stored; grants of higher generations come on top.
+/// The counts at the last comparison with the store. Leases of higher generations add to them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Base {
     /// Leases granted.
@@ -121,60 +121,60 @@ pub struct Base {
     pub lost: u32,
     /// Generation of its last lease.
     pub generation: LeaseGeneration,
-    /// That lease was held.
+    /// Whether that lease was held.
     pub leased: bool,
 }
 
-/// One message, or what a group had of one: a message of its own, as it were, with the group for its queue.
+/// A message, or a group's delivery of one. A delivery is modelled as a message whose queue is the group.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// What was sent.
+    /// The content that was sent.
     pub content: Arc<MessageContent>,
     /// Its id.
     pub id: MessageId,
-    /// The group.
+    /// The group, if this is a group's delivery.
     pub reader: Reader,
-    /// What its leases name: its own sequence, or that of the group's delivery.
+    /// The sequence that its leases refer to: its own, or that of the group's delivery.
     pub delivery: Sequence,
     /// The queue that it is known to be in.
     pub queue: QueueNumber,
     /// Its priority.
     pub priority: i32,
-    /// How long it stays hidden, at least.
+    /// Its minimum delay.
     pub delay: std::time::Duration,
-    /// It may stay hidden for longer: its queue had another delay at some time while it was sent unseen.
+    /// Whether the delay may be longer, because the queue's delay changed while its lost send was in flight.
     pub may_be_later: bool,
-    /// Earliest and latest time at which it may be removed for its age.
+    /// The earliest and latest time at which it can expire.
     pub expires: (Timestamp, Timestamp),
-    /// When its send was answered.
+    /// The index of its send's response.
     pub sent_index: u64,
-    /// The era of that.
+    /// The era of that response.
     pub sent_era: u64,
-    /// It came into its queue in another way than by its send.
+    /// Whether it entered its queue other than by a send.
     pub moved: bool,
-    /// It was replayed.
+    /// Whether it was replayed.
     pub revived: bool,
-    /// The last answer that says something about it, or the last look at what is stored.
+    /// The index of the last response about it, or of the last comparison with the store.
     pub changed: u64,
-    /// When it died, if it is known to be in the dead-letter set of its queue.
+    /// When it was dead-lettered, if it is known to be in its queue's dead-letter set.
     pub dead_at: Option<Timestamp>,
-    /// The queue from which it is known to have come as a dead letter.
+    /// The queue that it is known to have been dead-lettered from.
     pub home: Option<Box<str>>,
     /// Leases up to this generation ended before its last replay or move.
     pub floor: LeaseGeneration,
-    /// Leases up to this one may have.
+    /// Leases up to this generation may have ended before its last replay or move.
     pub unsure: LeaseGeneration,
-    /// A purge found it: from when on it may not be granted.
+    /// The time after which it must not be leased, if it was purged.
     pub purged: Option<Timestamp>,
-    /// In this queue it was given back under a lease, until then.
+    /// The queue and lease of its last nack, and its earliest redelivery there.
     pub not_before: Option<(QueueNumber, LeaseGeneration, Timestamp)>,
     /// Its leases.
     pub grants: BTreeMap<LeaseGeneration, Grant>,
-    /// Where counting begins.
+    /// The baseline of its counts.
     pub base: Base,
-    /// What became of it.
+    /// Its status.
     pub life: Life,
-    /// It may still be stored, and count against quotas.
+    /// Whether it may still be stored and count against quotas.
     pub may_be_stored: bool,
 }
 
@@ -210,7 +210,7 @@ impl Message {
         }
     }
 
-    /// What a group has of a message of its topic, under a delivery of its own.
+    /// Creates a group's delivery of a topic's message.
     pub(super) fn of_group(message: &Self, group: QueueNumber, delivery: Sequence, index: u64) -> Self {
         Self {
             reader: Some(group),
@@ -224,18 +224,20 @@ impl Message {
         }
     }
 
-    /// When its last lease was asked for: the policies that counted at the end of that lease counted then or later.
+    /// Returns the index at which its last lease was requested. The policies that applied when that lease
+    /// ended were in effect then or later.
     pub(super) fn last_asked(&self) -> u64 {
         self.asked_before(LeaseGeneration::HIGHEST)
     }
 
-    /// The same of the last lease before one. Leases that were taken back ended without a look at the policies.
+    /// As [`Self::last_asked`], for the leases before `generation`. Revoked leases are skipped, since no
+    /// policy applied to them.
     pub(super) fn asked_before(&self, generation: LeaseGeneration) -> u64 {
         let mut grants = self.grants.range(..generation).map(|(_, grant)| grant);
         grants.rfind(|grant| !grant.is_as_if_never()).map_or(0, |grant| grant.asked)
     }
 
-    /// The same of the last lease that is none of these.
+    /// As [`Self::last_asked`], also skipping the leases for which `taken_back` is true.
     pub(super) fn asked_without(&self, taken_back: impl Fn(LeaseGeneration) -> bool) -> u64 {
         let stands = |(generation, grant): &(&LeaseGeneration, &Grant)| {
             !grant.is_as_if_never() && !taken_back(**generation)
@@ -243,17 +245,17 @@ impl Message {
         self.grants.iter().rfind(stands).map_or(0, |(_, grant)| grant.asked)
     }
 
-    /// There is one lease of it, and there was none before.
+    /// Returns whether it has had exactly one lease.
     pub(super) fn was_granted_once(&self) -> bool {
         self.grants.len() == 1 && self.base.generation == LeaseGeneration(0)
     }
 
-    /// It was ready as soon as it was sent.
+    /// Returns whether it was ready as soon as it was sent.
     pub(super) fn was_ready_at_once(&self) -> bool {
         self.delay.is_zero() && !self.may_be_later
     }
 
-    /// Grants that the base does not count.
+    /// Iterates over the leases that the baseline does not count.
     pub(super) fn recent(&self) -> impl Iterator<Item = (&LeaseGeneration, &Grant)> {
         let counted = |(generation, grant): &(&LeaseGeneration, &Grant)| {
             **generation > self.base.generation && grant.queue == self.queue
@@ -261,7 +263,7 @@ impl Message {
         self.grants.iter().filter(counted)
     }
 
-    /// Fewest and most deliveries that may be counted by now.
+    /// Returns the minimum and maximum possible delivery count.
     #[must_use]
     pub fn deliveries(&self) -> (u32, u32) {
         let back =
@@ -272,7 +274,7 @@ impl Message {
         (plus(certain).saturating_sub(u32::from(back)), plus(possible))
     }
 
-    /// Whether it may be out of attempts under the policies of its queue.
+    /// Returns whether it may have used all its attempts under `spec`.
     #[must_use]
     pub fn may_be_out(&self, spec: &QueueSpec) -> bool {
         let recent = u32::try_from(self.recent().count()).unwrap_or(u32::MAX) + u32::from(self.base.leased);
@@ -283,7 +285,7 @@ impl Message {
         spent || spec.lost_lease.in_a_row_max.is_some_and(|most| self.base.lost + recent >= most)
     }
 
-    /// Two leases on one message are never live at once, and none comes after an ack.
+    /// Checks that no two leases on the message overlap, and that none follows an ack.
     pub(super) fn check_holds(&self, grant: &Granted, granted_at: Timestamp) -> Verdict {
         let (id, own) = (self.id, grant.generation);
         if let Some((generation, before)) = self.grants.range(..own).next_back() {
@@ -304,8 +306,8 @@ impl Message {
         Ok(())
     }
 
-    /// A group may have been granted this of what it has. Answers whether what came after was answered first: contents may take
-    /// a while. `taken`: somebody may have got the lease before and not heard of it.
+    /// Checks a redelivery to a group. Returns whether a later response overtook this one while it waited for
+    /// contents. `taken` is whether an earlier request without a response may have had the lease.
     pub(super) fn check_granted_again(
         &self,
         name: &str,
@@ -333,15 +335,15 @@ impl Message {
         Ok(newer)
     }
 
-    /// Highest generation that it is known to have had.
+    /// Returns its highest known lease generation.
     #[must_use]
     pub fn highest(&self) -> LeaseGeneration {
         let granted = self.grants.keys().next_back().copied().unwrap_or_default();
         granted.max(self.base.generation)
     }
 
-    /// It was replayed or moved: all counts are zero, no lease is held. `unseen`: highest generation of a lease that nobody
-    /// has heard of yet, and of which nobody can tell whether it came before.
+    /// Resets its counts and leases after a replay or move. `unseen` is the highest generation of a lease
+    /// whose response has not arrived, and which may precede or follow the reset.
     pub(super) fn begin_afresh(&mut self, unseen: LeaseGeneration, index: u64) {
         self.floor = self.highest();
         self.unsure = unseen.max(self.floor);
@@ -358,14 +360,15 @@ impl Message {
         self.changed = index;
     }
 
-    /// It was removed while nobody held it. `unseen` as for [`Self::begin_afresh`]: such an answer may still come.
+    /// Records that it was deleted while not leased. `unseen` is the highest generation of a lease whose
+    /// response may still arrive.
     pub(super) fn is_removed(&mut self, unseen: LeaseGeneration, index: u64) {
         self.unsure = self.unsure.max(unseen);
         self.leave(false);
         self.changed = index;
     }
 
-    /// It is not stored any more, or only because it was finished.
+    /// Records that it is no longer stored, or is stored only as a finished message.
     pub(super) fn leave(&mut self, finished: bool) {
         if self.life == Life::Alive {
             self.life = if finished { Life::Acked } else { Life::Gone };
@@ -376,7 +379,8 @@ impl Message {
         }
     }
 
-    /// Takes over what is stored, after it was found to be allowed. `taken_back`: leases that may have been.
+    /// Adopts a stored row that has passed its checks. `taken_back` identifies the leases that may have been
+    /// revoked.
     pub(super) fn adopt(&mut self, row: &DeliveryRow, taken_back: impl Fn(LeaseGeneration) -> bool) {
         let leased = row.state == DeliveryState::Leased;
         self.base = Base {

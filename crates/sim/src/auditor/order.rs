@@ -1,5 +1,5 @@
-//! Who may be handed out before whom. A message that was ready all along must not be passed over: when it is first
-//! granted, everything handed out meanwhile must have had a better place.
+//! Checks delivery order. A message that was ready all along must not be skipped: every message delivered
+//! before its first lease must have been ahead of it.
 
 use millpond_core::id::Sequence;
 use millpond_core::spec::Order;
@@ -7,14 +7,14 @@ use millpond_core::time::Timestamp;
 
 use crate::auditor::{Auditor, Breach, Message, QueueModel, Verdict};
 
-/// What a lease call got.
+/// The result of a lease request.
 #[derive(Clone, Debug)]
 pub(super) struct Handed {
-    /// When, or the latest time at which it can have been.
+    /// The time of the lease, or an upper bound on it.
     pub(super) at: Timestamp,
-    /// When the call was submitted.
+    /// The index at which the request was submitted.
     pub(super) asked: u64,
-    /// `None`: nothing.
+    /// `None` if the result was empty.
     pub(super) place: Option<ReadyPosition>,
 }
 
@@ -38,7 +38,7 @@ impl ReadyPosition {
         Self { priority: message.priority, retried, key: known.map(|at| (at, message.id.sequence)) }
     }
 
-    /// Certainly behind `other`.
+    /// Returns whether it is certainly after `other`.
     fn is_behind(&self, other: &Self, fresh_first: bool) -> bool {
         if self.priority != other.priority {
             return self.priority < other.priority;
@@ -51,7 +51,7 @@ impl ReadyPosition {
 }
 
 impl Auditor {
-    /// A message is granted for the first time, at `at`: was it passed over before?
+    /// Checks that no earlier request skipped a message that is first leased at `at`.
     pub(super) fn check_not_passed_over(&self, message: &Message, at: Timestamp) -> Verdict {
         let Some(queue) = self.queues.get(&message.queue) else { return Ok(()) };
         let known = message.sent_era == self.era && message.sent_index > queue.order_changed;

@@ -1,4 +1,4 @@
-//! Which policies count for a message: those of its queue, or those of its group with what a trigger lays over them.
+//! The policies that apply to a message: its queue's, or its group's with a trigger's overrides.
 
 use std::borrow::Cow;
 
@@ -28,25 +28,25 @@ fn laid_over(trigger: &TriggerSpec, group: &QueueSpec) -> QueueSpec {
     }
 }
 
-/// The ids of the topic and the group of a group's name.
+/// Splits a group's name into its topic ID and group ID.
 fn ids_of(group: &str) -> (&str, &str) {
     (topic_of(group).map(id_of).unwrap_or_default(), id_of(group))
 }
 
-/// Those of a group.
+/// Iterates over a group's triggers.
 pub(super) fn feeding<'a>(rows: &'a Triggers, group: &str) -> impl Iterator<Item = &'a TriggerRow> {
     let (topic, id) = ids_of(group);
     let (topic, id) = (topic.to_owned(), id.to_owned());
     rows.values().filter(move |row| *row.group == *id && is_for(&row.topic, &topic))
 }
 
-/// The smallest limit of a group's triggers.
+/// Returns the lowest concurrency limit of a group's triggers.
 fn least(rows: &Triggers, group: &str) -> u32 {
     feeding(rows, group).filter_map(|row| row.spec.max_concurrency).min().unwrap_or(u32::MAX)
 }
 
 impl Auditor {
-    /// The policies that counted for a message, where it is known to be, at some time since.
+    /// Returns the policies that applied to a message in its known queue at any time since `index`.
     pub(super) fn policies_since(&self, message: &Message, index: u64) -> Vec<Cow<'_, QueueSpec>> {
         let Some(queue) = self.queues.get(&message.queue) else { return Vec::new() };
         if message.reader.is_none() {
@@ -76,7 +76,7 @@ impl Auditor {
         found
     }
 
-    /// The limits of leases that triggers set a group, as they were at some time since; `u32::MAX`: none.
+    /// Returns the lease limits that triggers set on a group at any time since `index`. `u32::MAX` means no limit.
     pub(super) fn trigger_limits_since(&self, queue: &QueueModel, index: u64) -> Vec<u32> {
         if !matches!(queue.role, Role::Group { .. }) {
             return vec![u32::MAX];
@@ -84,7 +84,7 @@ impl Auditor {
         self.triggers.since(index).map(|rows| least(rows, &queue.name)).collect()
     }
 
-    /// Whether all the time since a deployment's trigger answered for what a group reads of a log.
+    /// Returns whether a deployment's trigger has handled a group's log continuously since `index`.
     pub(super) fn is_of_a_deployment(&self, group: &str, log: QueueNumber, index: u64) -> bool {
         let log = self.queues.get(&log).map(|log| &*log.name).unwrap_or_default();
         let partition = (kind_of(log) == Kind::Partition).then(|| id_of(log));
@@ -94,13 +94,13 @@ impl Auditor {
         self.triggers.since(index).all(theirs)
     }
 
-    /// Whether a trigger feeds a group.
+    /// Returns whether a group has a trigger.
     #[must_use]
     pub fn is_fed(&self, group: &str) -> bool {
         feeding(&self.triggers.rows, group).next().is_some()
     }
 
-    /// Whether a group says why nothing is handed out as its triggers have it.
+    /// Checks that a group's reported reason for not delivering is consistent with its triggers.
     pub fn check_why_of_group(&self, view: &QueueView, stamps: (Timestamp, Timestamp)) -> Verdict {
         let (name, counters) = (&view.queue.name, &view.counters);
         if kind_of(name) != Kind::Group {
@@ -134,7 +134,7 @@ impl Auditor {
                 demand!(pushed.is_none(), "{name} says {:?}, known is {pushed:?}", view.why);
             }
             Why::NoConsumer { .. } => {
-                // Somebody pushes everything.
+                // A trigger without a deployment pushes every message.
                 let common = feeding(rows, name).find(|row| row.deployment.is_none());
                 demand!(common.is_none(), "{name} says {:?}, known is {common:?}", view.why);
             }

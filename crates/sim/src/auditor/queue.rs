@@ -1,4 +1,4 @@
-//! One queue as its operators know it.
+//! The model of one queue, as its operators see it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,56 +18,57 @@ use crate::names::{id_of, topic_of};
 pub struct QueueModel {
     /// Its number.
     pub number: QueueNumber,
-    /// What it stands for.
+    /// Its role.
     pub role: Role,
     /// Its name.
     pub name: Box<str>,
     /// Its policies.
     pub spec: QueueSpec,
-    /// Those that it had before, each with the time at which its end was known.
+    /// Its earlier policies, each with the index at which it was known to be replaced.
     former: Vec<(u64, QueueSpec)>,
-    /// When the order of its messages last changed.
+    /// The index at which its ordering policy last changed.
     pub(super) order_changed: u64,
-    /// Labels and the like.
+    /// Its labels and other metadata.
     pub annotations: Box<str>,
-    /// How often its policies changed.
+    /// The version number of its policies.
     pub generation: u64,
-    /// Its etag; empty: it has changed since it was seen.
+    /// Its etag, or empty if it has changed since it was last seen.
     pub etag: String,
-    /// It was not deleted.
+    /// Whether it still exists.
     pub alive: bool,
-    /// Nothing is handed out.
+    /// Whether delivery is paused.
     pub paused: bool,
-    /// When that last changed.
+    /// The index at which `paused` last changed.
     pub pause_changed: u64,
-    /// The last purge or deletion.
+    /// The index of its last purge or its deletion.
     pub emptied: u64,
-    /// Highest sequence that a purge is known to have met.
+    /// The highest sequence that a purge is known to have covered.
     pub purged_through: Sequence,
-    /// The last purge of its dead letters, or its deletion.
+    /// The index of the last purge of its dead letters, or of its deletion.
     pub dead_emptied: u64,
-    /// Highest sequence that such a purge is known to have met.
+    /// The highest sequence that such a purge is known to have covered.
     pub dead_purged_through: Sequence,
-    /// What was handed out in this era.
+    /// Its deliveries in this era.
     pub(super) handed: Vec<Handed>,
-    /// The same of a group.
+    /// For a group, its deliveries in this era.
     pub(super) handed_of_logs: Vec<HandedOfLog>,
-    /// Of a group: where it began, if somebody heard of that.
+    /// For a group, its start, if a client has seen it.
     pub(super) begun: Option<Begun>,
-    /// Of a group: messages that it began behind, at the last look at what is stored, and when that was.
+    /// For a group, the index of the last comparison with the store, and the messages that then preceded its start.
     pub(super) behind: Option<(u64, BTreeSet<Token>)>,
-    /// Of a group: messages that it may have skipped in a purge since, each with the time by which that was.
+    /// For a group, the messages that a purge may have skipped since then, each with the purge's latest time.
     pub(super) perhaps_skipped: BTreeMap<Token, Timestamp>,
-    /// Of a group: most runs in one log, at that look, and messages that were taken by their ids since.
+    /// For a group, the most runs in any log at that comparison, and the messages leased by ID since.
     pub(super) runs: (usize, BTreeSet<MessageId>),
 }
 
-/// Where a group began.
+/// A group's start.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Begun {
-    /// Before all that was there.
+    /// Before all existing messages.
     Earliest,
-    /// Behind what was visible when it was made: that was told then, and had happened by this time.
+    /// After the messages that were visible at its creation. Holds the index of the response and the latest
+    /// time of the creation.
     Latest(u64, Timestamp),
 }
 
@@ -99,25 +100,25 @@ impl QueueModel {
         }
     }
 
-    /// Whether its etag may be this.
+    /// Returns whether it may have this etag.
     #[must_use]
     pub fn may_have(&self, etag: &str) -> bool {
         self.etag.is_empty() || self.etag == etag
     }
 
-    /// The policies that counted at some time since.
+    /// Iterates over the policies in effect at any time since `index`.
     pub fn specs_since(&self, index: u64) -> impl Iterator<Item = &QueueSpec> {
         let former = self.former.iter().filter(move |(until, _)| *until >= index).map(|(_, spec)| spec);
         former.chain(std::iter::once(&self.spec))
     }
 
-    /// It may have had these policies for a while, unseen.
+    /// Records policies that may have been in effect for a while without being seen.
     pub(super) fn may_have_had(&mut self, spec: &QueueSpec, index: u64) {
         self.order_changed = index;
         self.former.push((index, spec.clone()));
     }
 
-    /// It has these policies from now on.
+    /// Replaces its policies.
     fn take_policies(&mut self, spec: &QueueSpec, index: u64) {
         if self.spec != *spec {
             if self.spec.order != spec.order || self.spec.fresh_first != spec.fresh_first {
@@ -127,7 +128,7 @@ impl QueueModel {
         }
     }
 
-    /// It has this row from now on.
+    /// Adopts a queue row.
     pub(super) fn take_over(&mut self, row: &QueueRow, index: u64) {
         self.take_policies(&row.spec, index);
         self.annotations = row.annotations.clone();
@@ -137,7 +138,7 @@ impl QueueModel {
 }
 
 impl Auditor {
-    /// A queue was made.
+    /// Checks and records the creation of a queue.
     pub fn created(&mut self, row: &QueueRow, start: Start, answered: &Answered<'_>) -> Verdict {
         let index = answered.index;
         demand!(!self.names.contains_key(&row.name), "{} was made twice", row.name);
@@ -157,7 +158,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A queue was changed, or a topic and with it its partitions.
+    /// Records the update of a queue, or of a topic and its partitions.
     pub fn updated(&mut self, row: &QueueRow, index: u64) {
         if let Some(queue) = self.queues.get_mut(&row.number) {
             queue.take_over(row, index);
@@ -168,7 +169,7 @@ impl Auditor {
         }
     }
 
-    /// A queue was deleted, or a topic and all that belongs to it.
+    /// Records the deletion of a queue, or of a topic with its partitions and groups.
     pub fn deleted(&mut self, name: &str, index: u64) {
         let part = |other: &str| topic_of(other) == Some(name);
         let gone = self.names.keys().filter(|other| ***other == *name || part(other));
@@ -183,7 +184,7 @@ impl Auditor {
         }
     }
 
-    /// A queue was paused or resumed.
+    /// Records a pause or resume.
     pub fn paused(&mut self, name: &str, paused: bool, index: u64) {
         let number = self.names.get(name).copied();
         if let Some(queue) = number.and_then(|number| self.queues.get_mut(&number))
@@ -194,7 +195,7 @@ impl Auditor {
         }
     }
 
-    /// A queue was purged: what is known to have been in it may not be granted or shown any more.
+    /// Checks and records a purge. Messages known to be in the queue must no longer be leased or returned.
     pub fn purged(
         &mut self,
         name: &str,
@@ -247,7 +248,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A queue was shown; what is seen must be what was done to it.
+    /// Checks a returned queue against the model.
     pub fn shown(&mut self, row: &QueueRow) -> Verdict {
         let number = self.names.get(&row.name).copied();
         demand!(
@@ -278,14 +279,14 @@ impl Auditor {
         Ok(())
     }
 
-    /// The latest time that an answer can speak of.
+    /// Returns whether the named queue is paused.
     #[must_use]
     pub fn is_paused(&self, name: &str) -> bool {
         self.queue(name).is_some_and(|queue| queue.paused)
     }
 }
 
-/// Whether a time lies within a range, both ends included.
+/// Returns whether a time is in an inclusive range.
 pub(super) fn within(time: Timestamp, range: (Timestamp, Timestamp)) -> bool {
     range.0 <= time && time <= range.1
 }

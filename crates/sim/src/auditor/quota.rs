@@ -1,4 +1,4 @@
-//! Quotas of the environment: how much there is at least, and at most, as far as clients can tell.
+//! Checks the environment's quotas against the lower and upper bounds on usage that clients can infer.
 
 use millpond_core::Rejection;
 use millpond_core::command::{BeginUpload, Send};
@@ -24,7 +24,7 @@ impl Amount {
 }
 
 impl Auditor {
-    /// What is stored for sure by the time of an answer.
+    /// Returns the amount that is certainly stored at the time of a response.
     fn held_at_least(&self, answered: &Answered<'_>) -> Amount {
         let doubt = Doubt::about(&[], self);
         let stays = |message: &&Message| {
@@ -35,13 +35,13 @@ impl Auditor {
         Amount::of(self.messages.values().filter(stays).map(|message| &*message.content))
     }
 
-    /// What may be stored.
+    /// Returns the amount that may be stored.
     fn held_at_most(&self) -> Amount {
         let stored = self.messages.values().filter(|message| message.may_be_stored);
         Amount::of(stored.map(|message| &*message.content))
     }
 
-    /// Messages were taken: the quotas allow what is there now.
+    /// Checks that usage is within the quotas after a send.
     pub(super) fn check_quotas(&self, answered: &Answered<'_>) -> Verdict {
         let (held, settings) = (self.held_at_least(answered), &self.settings);
         demand!(
@@ -54,7 +54,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether these sends may be refused because of a quota.
+    /// Returns whether these sends may be rejected by a quota.
     #[must_use]
     pub fn may_exceed(&self, sends: &[Send], rejection: &Rejection) -> bool {
         let messages = sends.iter().flat_map(|send| &send.messages);
@@ -62,7 +62,7 @@ impl Auditor {
         self.is_beyond(self.held_at_most(), more, rejection)
     }
 
-    /// Whether an upload may be refused because of a quota. What others have announced counts as if it were there.
+    /// Returns whether an upload may be rejected by a quota. The declared sizes of other uploads count as stored.
     #[must_use]
     pub fn upload_may_exceed(
         &self,

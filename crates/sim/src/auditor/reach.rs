@@ -1,5 +1,5 @@
-//! How far groups are with the logs of their topics, as it is stored, against what they are known to have had. A message that
-//! lies behind a group's position, and that the group never had, is lost to it.
+//! Checks groups' stored cursors against their known deliveries. A message that a cursor has passed without
+//! delivering it is lost to that group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,23 +13,23 @@ use crate::auditor::queue::Begun;
 use crate::auditor::{Auditor, Life, Message, QueueModel, Token, Verdict, demand};
 use crate::workload::is_poisoned;
 
-/// How far a group is with one log.
+/// A group's progress through one log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reach {
     start: LogNumber,
     position: LogNumber,
-    /// What was purged of what it had.
+    /// The sequence up to which its deliveries were purged.
     purged_through: Sequence,
     runs: Vec<(LogNumber, LogNumber)>,
 }
 
 impl Reach {
-    /// Whether what the group had of a message was purged while it was held.
+    /// Returns whether a delivery was purged while it was leased.
     pub(super) fn is_purged(&self, row: &DeliveryRow) -> bool {
         row.state == DeliveryState::Leased && row.entered <= self.purged_through
     }
 
-    /// Whether a message of this number was handed out.
+    /// Returns whether the message at this offset was delivered.
     fn had(&self, number: LogNumber) -> bool {
         let purged = LogNumber(self.purged_through.0);
         let passed = number <= self.position && (number > self.start || number <= purged);
@@ -37,7 +37,7 @@ impl Reach {
     }
 }
 
-/// All of them, by group and log.
+/// Returns every cursor's progress, by group and log.
 pub(super) fn reaches(dump: &MemoryDump) -> BTreeMap<(QueueNumber, QueueNumber), Reach> {
     let mut reaches = BTreeMap::new();
     for row in dump.queues.iter().filter(|row| !row.deleted) {
@@ -52,7 +52,7 @@ pub(super) fn reaches(dump: &MemoryDump) -> BTreeMap<(QueueNumber, QueueNumber),
 }
 
 impl Auditor {
-    /// The topic of a group or a partition, or a topic itself.
+    /// Returns the topic of a group or partition. A topic returns itself.
     pub(super) fn topic_number(&self, number: QueueNumber) -> Option<QueueNumber> {
         match self.queues.get(&number)?.role {
             Role::Topic => Some(number),
@@ -61,14 +61,14 @@ impl Auditor {
         }
     }
 
-    /// Whether the log that a message was sent to is there, and nothing happened to it unseen.
+    /// Returns whether a message's log exists and no lost command may have affected it.
     pub(super) fn is_in_live_log(&self, message: &Message, doubt: &Doubt<'_>) -> bool {
         let log = self.message(&message.id).and_then(|sent| self.queues.get(&sent.queue));
         log.is_some_and(|log| log.alive && !doubt.is_about_name(&log.name))
     }
 
-    /// What there is of each topic, partition and group, as it is stored and as is known of what groups had: ready, delayed and
-    /// leased.
+    /// Returns the ready, delayed and leased counts of each topic, partition and group, computed from the
+    /// stored rows and the groups' known deliveries.
     pub fn amounts(&self, dump: &MemoryDump) -> BTreeMap<QueueNumber, [u64; 3]> {
         let stored = Stored::of(dump, self);
         let parts = self.queues.values().filter(|queue| queue.alive && queue.role != Role::Queue);
@@ -93,7 +93,7 @@ impl Auditor {
                     let fresh = row.state == DeliveryState::Ready
                         && !self.progress.contains_key(&(number, *token))
                         && message.is_some_and(ahead);
-                    // What is not visible yet will be before every group.
+                    // A delayed message will be ahead of every group once it is visible.
                     let comes = row.state == DeliveryState::Delayed;
                     self.topic_number(row.queue) == Some(topic) && (fresh || comes)
                 }
@@ -108,7 +108,7 @@ impl Auditor {
         amounts
     }
 
-    /// Messages that a group did not settle and that can be settled.
+    /// Returns the number of messages that a group has yet to settle, excluding poison messages.
     #[must_use]
     pub fn owed(&self, name: &str) -> u64 {
         let Some((group, topic)) =
@@ -129,7 +129,7 @@ impl Auditor {
         u64::try_from(self.messages.iter().filter(is_owed).count()).unwrap_or(u64::MAX)
     }
 
-    /// Whether a group began behind a message; `None`: nobody can tell.
+    /// Returns whether a group started after a message, or `None` if that is unknown.
     pub(super) fn is_behind(&self, group: QueueNumber, message: &Message, token: Token) -> Option<bool> {
         let group = self.queues.get(&group)?;
         if let Some((looked, behind)) = &group.behind
@@ -147,7 +147,7 @@ impl Auditor {
         message.was_ready_at_once().then_some(true)
     }
 
-    /// Compares what groups had with what is stored, and takes over what could not be known.
+    /// Compares groups' deliveries with the store, and adopts what clients could not know.
     pub(super) fn compare_groups(
         &mut self,
         stored: &Stored<'_>,
@@ -181,7 +181,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Which messages a group began behind.
+    /// Compares groups' starts with the store, and records the messages that precede them.
     fn compare_starts(
         &mut self,
         group: QueueNumber,
@@ -243,7 +243,7 @@ impl Auditor {
         let Some(known) = self.progress.get(&(group, token)) else {
             let doubtful = doubt.messages.contains(&(Some(group), id));
             demand!(doubtful || row.is_none(), "{id} is with group {group}, which never got it: {row:?}");
-            // What is over may be passed over.
+            // An expired message may be skipped.
             let over = message.expires.0 <= now;
             demand!(
                 doubtful || over || skipped || had != Some(true),

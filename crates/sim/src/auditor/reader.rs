@@ -1,4 +1,4 @@
-//! Whose delivery of a message: that of its queue, or that of a group, of which a message of a topic has many.
+//! Looks up deliveries by reader. A queue's message has one delivery; a topic's message has one per group.
 
 use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
 use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow, Role};
@@ -7,18 +7,18 @@ use millpond_core::{ChangeSet, DeliveryChange};
 
 use crate::auditor::{Auditor, Message, Token, Verdict};
 
-/// A group; `None`: the queue that the message is in.
+/// A group, or `None` for the message's own queue.
 pub type Reader = Option<QueueNumber>;
 
 impl Auditor {
-    /// Who reads under a name.
+    /// Returns the reader that has a name.
     #[must_use]
     pub fn reader_named(&self, name: &str) -> Reader {
         let queue = self.queue(name)?;
         matches!(queue.role, Role::Group { .. }).then_some(queue.number)
     }
 
-    /// A reader's delivery of a message; of a group, if it is known to have had the message.
+    /// Returns a reader's delivery of a message. A group has one only if it is known to have received the message.
     #[must_use]
     pub fn delivery(&self, reader: Reader, id: &MessageId) -> Option<&Message> {
         let token = self.by_id.get(id)?;
@@ -39,20 +39,20 @@ impl Auditor {
         }
     }
 
-    /// Whether a delivery is not gone with the partition that its message was sent to.
+    /// Returns whether a delivery has not been deleted with its message's partition.
     pub(super) fn is_reachable(&self, own: &Message) -> bool {
         let log = || self.message(&own.id).and_then(|sent| self.queues.get(&sent.queue));
         own.reader.is_none() || log().is_some_and(|log| log.alive)
     }
 
-    /// Whether somebody certainly holds a delivery.
+    /// Returns whether a delivery is certainly leased.
     pub(super) fn is_held(&self, own: &Message, now: Timestamp) -> bool {
         self.is_reachable(own)
             && !self.is_being_taken(own)
             && own.grants.values().any(|grant| grant.is_held(now))
     }
 
-    /// The deliveries that a queue or a group may have leased.
+    /// Iterates over the deliveries that a queue or group may have leased.
     pub(super) fn deliveries_in(&self, number: QueueNumber) -> Box<dyn Iterator<Item = &Message> + '_> {
         match self.queues.get(&number).map(|queue| queue.role) {
             Some(Role::Group { .. }) => {
@@ -63,12 +63,12 @@ impl Auditor {
         }
     }
 
-    /// Highest generation of a lease of this message that nobody has heard of yet.
+    /// Returns the highest generation of a message's leases whose response has not arrived.
     pub(super) fn unseen_of(&self, reader: Reader, id: MessageId) -> Option<LeaseGeneration> {
         self.unseen_below(reader, id, LeaseGeneration(u64::MAX))
     }
 
-    /// The same of those below a generation.
+    /// As [`Self::unseen_of`], for the leases below a generation.
     pub(super) fn unseen_below(
         &self,
         reader: Reader,
@@ -79,18 +79,18 @@ impl Auditor {
         self.unseen.range(all).next_back().map(|(_, _, generation)| *generation)
     }
 
-    /// Leases of a group that nobody has heard of yet, at most.
+    /// Returns an upper bound on a group's leases whose response has not arrived.
     pub(super) fn unseen_in(&self, group: QueueNumber) -> usize {
         self.unseen.iter().filter(|(reader, ..)| *reader == Some(group)).count()
     }
 
-    /// Whose a delivery is.
+    /// Returns the reader of a delivery.
     #[must_use]
     pub fn reader_of(&self, delivery: Sequence) -> Reader {
         self.owners.get(&delivery).copied()
     }
 
-    /// A commit is on its way.
+    /// Records a commit in flight.
     pub fn told(&mut self, changes: &ChangeSet, index: u64) -> Verdict {
         self.know_cursors(&changes.queues_put);
         for change in &changes.deliveries {
@@ -124,7 +124,7 @@ impl Auditor {
         }
     }
 
-    /// What is stored is all that there is: numbers of a history that was lost name something else now.
+    /// Rebuilds the owners of cursors and deliveries from the store, since the numbers of lost commits are reused.
     pub(super) fn know_stored(&mut self, queues: &[QueueRow], rows: &[DeliveryRow]) {
         self.cursors.clear();
         self.owners.clear();
@@ -132,7 +132,7 @@ impl Auditor {
         rows.iter().for_each(|row| self.know_owner(row));
     }
 
-    /// The queue that a row is in, or the group that it is of.
+    /// Returns the queue or group that a row belongs to.
     pub(super) fn place_of(&self, row: &DeliveryRow) -> QueueNumber {
         self.cursors.get(&row.queue).copied().unwrap_or(row.queue)
     }

@@ -1,4 +1,4 @@
-//! The end of leases: settled by their holders, or taken back.
+//! Checks settlements and revocations of leases.
 
 use millpond_core::command::{LeaseRef, MessageRef, SettleAction, Settlement};
 use millpond_core::limits::{LEASE_MAX, LEASE_MIN};
@@ -10,7 +10,7 @@ use crate::auditor::group_settle::Acked;
 use crate::auditor::{Answered, Auditor, Breach, Ended, Hold, Life, Message, Verdict, demand};
 
 impl Auditor {
-    /// Whether a lease is certainly over, certainly held, or neither.
+    /// Returns whether a lease has certainly ended, and whether it is certainly held.
     pub(super) fn standing(&self, settlement: &Settlement, answered: &Answered<'_>) -> (bool, bool) {
         let lease = settlement.lease;
         let own = self.delivery(self.reader_named(&settlement.queue), &lease.message);
@@ -38,7 +38,7 @@ impl Auditor {
         (!same || grant.is_over(answered.submitted.stamp), same && grant.is_held(answered.stamp))
     }
 
-    /// A settlement was reported stale.
+    /// Checks a settlement that was reported as stale.
     pub fn check_stale(
         &self,
         settlement: &Settlement,
@@ -50,14 +50,14 @@ impl Auditor {
         why.map_or(Ok(()), |why| self.check_why(settlement, why, answered))
     }
 
-    /// A settlement was carried out.
+    /// Checks and records an applied settlement.
     pub fn settled(&mut self, settlement: &Settlement, answered: &Answered<'_>) -> Verdict {
         let lease = settlement.lease;
         let (over, _) = self.standing(settlement, answered);
         demand!(!over, "{lease:?} is stale and was settled: {:?}", settlement.action);
         let reader = self.reader_named(&settlement.queue);
         if self.comes_late(settlement) {
-            // Who took the reservation meanwhile has a clock of its own.
+            // A client that took over the reservation meanwhile has its own clock.
             self.perhaps_late(reader, settlement, answered.index);
             return Ok(());
         }
@@ -94,7 +94,7 @@ impl Auditor {
             SettleAction::Nack(_) => grant.ended = Ended::Nacked,
             SettleAction::EndCall | SettleAction::Reserve => {}
             SettleAction::Extend(timeout) => {
-                // Without a time of its own it lasts as long as the queue said at any time since it was asked for.
+                // Without an explicit timeout, it gets any that the queue has had since the request.
                 let specs = queues.get(&grant.queue).into_iter();
                 let specs = specs.flat_map(|queue| queue.specs_since(answered.submitted.index));
                 let by_queue = specs.map(|spec| spec.visibility_timeout);
@@ -111,13 +111,13 @@ impl Auditor {
         Ok(())
     }
 
-    /// Grants were taken back: `undone` of these.
+    /// Checks and records the revocation of `undone` of these leases.
     pub fn undone(&mut self, leases: &[LeaseRef], undone: u64, answered: &Answered<'_>) -> Verdict {
         let mut certain = 0;
         for lease in leases {
             let Some(token) = self.by_id.get(&lease.message).copied() else { continue };
             let reader = self.reader_of(lease.delivery);
-            // Whoever is taking a reservation may have shortened the lease.
+            // A pending takeover of a reservation may have shortened the lease.
             let sure = |own: &Message| self.is_reachable(own) && !self.is_being_taken(own);
             let sure = self.delivery_of(reader, token).is_none_or(sure);
             let queues = &self.queues;
@@ -131,7 +131,7 @@ impl Auditor {
             message.changed = answered.index;
             let Some(grant) = message.grants.get_mut(&lease.generation) else { continue };
             let alive = sure && queues.get(&grant.queue).is_some_and(|queue| queue.alive);
-            // It is somebody's.
+            // An extended lease has reached a worker, so it is not revoked.
             if grant.hold == Hold::Extended {
                 continue;
             }
@@ -147,7 +147,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// A message was removed.
+    /// Checks and records the deletion of a message.
     pub fn removed(&mut self, wanted: &MessageRef, answered: &Answered<'_>) -> Verdict {
         let id = wanted.message;
         let (Some(message), Some(&number)) = (self.message(&id), self.names.get(&wanted.queue)) else {
@@ -168,7 +168,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether a message out of attempts stays in the environment whatever becomes of it.
+    /// Returns whether a message that uses all its attempts certainly stays in the environment.
     pub(super) fn keeps_dead(&self, at_limit: &AtLimit, since: u64) -> bool {
         match at_limit {
             AtLimit::Drop => false,

@@ -1,5 +1,5 @@
-//! The model against what is stored: at rest, and after every failure, when it also learns what became of the commands
-//! that were lost.
+//! Compares the model with the store when the server is idle and after every failure. After a failure, the
+//! model also learns the effects of the lost commands.
 
 use std::borrow::Cow;
 
@@ -19,8 +19,8 @@ use crate::auditor::{
 };
 
 impl Auditor {
-    /// Compares with what is stored and takes over what could not be known. `lost`: commands without an answer that may
-    /// have been applied. `now`: the latest stamp that can have been used.
+    /// Compares the model with the store, and adopts what clients could not know. `lost` holds the commands
+    /// without a response that may have been applied. `now` is the latest stamp that can have been used.
     pub fn compare(&mut self, dump: &MemoryDump, lost: &[Submitted], now: Timestamp, index: u64) -> Verdict {
         let doubt = Doubt::about(lost, self);
         self.unseen.clear();
@@ -92,7 +92,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// What is held according to its holder is held according to the store.
+    /// Checks that a lease that a worker holds is also held in the store.
     fn check_held(
         &self,
         message: &Message,
@@ -116,13 +116,13 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether a message may be as this row says, if nothing but what `doubt` says happened to it unseen.
+    /// Checks that a stored row is possible, given the model and the effects in `doubt`.
     pub(super) fn check_row(&self, message: &Message, row: &DeliveryRow, doubt: &Doubt<'_>) -> Verdict {
         let id = message.id;
         let Some(queue) = self.queues.get(&message.queue) else { return Ok(()) };
         let doubtful = doubt.is_about(message);
         let place = self.place_of(row);
-        // What a lost command took back was never granted, and the policies count that it had before.
+        // A lease that a lost command revoked does not count, so the policies of the one before it apply.
         let asked =
             message.asked_without(|generation| doubt.undone.contains(&(message.reader, id, generation)));
         let specs = self.policies_since(message, asked);
@@ -184,7 +184,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Takes over a row that was found to be allowed.
+    /// Adopts a row that has passed its checks.
     fn adopt(
         &mut self,
         reader: Reader,
@@ -237,7 +237,7 @@ impl Auditor {
         }
     }
 
-    /// Whether a message may have left without its ack.
+    /// Returns whether a message may have been removed without an ack.
     pub(super) fn may_be_gone(&self, message: &Message, doubt: &Doubt<'_>, now: Timestamp) -> bool {
         let Some(queue) = self.queues.get(&message.queue) else { return true };
         if !queue.alive || message.purged.is_some() || message.expires.0 <= now {
@@ -271,7 +271,7 @@ impl Auditor {
             if queue.dead_emptied > message.sent_index {
                 return true;
             }
-            // It may have gone on to another queue and left from there.
+            // It may have moved to another queue and been removed there.
             matches!(spec.at_limit, AtLimit::MoveTo { .. })
                 && self.queues.values().any(|other| {
                     let ages = |age| message.id.sent_at.plus(age) <= now;
@@ -300,7 +300,7 @@ impl Auditor {
             let Some(queue) = self.queues.get(&number) else { continue };
             let mut windows =
                 queue.specs_since(0).map(|spec| remembered_until(spec, &row.key.key, sent.sent_at));
-            // On a topic a message may have had a shorter life of its own.
+            // A topic's message may have a shorter TTL of its own.
             let is_log = queue.role.is_log();
             let allowed = windows.any(|window| row.expires_at == window || is_log && row.expires_at < window);
             demand!(allowed, "key {} is remembered until {:?}", row.key.key, row.expires_at);
@@ -312,7 +312,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Memory was lost: what has to be seen in one piece begins anew.
+    /// Starts a new era after a failure, resetting the checks that need an unbroken history.
     pub fn failed(&mut self) {
         self.era += 1;
         self.space_low = false;
@@ -326,7 +326,7 @@ impl Auditor {
         }
     }
 
-    /// Leases found in a restored copy belong to nobody.
+    /// Voids all leases, as a restore does.
     pub fn void_all_leases(&mut self) {
         for message in self.messages.values_mut().chain(self.progress.values_mut()) {
             for grant in message.grants.values_mut() {

@@ -1,4 +1,4 @@
-//! Queues, topics and what belongs to topics, against what is stored of them.
+//! Compares the model's queues, topics, partitions and groups with the store.
 
 use millpond_core::id::{QueueNumber, Sequence};
 use millpond_core::row::{QueueRow, Role};
@@ -9,7 +9,7 @@ use crate::auditor::doubt::Doubt;
 use crate::auditor::{Auditor, QueueModel, Verdict, demand};
 use crate::names::{Kind, kind_of};
 
-/// A queue's row as it counts: a partition has the policies of its topic.
+/// Returns a queue's row with its effective policies. A partition has its topic's.
 fn with_policies(row: &QueueRow, dump: &MemoryDump) -> QueueRow {
     let mut row = row.clone();
     if let Role::Partition { topic } = row.role

@@ -1,4 +1,4 @@
-//! Triggers as whoever makes them knows them, and what those who push have to be told of them.
+//! The model of triggers, and of the notices that push delivery must receive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,33 +15,33 @@ use crate::auditor::{Answered, Auditor, Submitted, Verdict, demand};
 /// Triggers by id.
 pub(super) type Triggers = BTreeMap<Box<str>, TriggerRow>;
 
-/// Lost commands that are tried in all ways to explain what is stored.
+/// The maximum number of lost commands whose combinations are tried to explain the stored triggers.
 const EXPLAINED_MAX: usize = 8;
 
-/// What is known of triggers.
+/// The model of triggers.
 #[derive(Clone, Debug, Default)]
 pub struct TriggersModel {
-    /// Those that there are.
+    /// The current triggers.
     pub rows: Triggers,
-    /// Those that there were before, each time with the time at which their end was known.
+    /// Earlier sets of triggers, each with the index at which it was known to be replaced.
     former: Vec<(u64, Triggers)>,
-    /// What was last reported of their targets.
+    /// The last problem reported for each trigger's target.
     troubles: BTreeMap<Box<str>, Trouble>,
-    /// What pushes are signed with.
+    /// The signing secret.
     secret: SecretRow,
-    /// What those who push are about to be told.
+    /// The expected push notices.
     owed: Vec<PushNotice>,
-    /// They were not told yet that the environment was opened.
+    /// Whether the notice that the environment has opened is still expected.
     owed_for_opening: bool,
 }
 
-/// The deployment that was made last.
+/// Returns the current deployment.
 pub(super) fn current(rows: &Triggers) -> Option<&str> {
     let deployed = rows.values().filter(|row| row.deployment.is_some());
     deployed.max_by_key(|row| row.number).and_then(|row| row.deployment.as_deref())
 }
 
-/// The trigger that answers for the messages of a partition, or of none.
+/// Returns the trigger that handles a partition's messages, or those without a partition.
 pub(super) fn over<'a>(
     rows: &'a Triggers,
     (topic, group): (&str, &str),
@@ -53,12 +53,12 @@ pub(super) fn over<'a>(
     own.or_else(|| feeding().find(|row| row.deployment.is_none()))
 }
 
-/// Whether a pattern is for a topic.
+/// Returns whether a pattern matches a topic.
 pub fn is_for(pattern: &str, topic: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == topic, |prefix| topic.starts_with(prefix))
 }
 
-/// Triggers after a call, as far as it says what they are.
+/// Returns the triggers after a command, without their server-assigned fields.
 fn after(rows: &Triggers, command: &Command) -> Triggers {
     let mut rows = rows.clone();
     match command {
@@ -89,7 +89,7 @@ fn after(rows: &Triggers, command: &Command) -> Triggers {
     rows
 }
 
-/// Whether these are the same but for what the environment gave them.
+/// Returns whether two sets of triggers are equal, ignoring server-assigned fields.
 fn alike(one: &Triggers, other: &Triggers) -> bool {
     let given = |row: &TriggerRow| TriggerRow {
         number: 0,
@@ -102,13 +102,14 @@ fn alike(one: &Triggers, other: &Triggers) -> bool {
 }
 
 impl TriggersModel {
-    /// Triggers as they were at some time since.
+    /// Iterates over the sets of triggers in effect at any time since `index`.
     pub(super) fn since(&self, index: u64) -> impl Iterator<Item = &Triggers> {
         let former = self.former.iter().filter(move |(until, _)| *until >= index).map(|(_, rows)| rows);
         former.chain(std::iter::once(&self.rows))
     }
 
-    /// Whether a deployment had triggers at some time since, and whether it had some all the time.
+    /// Returns whether a deployment has had triggers at any time since `index`, and whether it has had them
+    /// throughout.
     pub(super) fn was_deployed(&self, deployment: &str, index: u64) -> (bool, bool) {
         let is_one = |rows: &Triggers| rows.values().any(|row| row.deployment.as_deref() == Some(deployment));
         (self.since(index).any(is_one), self.since(index).all(is_one))
@@ -118,7 +119,7 @@ impl TriggersModel {
         self.former.push((index, std::mem::replace(&mut self.rows, rows)));
     }
 
-    /// What is known of a trigger's target.
+    /// Returns the last problem reported for a trigger's target.
     #[must_use]
     pub fn trouble(&self, id: &str) -> Option<&Trouble> {
         self.troubles.get(id)
@@ -142,7 +143,7 @@ impl TriggersModel {
 }
 
 impl Auditor {
-    /// Triggers were made, or could be.
+    /// Checks and records the creation of triggers, or only checks a `validate_only` request.
     pub fn triggers_put(
         &mut self,
         put: &PutTriggers,
@@ -183,7 +184,7 @@ impl Auditor {
         views.iter().try_for_each(|view| self.triggers.check_view(view))
     }
 
-    /// Triggers were removed.
+    /// Checks and records the deletion of triggers.
     pub fn triggers_deleted(
         &mut self,
         of: &TriggersOf,
@@ -201,14 +202,14 @@ impl Auditor {
         Ok(())
     }
 
-    /// All triggers are shown.
+    /// Checks a list of all triggers.
     pub fn triggers_listed(&self, views: &[TriggerView]) -> Verdict {
         let ids = views.iter().map(|view| &view.trigger.id);
         demand!(ids.eq(self.triggers.rows.keys()), "triggers {views:?} are shown");
         views.iter().try_for_each(|view| self.triggers.check_view(view))
     }
 
-    /// Somebody said how a target is doing.
+    /// Records a report on the health of a trigger's target.
     pub fn trigger_reported(&mut self, id: &str, trouble: Option<&Trouble>) {
         self.triggers.troubles.remove(id);
         if let Some(trouble) = trouble.filter(|_| self.triggers.rows.contains_key(id)) {
@@ -216,7 +217,7 @@ impl Auditor {
         }
     }
 
-    /// The secret was set, or was there.
+    /// Checks and records a request that set the secret or returned the existing one.
     pub fn secret_set(&mut self, set: &SetSecret, secret: &SecretRow, answered: &Answered<'_>) -> Verdict {
         let known = &self.triggers.secret;
         let had = !known.current.is_empty();
@@ -240,14 +241,14 @@ impl Auditor {
         Ok(())
     }
 
-    /// A topic was made.
+    /// Records the creation of a topic.
     pub(super) fn topic_made(&mut self, topic: &str) {
         if self.triggers.rows.values().any(|row| is_for(&row.topic, topic)) {
             self.triggers.owed.push(PushNotice::Topic(topic.into()));
         }
     }
 
-    /// Those who push are told something.
+    /// Checks that a push notice was expected.
     pub fn told_pushers(&mut self, notice: &PushNotice) -> Verdict {
         let owed = &mut self.triggers.owed;
         if let Some(at) = owed.iter().position(|one| one == notice) {
@@ -260,7 +261,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// All that those who push had to be told by now was told; at rest also what came with the opening.
+    /// Checks that all expected push notices have arrived. With `at_rest`, that includes the notice of the opening.
     pub fn check_pushers_told(&self, at_rest: bool) -> Verdict {
         let owed = &self.triggers.owed;
         demand!(owed.is_empty(), "those who push were not told of {owed:?}");
@@ -268,7 +269,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Triggers as they are found at an opening, against what is known and what lost commands may have done.
+    /// Compares the triggers loaded at an opening with the model and the possible effects of lost commands.
     pub fn compare_triggers(
         &mut self,
         (stored, secret): &(Vec<TriggerRow>, SecretRow),
@@ -290,7 +291,7 @@ impl Auditor {
             demand!(explained, "triggers {stored:?} are stored, known are {:?}", self.triggers.rows);
         }
         demand!(states.len() > 1 || stored == self.triggers.rows, "triggers {stored:?} are stored");
-        // Each of them may have counted for a while.
+        // Each of these states may have been in effect for a while.
         self.triggers.former.extend(states.into_iter().map(|rows| (index, rows)));
         self.triggers.rows = stored;
         let may_be =

@@ -1,4 +1,4 @@
-//! Uploads and readers of data: what came is there whole or not at all, and stays while it is read.
+//! Checks uploads and downloads: a payload is stored entirely or not at all, and is kept while it is being read.
 
 use millpond_core::command::{AppendUpload, BeginUpload, FinishUpload, OpenData, Send};
 use millpond_core::id::UploadId;
@@ -11,19 +11,19 @@ use millpond_store::MemoryDump;
 use crate::auditor::{Answered, Auditor, Verdict, demand, token_of};
 use crate::workload::data_of;
 
-/// One upload as its sender knows it.
+/// The model of one upload, as its sender sees it.
 #[derive(Clone, Debug)]
 pub struct UploadModel {
-    /// Bytes that were announced.
+    /// The declared size in bytes.
     told: u64,
-    /// Chunks and bytes that were answered.
+    /// The acknowledged chunks and bytes.
     chunks: u32,
     bytes: u64,
-    /// The earliest and the latest time at which the last chunk can have come.
+    /// The earliest and latest time at which the last chunk can have arrived.
     progress: (Timestamp, Timestamp),
-    /// Finished, given up or lost with memory.
+    /// Whether it was finished, cancelled or lost in a restart.
     ended: bool,
-    /// When that was told.
+    /// When its end was reported.
     ended_at: Timestamp,
 }
 
@@ -32,14 +32,14 @@ impl UploadModel {
         self.told.max(self.bytes)
     }
 
-    /// It may have been given up because nothing came.
+    /// Returns whether it may have timed out.
     fn may_be_stalled(&self, now: Timestamp) -> bool {
         self.progress.0.plus(UPLOAD_STALL_MAX) <= now
     }
 }
 
 impl Auditor {
-    /// An upload began.
+    /// Checks and records the start of an upload.
     pub fn upload_begun(
         &mut self,
         begin: &BeginUpload,
@@ -73,34 +73,34 @@ impl Auditor {
         self.uploads.values().filter(move |one| !one.ended && !one.may_be_stalled(now))
     }
 
-    /// Uploads that may have been under way when a call was carried out. One that ended since the call was made may also
-    /// have let another one begin, which is told later.
+    /// Iterates over the uploads that may have been open when a request was applied. One that has ended since
+    /// the submission may also have admitted another, whose response comes later.
     fn perhaps_open(&self, answered: &Answered<'_>) -> impl Iterator<Item = &UploadModel> {
         let since = answered.submitted.stamp;
         self.uploads.values().filter(move |one| !one.ended || one.ended_at >= since)
     }
 
-    /// What uploads may have counted for by then.
+    /// Returns an upper bound on the bytes that uploads had reserved when a request was applied.
     pub(super) fn reserved_at_most(&self, answered: &Answered<'_>) -> u64 {
         let known = self.perhaps_open(answered).map(UploadModel::reserved).sum::<u64>();
         if known > 0 { known.max(self.settings.upload_bytes) } else { 0 }
     }
 
-    /// Whether too much may be under way for another one.
+    /// Returns whether a new upload may exceed the upload limits.
     #[must_use]
     pub fn may_be_at_upload_limit(&self, begin: &BeginUpload, answered: &Answered<'_>) -> bool {
         let told = begin.message.content.data.size_bytes();
         told > self.settings.upload_bytes || self.perhaps_open(answered).next().is_some()
     }
 
-    /// Whether too much may be under way for another chunk: never for one that was announced.
+    /// Returns whether a chunk may exceed the byte limit. One within the declared size never does.
     #[must_use]
     pub fn may_be_at_byte_limit(&self, append: &AppendUpload) -> bool {
         let length = u64::try_from(append.data.len()).unwrap_or(u64::MAX);
         self.uploads.get(&append.upload).is_none_or(|own| own.bytes + length > own.told)
     }
 
-    /// Whether a chunk is the one that comes next, as far as is known.
+    /// Returns whether a chunk is the next expected one.
     #[must_use]
     pub fn is_next_chunk(&self, append: &AppendUpload) -> bool {
         let chunk = u64::try_from(self.settings.chunk_bytes).unwrap_or(u64::MAX);
@@ -109,14 +109,14 @@ impl Auditor {
             .is_some_and(|own| own.chunks == append.number && own.bytes == u64::from(own.chunks) * chunk)
     }
 
-    /// Whether an upload may be over.
+    /// Returns whether an upload may have ended.
     #[must_use]
     pub fn may_be_lost(&self, upload: UploadId, answered: &Answered<'_>) -> bool {
         let known = self.uploads.get(&upload);
         known.is_none_or(|known| known.ended || known.may_be_stalled(answered.stamp))
     }
 
-    /// A chunk was stored.
+    /// Checks and records a stored chunk.
     pub fn appended(&mut self, append: &AppendUpload, answered: &Answered<'_>) -> Verdict {
         demand!(!self.space_low, "a chunk was taken although there is no room");
         demand!(self.is_next_chunk(append), "chunk {} of {:?} was taken", append.number, append.upload);
@@ -130,14 +130,14 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether all of it came.
+    /// Returns whether all of an upload has arrived.
     #[must_use]
     pub fn is_whole(&self, upload: UploadId, send: &Send) -> bool {
         let bytes = send.messages.first().map(|message| message.content.data.size_bytes());
         self.uploads.get(&upload).is_some_and(|own| Some(own.bytes) == bytes)
     }
 
-    /// A message was made of an upload.
+    /// Checks and records an upload that became a message.
     pub fn finished(&mut self, finish: &FinishUpload, sent: &Sent, answered: &Answered<'_>) -> Verdict {
         let Some((upload, own)) = finish.upload.and_then(|id| Some((id, self.uploads.get(&id)?))) else {
             demand!(false, "{finish:?} was taken, of which nothing was stored");
@@ -153,7 +153,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// An upload is over.
+    /// Records the end of an upload.
     pub fn upload_ended(&mut self, upload: UploadId, answered: &Answered<'_>) {
         if let Some(own) = self.uploads.get_mut(&upload) {
             own.ended = true;
@@ -161,12 +161,12 @@ impl Auditor {
         }
     }
 
-    /// Memory was lost, and every upload with it.
+    /// Ends every upload after a restart.
     pub(super) fn lose_uploads(&mut self) {
         self.uploads.values_mut().for_each(|own| own.ended = true);
     }
 
-    /// Data may be read.
+    /// Checks a response that opens a payload for download.
     pub fn data_opened(&self, open: &OpenData, view: &DataView, answered: &Answered<'_>) -> Verdict {
         let Some(message) = self.message(&open.message) else {
             demand!(false, "data of {} was given, which was never sent", open.message);
@@ -188,7 +188,7 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether a reader certainly holds the lease that he names, in the queue that he names.
+    /// Returns whether a client certainly holds the lease that it names, in the queue that it names.
     #[must_use]
     pub fn holds(&self, open: &OpenData, answered: &Answered<'_>) -> bool {
         let Some(message) = self.message(&open.message) else { return false };
@@ -198,7 +198,8 @@ impl Auditor {
         stable && grant.is_some_and(|grant| Some(grant.queue) == queue && grant.is_held(answered.stamp))
     }
 
-    /// Compares chunks with what was sent; at rest, also uploads with those under way.
+    /// Compares the stored chunks with those sent. With `at_rest`, also compares the stored uploads with the
+    /// open ones.
     pub fn compare_chunks(&self, dump: &MemoryDump, now: Timestamp, at_rest: bool) -> Verdict {
         for message in dump.messages.iter().filter(|message| message.chunks > 1) {
             let token = token_of(&message.content);

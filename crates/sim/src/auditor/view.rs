@@ -1,4 +1,4 @@
-//! What those who look see: messages one by one, or pages of them.
+//! Checks peeks at single messages and at pages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::auditor::queue::within;
 use crate::auditor::{Answered, Auditor, Breach, Life, Message, QueueModel, Verdict, demand};
 
 impl Auditor {
-    /// A message is shown as one of queue `number`. What was answered about it since the look was asked for may have
-    /// happened after the look.
+    /// Checks a message that a peek returned from queue `number`. Responses about it since the peek was
+    /// submitted may have been applied after the peek.
     pub fn seen(
         &mut self,
         number: QueueNumber,
@@ -56,7 +56,7 @@ impl Auditor {
         self.check_row(message, row, &doubt)?;
         let home = row.dead_letter.as_ref().map(|dead| dead.queue.clone());
         let queue = self.queues.get(&number);
-        // Its answer waited for contents, and a purge was answered meanwhile.
+        // The response waited for contents, and a purge overtook it.
         if queue.is_none_or(|queue| queue.dead_emptied >= answered.submitted.index) {
             return Ok(());
         }
@@ -73,16 +73,16 @@ impl Auditor {
         Ok(())
     }
 
-    /// Whether what is in one queue is in another: messages of partitions are in their topic, too.
+    /// Returns whether the messages of queue `own` are also in queue `number`, as a partition's are in its topic.
     fn is_within(&self, own: QueueNumber, number: QueueNumber) -> bool {
         let is_part = |queue: &QueueModel| queue.role == Role::Partition { topic: number };
         own == number || self.queues.get(&own).is_some_and(is_part)
     }
 
-    /// Whether a message certainly was in a queue, and in the same state, all the time since a look was asked for.
+    /// Returns whether a message was certainly in a queue, in one state, for the whole request.
     pub fn is_certain(&self, message: &Message, number: QueueNumber, answered: &Answered<'_>) -> bool {
         let unleased = message.grants.is_empty() && message.base.generation == LeaseGeneration(0);
-        // A purge may have met it.
+        // A purge may have covered it.
         let unleased = unleased && !message.moved;
         message.life == Life::Alive
             && self.is_within(message.queue, number)
@@ -94,14 +94,14 @@ impl Auditor {
             && message.dead_at.map_or(unleased, |at| at < answered.submitted.stamp)
     }
 
-    /// Whether a message that was found may have been taken out of the answer: contents are read after the look, and
-    /// who removed the message meanwhile may be answered later.
+    /// Returns whether a message may have been dropped from a response. Contents are read after the peek, and
+    /// a deletion in between may get its own response later.
     pub fn may_be_taken_out(&self, message: &Message, answered: &Answered<'_>) -> bool {
         let removed = self.removals.get(&message.id.sequence);
         removed.is_some_and(|&index| index >= answered.submitted.index)
     }
 
-    /// A page is shown.
+    /// Checks a browsed page.
     pub fn browsed(&mut self, browse: &Browse, page: &Browsed, answered: &Answered<'_>) -> Verdict {
         let (rows, name) = (&page.deliveries, &browse.queue);
         demand!(rows.len() <= browse.limit, "{} messages are shown, asked for {}", rows.len(), browse.limit);
@@ -142,7 +142,7 @@ impl Auditor {
         self.queues.get(&number).is_some_and(|queue| matches!(queue.role, Role::Group { .. }))
     }
 
-    /// Nothing is left out that certainly belongs on the page.
+    /// Checks that the page omits no message that certainly belongs on it.
     fn check_complete(
         &self,
         number: QueueNumber,
@@ -157,7 +157,7 @@ impl Auditor {
         for message in self.messages.values().filter(own) {
             let Some(place) = place_of(message, browse.state) else { continue };
             let taken_out = browse.contents && self.may_be_taken_out(message, answered);
-            // In a log its place is a number that nobody is told.
+            // In a log, its position is an offset that clients never see.
             if is_log {
                 let left_out = whole && !taken_out && !shown.contains(&message.id);
                 demand!(!left_out, "{} is {:?} and is left out of a whole log", message.id, browse.state);
@@ -184,7 +184,7 @@ impl Auditor {
     }
 }
 
-/// Where a message is in the order of a state, if it certainly is in that state.
+/// Returns a message's position in a state's index, if it is certainly in that state.
 fn place_of(message: &Message, state: DeliveryState) -> Option<Cursor> {
     let sequence = message.id.sequence;
     match state {
@@ -204,7 +204,7 @@ fn place_of(message: &Message, state: DeliveryState) -> Option<Cursor> {
     }
 }
 
-/// The rows of a page are in their state, in their order, and within what was asked for.
+/// Checks that a page's rows have the requested state, order and range.
 fn check_places(browse: &Browse, page: &Browsed) -> Verdict {
     let mut last = browse.after;
     for row in &page.deliveries {
@@ -223,7 +223,7 @@ fn check_places(browse: &Browse, page: &Browsed) -> Verdict {
         last = Some(place);
     }
     let Some(next) = page.next else { return Ok(()) };
-    // Messages that went while their contents were read are taken out: all of them, it may be.
+    // Messages deleted while their contents were read are dropped from the page, possibly all of them.
     let whole = !page.contents;
     demand!(last.is_none_or(|last| last <= next), "a page ends before its last message");
     demand!(browse.after.is_none_or(|after| after < next), "a page leads back to where it began");

@@ -1,4 +1,4 @@
-//! What breaks in this world: commits, the process, and whoever owns it.
+//! The faults of this simulation: failed commits, crashes and takeovers.
 
 use millpond_core::Command;
 use millpond_core::command::SettleAction;
@@ -21,13 +21,13 @@ impl World {
         match random.below(400) {
             0 => self.crash(),
             1 => {
-                // Another owner, who does nothing: the next commit finds out.
+                // Another owner takes over and does nothing. The next commit is fenced.
                 let other = self.disk.open(ENVIRONMENT).map(drop);
                 demand!(other.is_ok(), "the other owner does not open it: {other:?}");
                 Ok(())
             }
             2 => {
-                // Nothing runs for a while, and leases run out meanwhile.
+                // The process freezes while leases expire.
                 self.clock.pass(random.millis(5_000, 60_000));
                 Ok(())
             }
@@ -35,7 +35,7 @@ impl World {
         }
     }
 
-    /// Nothing breaks from now on.
+    /// Stops the faults.
     pub(super) fn heal(&mut self) -> Verdict {
         self.next_fault.set(None);
         self.crash()
@@ -44,7 +44,7 @@ impl World {
     fn reopen(&mut self) -> Result<Leftovers, Breach> {
         self.next_fault.set(None);
         self.io.release();
-        // Generations are given by the clock: no two openings in one period.
+        // Lease generations derive from the clock, so two opens must not share a period.
         self.clock.pass(std::time::Duration::from_secs(1));
         let opened = open(&self.disk, &self.next_fault, &self.clock, self.settings)?;
         self.io = opened.io;
@@ -56,7 +56,7 @@ impl World {
         Ok(old.fail(Doubt::First))
     }
 
-    /// The process dies: callers hear nothing any more.
+    /// Kills the process. Pending requests get no response.
     fn crash(&mut self) -> Verdict {
         for _ in 0..self.streams.faults.below(3) {
             self.io.write();
@@ -80,7 +80,7 @@ impl World {
         Ok(())
     }
 
-    /// A command may or may not have been carried out.
+    /// Records a command that may or may not have been applied.
     fn note_lost(&mut self, command: &Command) {
         let Command::Settle(settle) = command else { return };
         for settlement in &settle.settlements {

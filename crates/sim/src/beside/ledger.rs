@@ -1,4 +1,4 @@
-//! What clients know of messages and of the writes of their handlers, and what must be true of both.
+//! The model of messages and their handlers' writes, and its invariants.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,17 +11,17 @@ use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Verdict, demand};
 
-/// A lease that somebody has.
+/// A lease that a worker holds.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Hand {
     pub(crate) lease: LeaseRef,
     pub(crate) until: Timestamp,
 }
 
-/// What a transaction has written.
+/// The writes of a transaction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Written {
-    /// When it began, in the order of all beginnings and ends.
+    /// Its start, on the logical clock of transaction starts and ends.
     pub(crate) began: u64,
     pub(crate) sends: Vec<(MessageId, Option<Box<str>>)>,
     /// Leases that it completes, with their handlers' writes.
@@ -36,19 +36,19 @@ struct Message {
     began: u64,
     /// When the transaction that sent it was committed.
     committed: u64,
-    /// Failures of the owner before that.
+    /// The number of owner failures before that.
     era: u64,
-    /// When it was granted for the first time, if that was before the owner failed.
+    /// The time of its first lease, if the owner had not failed since it was sent.
     first_at: Option<Timestamp>,
     /// Generations that were granted.
     granted: BTreeSet<LeaseGeneration>,
-    /// The lease under which its work was done, for good.
+    /// The lease under which its handler's writes committed.
     done: Option<LeaseGeneration>,
-    /// It may be done or gone: an ack was never answered, or it was cancelled.
+    /// Whether it may be done or deleted, because an ack got no response or it was cancelled.
     doubtful: bool,
 }
 
-/// All of it.
+/// The model.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     messages: BTreeMap<MessageId, Message>,
@@ -58,7 +58,7 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// A moment in the order of beginnings and ends of transactions.
+    /// Advances the logical clock of transaction starts and ends, and returns its value.
     pub(crate) fn moment(&mut self) -> u64 {
         self.clock += 1;
         self.clock
@@ -80,7 +80,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// A handler's writes are durable.
+    /// Checks and records that a handler's writes are durable.
     pub(crate) fn is_done_under(&mut self, lease: &LeaseRef) -> Verdict {
         let Some(message) = self.messages.get_mut(&lease.message) else {
             return Err(Breach(format!("{lease:?} is of a message that nobody sent")));
@@ -98,7 +98,7 @@ impl Ledger {
         }
     }
 
-    /// A message was granted. `held`: leases that open transactions settle.
+    /// Checks and records a lease. `held` lists the leases that open transactions are settling.
     pub(crate) fn granted(&mut self, grant: &Grant, held: &[LeaseRef]) -> Verdict {
         let id = grant.message;
         let Some(message) = self.messages.get_mut(&id) else {
@@ -106,7 +106,7 @@ impl Ledger {
         };
         demand!(message.granted.insert(grant.generation), "{id} was granted twice as {}", grant.generation);
         demand!(
-            // The answer of an earlier grant may come late, if its contents had to be read.
+            // The response for an earlier lease may arrive late if its contents had to be read.
             message.done.is_none_or(|done| grant.generation < done),
             "{id} was granted as {} after it was done under {:?}",
             grant.generation,
@@ -117,7 +117,7 @@ impl Ledger {
         if grant.delivery_count > 1 || message.era != self.era {
             return Ok(());
         }
-        // Answers with contents may come out of order; the times of grants tell.
+        // Responses with contents may arrive out of order, so compare lease times.
         message.first_at = Some(grant.leased_at);
         let (committed, era) = (message.committed, message.era);
         let earlier = |other: &Message| other.first_at.is_some_and(|at| at < grant.leased_at);
@@ -130,19 +130,19 @@ impl Ledger {
         Ok(())
     }
 
-    /// Messages that may be cancelled.
+    /// Returns the messages that can be cancelled.
     pub(crate) fn ids(&self) -> Vec<MessageId> {
         self.messages.keys().copied().collect()
     }
 
-    /// Everything was done, as far as it is known what can be.
+    /// Returns whether every message that must be processed has been.
     pub(crate) fn is_done(&self) -> bool {
         self.messages
             .values()
             .all(|message| message.done.is_some() || message.doubtful || message.key.is_some())
     }
 
-    /// Compares with what is stored at the end. Answers how many messages were refused.
+    /// Compares the model with the final store, and returns the number of rejected messages.
     pub(crate) fn settle_with(&self, dump: &MemoryDump) -> Result<u64, Breach> {
         let mut refused = 0;
         let rows: BTreeMap<MessageId, _> =

@@ -1,4 +1,4 @@
-//! What transactions and callers do, and what becomes of it.
+//! The workload of transactions and clients, and the handling of its results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,13 +18,13 @@ use super::ledger::{Hand, Written};
 use super::{ENVIRONMENT, Open, QUEUE, World};
 use crate::auditor::{Breach, Verdict, demand};
 
-/// Transactions that are open at once, at most.
+/// The maximum number of open transactions.
 const OPEN_MAX: usize = 5;
-/// Keys that messages are sent with.
+/// The number of distinct idempotency keys.
 const KEYS: u64 = 12;
 
 impl World {
-    /// Somebody does something, or nobody.
+    /// Performs a random action, or none.
     pub(super) fn act(&mut self) -> Verdict {
         match self.streams.workload.below(12) {
             0 => self.begin(),
@@ -54,7 +54,7 @@ impl World {
         }
     }
 
-    /// One of the transactions, to do more in it.
+    /// Picks a transaction to write in.
     fn some_open(&mut self) -> Option<&mut Open> {
         if self.open.is_empty() {
             self.begin();
@@ -110,7 +110,7 @@ impl World {
                 open.written.cancels.push(id);
             }
         } else if let Some(hand) = hand {
-            // Whether it is held by then is not known.
+            // The lease may have ended by then.
             let _ = open.beside.extend(QUEUE, hand.lease, by);
         }
     }
@@ -129,7 +129,7 @@ impl World {
         self.submit(Command::Lease(lease));
     }
 
-    /// Whoever has a lease does something with it, in a transaction most of the time.
+    /// Lets a worker act on its lease, usually in a transaction.
     fn use_a_hand(&mut self) -> Verdict {
         if self.hands.is_empty() {
             return Ok(());
@@ -141,7 +141,7 @@ impl World {
             6 => self.settle_beside(hand, false),
             7 => self.settle(hand, SettleAction::Ack),
             8 => self.settle(hand, SettleAction::Nack(None)),
-            // It forgets about it.
+            // The worker abandons the lease.
             _ => {}
         }
         Ok(())
@@ -169,7 +169,7 @@ impl World {
         self.submit(Command::Settle(settle));
     }
 
-    /// A transaction ends, one way or the other.
+    /// Commits or rolls back a transaction.
     pub(super) fn end(&mut self, open: Open) -> Verdict {
         let Open { beside, written } = open;
         if self.streams.workload.chance(300) {
@@ -192,7 +192,7 @@ impl World {
         }
     }
 
-    /// Leases that open transactions settle.
+    /// Returns the leases that open transactions are settling.
     fn held(&self) -> Vec<LeaseRef> {
         let settled = |open: &Open| {
             let hands = open.written.completes.iter().chain(&open.written.fails);
@@ -227,7 +227,7 @@ impl World {
         }
     }
 
-    /// The end of all work: what is left is leased, and acked or completed.
+    /// Drains the queue: leases the remaining messages, and acks them or completes them from SQL.
     pub(super) fn finish_or_lease(&mut self) -> Verdict {
         let Some(hand) = self.hands.pop() else {
             self.lease(5);

@@ -12,14 +12,14 @@ use crate::auditor::{Breach, Verdict};
 use crate::opening::ENVIRONMENT;
 use crate::random::Random;
 
-/// A cut in the middle of something comes within so many writes and flushes: a few commits.
+/// The maximum number of writes and flushes before a scheduled cut: a few commits.
 const OPERATIONS_AHEAD: u64 = 150;
-/// Flushes begin to fail after so many thousandths of the steps.
+/// The probability per step that flushes start to fail.
 const FLUSH_FAULT_PERMILLE: u64 = 12;
-/// From a checkpoint after each commit to none at all.
+/// Checkpoint thresholds, from after every commit to never.
 const CHECKPOINT_BYTES: [u64; 4] = [0, 20_000, 200_000, u64::MAX / 2];
 
-/// A disk under SQLite.
+/// SQLite on a simulated disk.
 pub(crate) struct PowerCutDisk {
     medium: Medium,
     settings: SqliteSettings,
@@ -30,7 +30,7 @@ pub(crate) struct PowerCutDisk {
 }
 
 impl PowerCutDisk {
-    /// An empty disk, whose faults come from the seed.
+    /// Creates an empty disk whose faults derive from the seed.
     pub(crate) fn new(seed: u64, synchronous: Synchronous) -> Result<Self, StoreError> {
         let mut random = Random::new(seed, "disk");
         let wake_bytes = random.pick(&CHECKPOINT_BYTES).copied().unwrap_or_default();
@@ -41,7 +41,7 @@ impl PowerCutDisk {
         Ok(Self { medium, settings, factory, random, is_armed: false, copies: Vec::new() })
     }
 
-    /// Another process begins: a factory that knows nothing of the one before.
+    /// Simulates a new process, with a fresh factory.
     fn begin(&mut self) -> Verdict {
         self.is_armed = false;
         self.factory = self.medium.factory(self.settings.clone()).map_err(unreadable)?;
@@ -60,7 +60,7 @@ impl Disk for PowerCutDisk {
 
     fn dump(&self) -> Result<MemoryDump, Breach> {
         match self.factory.dump(ENVIRONMENT) {
-            // Before the first opening there is nothing.
+            // Nothing is stored before the first open.
             Err(error) if error.kind == StoreErrorKind::Unavailable && error.source.is_none() => {
                 Ok(MemoryDump::default())
             }

@@ -1,4 +1,4 @@
-//! Answers on their way to clients, who may be gone.
+//! Delivers responses to clients, which may have disconnected.
 
 use millpond_core::command::LeaseRef;
 use millpond_core::outcome::{DataView, Grant};
@@ -12,11 +12,11 @@ use crate::faults::Fault;
 use crate::names::{Kind, kind_of};
 use crate::workload::{Hand, Reading, Sending, data_of, predict};
 
-/// At rest an answer has to come within so many rounds: one for each page of what is stored, and a few.
+/// The number of rounds within which an idle server must respond: one per stored page, plus a few.
 const ROUNDS_TO_ANSWER: usize = 2_000;
 
 impl World {
-    /// An answer leaves the engine.
+    /// Handles a response from the engine.
     pub(super) fn answer(&mut self, ticket: Ticket, answer: &EnvironmentAnswer) -> Verdict {
         let Some(submitted) = self.tickets.remove(&ticket) else {
             return Err(Breach(format!("#{ticket} was answered out of turn: {:?}", answer.outcome)));
@@ -59,7 +59,7 @@ impl World {
         Ok(())
     }
 
-    /// Grants reach their consumer, or go back.
+    /// Delivers leases to their consumer, or revokes them.
     fn hand_over(&mut self, submitted: &Submitted, grants: &[Grant]) {
         let (queue, look) = match &submitted.command {
             Command::Lease(lease) => (lease.queue.clone(), lease.reading.look),
@@ -85,8 +85,8 @@ impl World {
         }
     }
 
-    /// Who sends or reads in chunks learns how it went. What is given to somebody who has left is taken back, as a driver
-    /// does.
+    /// Passes an outcome to its uploading or downloading client. If the client has gone, releases what it was
+    /// granted, as the engine's driver does.
     fn go_on(&mut self, submitted: &Submitted, outcome: &Outcome) {
         let gone = self.abandoned.contains(&submitted.ticket);
         match (&submitted.command, outcome) {
@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// A reader takes the next chunk, or has had enough.
+    /// Lets a client download its next chunk or stop.
     pub(super) fn read_on(&mut self) -> Verdict {
         let count = self.workload.readings.len();
         if count == 0 {
@@ -144,7 +144,7 @@ impl World {
             self.submit(Command::CloseData(pin));
             return Ok(());
         }
-        // A disk without power reads nothing.
+        // Reads fail after a power cut.
         let Some(found) = self.io.chunk(pin.sequence, next) else { return Ok(()) };
         demand!(found.as_ref() == Some(&expected), "chunk {next} of message {token} is read as {found:?}");
         self.coverage.chunk_read();
@@ -152,14 +152,14 @@ impl World {
         Ok(())
     }
 
-    /// Everybody stops reading.
+    /// Closes all downloads.
     pub(super) fn close_readings(&mut self) {
         for reading in std::mem::take(&mut self.workload.readings) {
             self.submit(Command::CloseData(reading.pin));
         }
     }
 
-    /// Asks for every queue and compares its counts with the model. Nothing is under way.
+    /// Compares every queue's counters with the model. The server must be idle.
     pub(super) fn compare_counts(&mut self, dump: &MemoryDump) -> Verdict {
         let names: Vec<_> = self.auditor.names.keys().cloned().collect();
         let amounts = self.auditor.amounts(dump);
@@ -192,7 +192,7 @@ impl World {
         Ok(())
     }
 
-    /// Asks for a queue at the present stamp, at rest: the answer comes at once.
+    /// Gets a queue from the idle server, without advancing the clock.
     pub(super) fn look_at(
         &mut self,
         name: &str,
@@ -203,7 +203,7 @@ impl World {
         }
     }
 
-    /// Asks at the present stamp, at rest, for what changes nothing. Reads are served at once.
+    /// Runs a read-only command on the idle server, without advancing the clock. Reads are served immediately.
     pub(super) fn ask(&mut self, command: Command) -> Result<EnvironmentAnswer, Breach> {
         let ticket = self.next_ticket;
         self.next_ticket += 1;

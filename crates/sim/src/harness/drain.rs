@@ -1,4 +1,4 @@
-//! The end of a world: everything is healed, everything is worked off, nothing is left.
+//! The final phase of a run: faults stop, all messages are processed, and nothing may remain.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use crate::auditor::{Breach, Verdict, demand};
 use crate::names::{Kind, kind_of};
 use crate::workload::is_poisoned;
 
-/// Rounds in which everything has to be worked off.
+/// The number of rounds within which all messages must be processed.
 const ROUNDS: u64 = 400;
 
-/// When what fails for ever comes again where it keeps its place before the others, and a group that may have few leases at a time
-/// would come to nothing else.
+/// The retry delay of a poison message that keeps its place in the order. Without it, a group with a low
+/// lease limit would receive nothing else.
 const POISONED_COMES_AGAIN_AFTER: Duration = Duration::from_secs(3_600);
 
 impl World {
-    /// Works everything off and removes it.
+    /// Processes all messages and deletes everything.
     pub(super) fn drain(&mut self) -> Verdict {
         self.clock.set_right();
         self.submit(Command::SetSpace { low: false });
@@ -48,7 +48,7 @@ impl World {
         self.rest()
     }
 
-    /// Messages that are not dead, and those that a group did not settle and that do not fail for ever.
+    /// Counts the messages that are not dead, and groups' unsettled messages other than poison ones.
     fn left(&mut self) -> Result<u64, Breach> {
         let names: Vec<_> = self.auditor.names.keys().cloned().collect();
         let mut left = 0;
@@ -114,8 +114,8 @@ impl World {
         }));
     }
 
-    /// Groups that nobody reads and partitions that are empty go by themselves; a group that is read stays, and so does one that
-    /// a trigger feeds, as long as it does.
+    /// Checks that unused groups and empty partitions are deleted automatically. A group stays while it is
+    /// read or has a trigger.
     fn leave_unused(&mut self) -> Verdict {
         self.auditor.unused_go = true;
         self.leave_unused_but_fed()?;
@@ -143,7 +143,7 @@ impl World {
                 self.rest()?;
             }
         }
-        // They are looked for every hour, and messages expire before.
+        // The cleanup runs hourly, and the messages expire before it.
         self.clock.pass(Duration::from_secs(2 * 3600));
         self.rest()?;
         let stays = |name: &str| self.auditor.is_fed(name) || used.as_deref() == Some(name);
@@ -155,7 +155,7 @@ impl World {
         Ok(())
     }
 
-    /// Deletes every queue; in the end nothing is stored.
+    /// Deletes every queue, and checks that the store ends up empty.
     fn remove_everything(&mut self) -> Verdict {
         let names: Vec<_> = self.auditor.names.keys().cloned().collect();
         for name in names {

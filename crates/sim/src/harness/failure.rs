@@ -1,4 +1,4 @@
-//! The end of a memory and the beginning of the next: failed commits, crashes, restores, other owners.
+//! Restarts after failed commits, crashes, restores and takeovers.
 
 use millpond_core::Command;
 use millpond_core::row::{SecretRow, TriggerRow};
@@ -15,7 +15,7 @@ use crate::disk::{Disk, retry_open};
 use crate::faults::{Fault, FaultyStore, NextFault};
 use crate::io::Io;
 
-/// What an opening gives.
+/// The result of opening the environment.
 pub(super) struct Opening {
     pub(super) io: Io,
     pub(super) environment: Environment,
@@ -24,10 +24,10 @@ pub(super) struct Opening {
     pub(super) triggers: StoredTriggers,
 }
 
-/// Triggers and the secret, as they are stored.
+/// The stored triggers and signing secret.
 pub(super) type StoredTriggers = (Vec<TriggerRow>, SecretRow);
 
-/// Opens the environment as a driver does.
+/// Opens the environment as the engine's driver does.
 pub(super) fn open(
     disk: &dyn Disk,
     next_fault: &NextFault,
@@ -80,7 +80,7 @@ impl World {
         });
     }
 
-    /// Opens again. `Leftovers` is what the old memory leaves to its successor.
+    /// Reopens the environment, and returns its lineage and its predecessor's unfinished work.
     fn reopen(&mut self) -> Result<(Lineage, Leftovers), Breach> {
         self.openings += 1;
         self.next_fault.set(None);
@@ -109,8 +109,8 @@ impl World {
         self.check()
     }
 
-    /// Nothing breaks from now on. What is about to come comes now, or not at all: what waits for a commit might wait until
-    /// time has passed that a reopened environment knows nothing of.
+    /// Stops the faults. A pending fault strikes now or is cancelled: otherwise it could wait for a commit
+    /// until after time has passed that the reopened environment would not know about.
     pub(super) fn heal(&mut self) -> Verdict {
         self.faults_on = false;
         self.next_fault.set(None);
@@ -119,7 +119,7 @@ impl World {
         if self.disk.is_armed() || self.is_fenced { self.crash() } else { Ok(()) }
     }
 
-    /// The process dies. Of the commits under way some may have been written.
+    /// Kills the process. Some commits in flight may have been written.
     pub(super) fn crash(&mut self) -> Verdict {
         self.coverage.fault(Fault::Crash);
         for _ in 0..self.streams.faults.below(3) {
@@ -138,7 +138,7 @@ impl World {
         Ok(())
     }
 
-    /// The process dies and an older copy of the data is put in place.
+    /// Kills the process and restores a backup.
     fn restore(&mut self) -> Verdict {
         if self.backups.is_empty() {
             return self.crash();
@@ -172,7 +172,7 @@ impl World {
         Ok(())
     }
 
-    /// A commit failed: the engine opens again and goes on with what was not applied.
+    /// Handles a failed commit: reopens the environment and resumes the commands that were not applied.
     pub(super) fn commit_failed(&mut self, failure: &CommitFailure) -> Verdict {
         self.trace.note(|| format!("failed: {:?}, unknown: {}", failure.error.kind, failure.unknown));
         if failure.error.kind != StoreErrorKind::Fenced
@@ -195,7 +195,7 @@ impl World {
         {
             let Some(submitted) = self.tickets.remove(ticket) else { continue };
             self.walks.remove(ticket);
-            // Grants whose contents were being read are durable, and are taken back.
+            // Leases whose contents were being read are durable, and are revoked.
             if doubtful || matches!(submitted.command, Command::Lease(_) | Command::LeaseMessage(_)) {
                 lost.push(submitted);
             }

@@ -1,4 +1,4 @@
-//! At rest, what those who look see is exactly what is stored and neither gone nor over.
+//! Checks that browsing an idle server returns exactly the stored messages that are neither deleted nor expired.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ const STATES: [DeliveryState; 6] = [
 ];
 
 impl World {
-    /// Pages through every queue in every state and compares.
+    /// Browses every state of every queue, and compares the pages with the store.
     pub(super) fn compare_pages(&mut self, dump: &MemoryDump) -> Verdict {
         let now = self.environment.stamp();
         let queues: BTreeMap<QueueNumber, &QueueRow> =

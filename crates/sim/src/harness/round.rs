@@ -1,4 +1,4 @@
-//! What the engine asks for, what it is told, and what breaks meanwhile.
+//! Runs rounds, performs the engine's actions, delivers their results and injects faults.
 
 use millpond_core::id::CommitSequence;
 use millpond_engine::environment::{Action, Ticket};
@@ -73,7 +73,7 @@ impl World {
         self.carry_out(actions)
     }
 
-    /// What groups gave up in a commit that is durable is in queues, as it was.
+    /// Checks that the messages that groups dead-lettered in a durable commit are in their queues, unchanged.
     fn check_copies(&mut self, commit: CommitSequence) -> Verdict {
         let copies = self.auditor.copies_durable(commit, self.index, self.environment.stamp())?;
         if copies.is_empty() {

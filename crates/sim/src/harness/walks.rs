@@ -1,4 +1,4 @@
-//! Replay and redrive as the engine does them, step by step among everything else.
+//! Runs replays and redrives step by step, as the engine does, interleaved with other commands.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::World;
 use crate::auditor::{Breach, Submitted, Verdict, demand};
 use crate::names::{Kind, kind_of};
 
-/// Keys to choose from.
+/// The number of distinct idempotency keys.
 const KEYS: u64 = 40;
 
 impl World {
@@ -24,7 +24,7 @@ impl World {
         known.cloned().collect()
     }
 
-    /// Somebody brings dead letters back.
+    /// Starts a replay or redrive.
     pub(super) fn start_a_walk(&mut self) {
         let known: Vec<_> = self.queue_names();
         let dead = self.auditor.messages.values();
@@ -74,7 +74,7 @@ impl World {
         }
     }
 
-    /// A step of a walk was answered.
+    /// Continues a walk after a step's response.
     pub(super) fn walk_on(&mut self, submitted: &Submitted, outcome: &Outcome) {
         let Some(mut walk) = self.walks.remove(&submitted.ticket) else { return };
         match walk.go_on(outcome.clone()) {
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// With nobody else there, a replay brings back every dead letter of a queue, and a redrive to another queue moves it.
+    /// Checks that, without other clients, a replay or a redrive to another queue covers every dead letter.
     pub(super) fn bring_all_back(&mut self) -> Verdict {
         let names = self.queue_names();
         for name in &names {
@@ -109,11 +109,11 @@ impl World {
             self.begin_walk(walk);
             self.rest()?;
             let Tally { done, .. } = self.walked.unwrap_or_default().tally;
-            // Leases still run out: what dies meanwhile may be met or not.
+            // Leases still expire, and messages dead-lettered meanwhile may or may not be included.
             let left = self.dead_by(name, began_at)?;
             demand!(left == 0, "{left} of {dead} dead letters of {name} are left, {done} were brought back");
             let died = self.look_at(name)?.map_or(0, |view| view.counters.total_dead).saturating_sub(died);
-            // Some may have expired on the way; a redrive takes those along that came as dead letters.
+            // Some may have expired meanwhile, and a redrive also moves messages that arrived as dead letters.
             demand!(
                 elsewhere || done <= dead + died,
                 "{done} of {dead} dead letters of {name} were brought back, {died} died meanwhile"
@@ -122,7 +122,7 @@ impl World {
         Ok(())
     }
 
-    /// Dead letters of a queue that died by then.
+    /// Counts a queue's messages that were dead-lettered by `died_by`.
     fn dead_by(&mut self, name: &str, died_by: Timestamp) -> Result<usize, Breach> {
         let browse = Browse {
             queue: name.into(),

@@ -1,4 +1,4 @@
-//! Brings the next chunk of an upload, now and then one that does not fit.
+//! Appends the next chunk of an upload, or sometimes an invalid one.
 
 use millpond_core::command::AppendUpload;
 use millpond_core::{Command, Outcome, Rejection};
@@ -13,7 +13,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
         return Command::AppendUpload(AppendUpload { upload, number: 0, data: vec![1].into() });
     }
     let Some(at) = scene.workload.draw_sending(scene.random) else {
-        // All wait for an answer, or there is none; one may be about to begin.
+        // No upload is ready for a chunk. If there is none at all, usually start one.
         let begins = scene.workload.sendings.is_empty() && scene.random.chance(850);
         return if begins { begin_upload::generate(scene) } else { send::generate(scene) };
     };

@@ -1,4 +1,4 @@
-//! Begins to send data in chunks.
+//! Starts a chunked upload.
 
 use std::time::Duration;
 

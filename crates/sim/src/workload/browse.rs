@@ -1,4 +1,4 @@
-//! Looks at a page of messages.
+//! Browses a page of messages.
 
 use millpond_core::command::{Browse, Cursor, WaiterId};
 use millpond_core::limits::BROWSE_MESSAGES_MAX;
@@ -90,7 +90,7 @@ pub(super) fn predict(auditor: &mut Auditor, browse: &Browse, answered: &Answere
     }
 }
 
-/// The page behind the one that was answered.
+/// Returns the request for the next page.
 pub(super) fn next(browse: &Browse, outcome: &Outcome) -> Option<Browse> {
     let Outcome::Browsed(page) = outcome else { return None };
     Some(Browse { after: Some(page.next?), ..browse.clone() })

@@ -1,4 +1,4 @@
-//! Gives an upload up, or one that is over.
+//! Cancels an upload, which may already have ended.
 
 use millpond_core::id::UploadId;
 use millpond_core::{Command, Outcome};

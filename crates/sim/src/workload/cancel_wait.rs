@@ -1,4 +1,4 @@
-//! Gives up a lease call that waits, or one that never was.
+//! Cancels a long poll, which may not exist.
 
 use millpond_core::command::WaiterId;
 use millpond_core::{Command, Outcome};

@@ -1,4 +1,4 @@
-//! Ends a read of data, perhaps in the middle.
+//! Closes a download, which may be unfinished.
 
 use millpond_core::{Command, Outcome};
 

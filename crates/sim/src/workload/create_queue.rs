@@ -1,4 +1,4 @@
-//! Makes a queue.
+//! Creates a queue.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     })
 }
 
-/// Whether a name is one, and the policies in their ranges, as far as the simulator draws wrong ones.
+/// Returns whether a name and spec are valid. Checks only the mistakes that the simulator draws.
 pub(super) fn is_valid(name: &str, spec: &QueueSpec) -> bool {
     let fits = kind_of(name) == Kind::Queue
         || spec.at_limit == AtLimit::Drop && spec.finished_retention.is_zero() && spec.retention.is_some();
@@ -46,12 +46,12 @@ pub(super) fn is_valid(name: &str, spec: &QueueSpec) -> bool {
         && spec.retention.is_none_or(|retention| spec.delay < retention)
 }
 
-/// Whether what is to be made belongs to nothing, or to a topic that is there.
+/// Returns whether a name needs no topic, or its topic exists.
 pub(super) fn has_topic(auditor: &Auditor, name: &str) -> bool {
     topic_of(name).is_none_or(|topic| auditor.queue(topic).is_some())
 }
 
-/// How many there may be of what a name is, of what, and how many there are.
+/// Returns the limit on resources of a name's kind, the limit's name and their current number.
 fn limit_of(auditor: &Auditor, name: &str) -> (usize, &'static str, usize) {
     let kind = kind_of(name);
     let settings = &auditor.settings;
@@ -65,7 +65,7 @@ fn limit_of(auditor: &Auditor, name: &str) -> (usize, &'static str, usize) {
     (limit, what, auditor.names.keys().filter(|other| alike(other)).count())
 }
 
-/// What is wrong with the dead-letter queue, if anything.
+/// Returns the problem with a dead-letter queue, if any.
 pub(super) fn dead_letter_problem(
     auditor: &Auditor,
     name: &str,
@@ -103,7 +103,7 @@ pub(super) fn predict(auditor: &mut Auditor, create: &CreateQueue, answered: &An
     }
 }
 
-/// A queue that was not there was made.
+/// Checks and records the creation of a queue.
 pub(super) fn made(
     auditor: &mut Auditor,
     create: &CreateQueue,
@@ -124,7 +124,7 @@ pub(super) fn made(
     if create.validate_only { Ok(()) } else { auditor.created(&view.queue, create.start, answered) }
 }
 
-/// A queue was not made or changed.
+/// Checks the rejection of a create or update.
 pub(super) fn refused(
     auditor: &Auditor,
     name: &str,

@@ -1,4 +1,4 @@
-//! Makes a message of an upload; now and then before all of it is there.
+//! Finishes an upload, sometimes before all its chunks have arrived.
 
 use millpond_core::command::FinishUpload;
 use millpond_core::{Command, Outcome, Rejection};
@@ -18,7 +18,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     }
 }
 
-/// Ends this upload.
+/// Returns the command that finishes the upload at `at`.
 pub(super) fn of(scene: &mut Scene<'_>, at: usize) -> Command {
     let sending = scene.workload.sendings.swap_remove(at);
     scene.workload.ended.push(sending.upload);

@@ -1,4 +1,4 @@
-//! Looks at one message.
+//! Peeks at one message.
 
 use millpond_core::command::MessageRef;
 use millpond_core::{Command, Outcome, Rejection};
@@ -35,7 +35,7 @@ pub(super) fn predict(auditor: &mut Auditor, wanted: &MessageRef, answered: &Ans
     }
 }
 
-/// Whether a message may not be found.
+/// Checks the rejection of a request for a message.
 pub(super) fn refused(
     auditor: &Auditor,
     wanted: &MessageRef,

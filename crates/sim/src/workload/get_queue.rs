@@ -1,4 +1,4 @@
-//! Looks at a queue.
+//! Gets a queue.
 
 use millpond_core::outcome::Why;
 use millpond_core::{Command, Outcome, Rejection};

@@ -117,7 +117,7 @@ impl Kind {
         Self::UpdateQueue,
     ];
 
-    /// The kind of a command.
+    /// Returns the kind of a command.
     #[must_use]
     pub fn of(command: &Command) -> Self {
         match command {
@@ -152,19 +152,19 @@ impl Kind {
             Command::SetSecret(_) => Self::SetSecret,
             Command::SetSpace { .. } => Self::SetSpace,
             Command::Settle(_) => Self::Settle,
-            // No client's: the engine brings it by itself, as it does this.
+            // Like `Tick`, `TakeExternal` comes from the engine and not from a client.
             Command::TakeExternal(_) | Command::Tick => Self::Tick,
             Command::Undo(_) => Self::Undo,
             Command::UpdateQueue(_) => Self::UpdateQueue,
         }
     }
 
-    /// How often a kind is chosen, in about a thousand.
+    /// Returns a kind's weight. The weights add up to about 1,000.
     fn weight(self, theme: Theme) -> u64 {
         match self {
-            // Topics know none of these.
+            // Topics support none of these.
             Self::DeleteMessage | Self::MoveMessages | Self::Revive if theme == Theme::Topics => 4,
-            // Who only has queues has no triggers.
+            // Triggers need topics.
             Self::DeleteTriggers | Self::PutTriggers | Self::ReportTrigger if theme == Theme::Queues => 1,
             Self::LeaseMessage => match theme {
                 Theme::Both => 90,
@@ -207,7 +207,7 @@ impl Kind {
         }
     }
 
-    /// One kind, by weight.
+    /// Draws a kind by weight.
     pub fn draw(random: &mut Random, theme: Theme) -> Self {
         let mut left = random.below(Self::ALL.iter().map(|kind| kind.weight(theme)).sum());
         for kind in Self::ALL {

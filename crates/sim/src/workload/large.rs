@@ -1,4 +1,4 @@
-//! Data in chunks, made from the token of its message, so that whoever reads it knows what it has to be.
+//! Chunked payloads, derived from their message's token so that a reader can verify them.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ fn chunk_bytes(settings: &CoreSettings) -> u64 {
     u64::try_from(settings.chunk_bytes).unwrap_or(u64::MAX)
 }
 
-/// How much the message of a token has: two chunks, or up to five. Failures leave little time for more.
+/// Returns the size of a token's payload: two to five chunks. Failures would interrupt most larger uploads.
 #[must_use]
 pub fn bytes_of(token: Token, settings: &CoreSettings) -> u64 {
     let chunk = chunk_bytes(settings);
@@ -20,7 +20,7 @@ pub fn bytes_of(token: Token, settings: &CoreSettings) -> u64 {
     chunk + 1 + millpond_core::mix(token) % most
 }
 
-/// One chunk of it; empty behind the end.
+/// Returns one chunk of a token's payload. It is empty past the end.
 #[must_use]
 pub fn data_of(token: Token, number: u32, settings: &CoreSettings) -> Vec<u8> {
     let chunk = chunk_bytes(settings);
@@ -29,13 +29,13 @@ pub fn data_of(token: Token, number: u32, settings: &CoreSettings) -> Vec<u8> {
     (begin..end).map(|at| millpond_core::mix(token ^ (at << 32)).to_le_bytes()[0]).collect()
 }
 
-/// A message with this much data elsewhere.
+/// Returns the content of a message with a chunked payload of `bytes` bytes.
 pub(super) fn content(token: Token, bytes: u64) -> Arc<MessageContent> {
     let data = Data::Chunked { bytes };
     Arc::new(MessageContent { attributes: attributes_of(token), data_kind: DataKind::Binary, data })
 }
 
-/// The send that ends an upload of so many bytes.
+/// Returns the send that finishes an upload of `bytes` bytes.
 pub(super) fn send(begin: &BeginUpload, bytes: u64) -> Send {
     let token = token_of(&begin.message.content);
     let message = NewMessage { content: content(token, bytes), ..begin.message.clone() };

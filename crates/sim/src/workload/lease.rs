@@ -1,4 +1,4 @@
-//! Takes messages to work on.
+//! Leases messages.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     Command::Lease(lease)
 }
 
-/// How a group is read: pinned to a partition so often in a thousand.
+/// Draws a group's read options. `pinned` is the probability of pinning to a partition, in permille.
 pub(super) fn draw_reading(scene: &mut Scene<'_>, pinned: u64) -> Reading {
     let partition = scene.random.chance(pinned).then(|| scene.partition_id().into());
     let random = &mut *scene.random;
@@ -59,7 +59,7 @@ fn is_valid(lease: &Lease) -> bool {
         && lease.max_wait.is_none_or(|wait| wait <= WAIT_MAX)
 }
 
-/// Whether this can be leased from, and be read like this.
+/// Returns whether a request's source can be leased from and supports its read options.
 fn is_suited(lease: &Lease) -> bool {
     match kind_of(&lease.queue) {
         Kind::Group => true,

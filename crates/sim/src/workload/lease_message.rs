@@ -1,4 +1,4 @@
-//! Takes one message of a topic by its id.
+//! Leases one message of a topic by ID.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::{Scene, lease};
 use crate::auditor::{Answered, Auditor, Ended, Hold, Verdict, demand};
 use crate::names::{Kind, id_of, kind_of};
 
-/// A message that a group has reserved lately, if there is one.
+/// Picks a message that a group has reserved recently, if there is one.
 fn reserved(scene: &mut Scene<'_>) -> Option<(Box<str>, MessageId)> {
     let reserved = scene.auditor.progress.iter().filter_map(|((group, _), own)| {
         let last = own.grants.values().next_back()?;
@@ -35,7 +35,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     });
     let mut reading = lease::draw_reading(scene, 0);
     if scene.random.chance(200) {
-        // The partition that it is in, if it is in one.
+        // The message's partition, if it has one.
         let known = scene.auditor.message(&message).and_then(|known| scene.auditor.queues.get(&known.queue));
         let known = known.filter(|log| kind_of(&log.name) == Kind::Partition);
         let right = known.map(|log| id_of(&log.name).into()).filter(|_| scene.random.chance(700));

@@ -1,4 +1,4 @@
-//! Looks at the queues, a page at a time.
+//! Lists a page of queues.
 
 use millpond_core::command::Listed;
 use millpond_core::limits::LISTED_QUEUES_MAX;
@@ -26,7 +26,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     Command::ListQueues { listed, after, descending: scene.random.chance(300), limit }
 }
 
-/// What was asked for.
+/// The parameters of a list request.
 pub(super) struct Page<'a> {
     pub(super) listed: &'a Listed,
     pub(super) after: Option<&'a str>,
@@ -35,7 +35,7 @@ pub(super) struct Page<'a> {
 }
 
 impl Page<'_> {
-    /// The topic whose parts are listed.
+    /// Returns the topic whose groups or partitions are listed.
     fn topic(&self) -> Option<&str> {
         match self.listed {
             Listed::Groups(topic) | Listed::Partitions(topic) => Some(topic),

@@ -1,4 +1,4 @@
-//! Looks at all triggers.
+//! Lists all triggers.
 
 use millpond_core::{Command, Outcome};
 

@@ -1,4 +1,4 @@
-//! Which queue, topic, group or partition a client has in mind.
+//! Draws the queue, topic, group or partition that a request names.
 
 use millpond_core::command::MessageRef;
 use millpond_core::id::MessageId;
@@ -9,7 +9,7 @@ use crate::auditor::{Life, Message};
 use crate::names::{self, Kind};
 use crate::random::Random;
 
-/// What a world is about.
+/// The resources that a run exercises.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Theme {
     /// Queues and topics.
@@ -24,11 +24,11 @@ pub enum Theme {
 const TOPICS: [&str; 4] = ["orders", "Prices_1", "events", "x"];
 const GROUPS: [&str; 5] = ["billing", "search", "mail", "Audit-2", "g"];
 const PARTITIONS: [&str; 5] = ["dpl_1", "dpl_2", "dpl_3", "dpl_4", "dpl_5"];
-/// So many of a thousand sends to partitions are the first of a new deployment.
+/// The probability that a send to a partition starts a new deployment, in permille.
 const DEPLOYED: u64 = 25;
 
 impl Theme {
-    /// One of them.
+    /// Draws a theme.
     pub fn draw(random: &mut Random) -> Self {
         match random.below(10) {
             0..4 => Self::Both,
@@ -37,19 +37,20 @@ impl Theme {
         }
     }
 
-    /// How many times as much is done in such a world as in others: about both as much as there about one.
+    /// Returns the multiplier of a run's length. A mixed run is twice as long, to exercise queues and topics
+    /// as much as a run of either.
     #[must_use]
     pub fn halves(self) -> u64 {
         if self == Self::Both { 2 } else { 1 }
     }
 
-    /// So many queues, topics and parts of topics are made before anything else.
+    /// Returns the number of queues, topics, groups and partitions to create at the start.
     #[must_use]
     pub fn names_to_begin_with(self) -> usize {
         if self == Self::Queues { 3 } else { 6 }
     }
 
-    /// Whether the next thing is about topics.
+    /// Draws whether the next request concerns topics.
     fn draw_topics(self, random: &mut Random) -> bool {
         match self {
             Self::Both => random.chance(500),
@@ -70,20 +71,20 @@ impl Scene<'_> {
         self.random.pick(&known).map(|name| (*name).clone())
     }
 
-    /// The name of a queue that is there, or now and then of one that may not be.
+    /// Draws an existing queue, or sometimes one that may not exist.
     pub(super) fn any_queue(&mut self) -> Box<str> {
         let known = self.known(|kind| kind == Kind::Queue).filter(|_| !self.random.chance(25));
         known.unwrap_or_else(|| self.random.pick(&self.workload.names).cloned().unwrap_or_default())
     }
 
-    /// The same for what is only done with queues; now and then of a topic or a part of one.
+    /// Draws a name for a queue-only operation, sometimes that of a topic, group or partition.
     pub(super) fn queue(&mut self) -> Box<str> {
         let odd = self.random.chance(15) && self.workload.theme != Theme::Queues;
         let odd = odd.then(|| self.known(|kind| kind != Kind::Queue)).flatten();
         odd.unwrap_or_else(|| self.any_queue())
     }
 
-    /// A topic that is there, or may be some day.
+    /// Draws a topic, which may not exist yet.
     pub(super) fn any_topic(&mut self) -> Box<str> {
         if self.random.chance(700) {
             return self.topic();
@@ -116,13 +117,13 @@ impl Scene<'_> {
         names::partition(&topic, self.partition_id())
     }
 
-    /// A name that is not there, if that is found soon.
+    /// Draws an unused name, if a few tries find one.
     fn missing(&mut self, draw: fn(&mut Self) -> Box<str>) -> Box<str> {
         let drawn = draw(self);
         if self.auditor.names.contains_key(&drawn) && self.random.chance(900) { draw(self) } else { drawn }
     }
 
-    /// The id of a partition: for the most part that of the present deployment, or one of those before.
+    /// Draws a partition ID, usually that of the current deployment.
     pub(super) fn partition_id(&mut self) -> &'static str {
         if self.random.chance(700) {
             return PARTITIONS[self.workload.deployment % PARTITIONS.len()];
@@ -130,7 +131,7 @@ impl Scene<'_> {
         self.random.pick(&PARTITIONS).copied().unwrap_or_default()
     }
 
-    /// Where messages are sent: now and then to what takes none.
+    /// Draws the destination of a send, sometimes an invalid one.
     pub(super) fn destination(&mut self) -> Box<str> {
         if !self.about_topics() {
             return self.any_queue();
@@ -150,7 +151,7 @@ impl Scene<'_> {
         if self.auditor.names.contains_key(&wanted) || self.random.chance(100) { wanted } else { topic }
     }
 
-    /// Where messages are leased from: now and then what gives none.
+    /// Draws the source of a lease, sometimes an invalid one.
     pub(super) fn source(&mut self) -> Box<str> {
         if !self.about_topics() {
             return self.any_queue();
@@ -163,7 +164,7 @@ impl Scene<'_> {
         log.unwrap_or_else(|| self.topic())
     }
 
-    /// What messages can be looked at in: a queue, a topic or a partition, now and then a group.
+    /// Draws a queue, topic or partition to browse, or sometimes a group.
     pub(super) fn shelf(&mut self) -> Box<str> {
         if !self.about_topics() {
             return self.any_queue();
@@ -171,7 +172,7 @@ impl Scene<'_> {
         if self.random.chance(30) { self.group() } else { self.log() }
     }
 
-    /// Anything that has a name.
+    /// Draws a name of any kind.
     pub(super) fn anything(&mut self) -> Box<str> {
         if !self.about_topics() {
             return self.any_queue();
@@ -183,7 +184,7 @@ impl Scene<'_> {
         }
     }
 
-    /// What is to be removed: topics seldom, because all goes with them.
+    /// Draws a name to delete. Topics are rare, because their groups and partitions go with them.
     pub(super) fn victim(&mut self) -> Box<str> {
         if self.workload.theme != Theme::Queues && self.random.chance(500) {
             return self.new_group();
@@ -193,7 +194,7 @@ impl Scene<'_> {
         if spared { self.group() } else { name }
     }
 
-    /// What is to be purged: topics seldom, because all groups lose by it.
+    /// Draws a name to purge. Topics are rare, because that affects all their groups.
     pub(super) fn purgeable(&mut self) -> Box<str> {
         if !self.about_topics() {
             return self.any_queue();
@@ -205,7 +206,7 @@ impl Scene<'_> {
         }
     }
 
-    /// What is to be made: for the most part what is not there.
+    /// Draws a name to create, usually an unused one.
     pub(super) fn newcomer(&mut self) -> Box<str> {
         if !self.about_topics() {
             return self.random.pick(&self.workload.names).cloned().unwrap_or_default();
@@ -222,12 +223,12 @@ impl Scene<'_> {
         if drawn < 8 { self.missing(Self::new_group) } else { self.missing(Self::new_partition) }
     }
 
-    /// Whose list is wanted.
+    /// Draws the topic whose groups or partitions to list.
     pub(super) fn topic_to_list(&mut self) -> Box<str> {
         if self.random.chance(950) { self.topic() } else { self.anything() }
     }
 
-    /// A message and what it is known to be in; now and then something else, or a message that never was.
+    /// Draws a message and its known queue, or sometimes the wrong queue or a message that does not exist.
     pub(super) fn message(&mut self) -> MessageRef {
         let alive = self.auditor.messages.values().filter(|message| message.life == Life::Alive);
         let alive: Vec<_> = alive.map(|message| (message.id, message.queue)).collect();
@@ -246,7 +247,7 @@ impl Scene<'_> {
         }
     }
 
-    /// A message for a group to take by its id: for the most part one that it never had.
+    /// Draws a message for a group to lease by ID, usually one that it has never received.
     pub(super) fn message_for(&mut self, group: &str) -> MessageId {
         let number = self.auditor.names.get(group).copied();
         let topic = number.and_then(|number| match self.auditor.queues.get(&number)?.role {

@@ -1,4 +1,4 @@
-//! Does something under a key, and does it again.
+//! Sends requests with an idempotency key, and repeats them.
 
 use millpond_core::command::{Idempotency, Once};
 use millpond_core::{Command, Outcome, Rejection};
@@ -6,7 +6,7 @@ use millpond_core::{Command, Outcome, Rejection};
 use super::{Kind, Scene, predict as predict_command};
 use crate::auditor::{Answered, Auditor, Submitted, Verdict, demand};
 
-/// What is done under keys; what is mostly refused, more often.
+/// The kinds of command that get a key. Those that are usually rejected appear more often.
 const KINDS: [Kind; 15] = [
     Kind::CreateQueue,
     Kind::DeleteMessage,
@@ -25,10 +25,10 @@ const KINDS: [Kind; 15] = [
     Kind::UpdateQueue,
 ];
 
-/// Keys to choose from.
+/// The number of distinct keys.
 const KEYS: u64 = 40;
 
-/// A call that was made before: one that is remembered, or one of the last, which may be under way.
+/// Picks an earlier request: one whose key is stored, or a recent one that may be in flight.
 fn draw_known(scene: &mut Scene<'_>) -> Option<Once> {
     let calls = &scene.workload.calls;
     if scene.random.chance(300) {
@@ -47,13 +47,13 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     if scene.random.chance(500)
         && let Some(mut again) = draw_known(scene)
     {
-        // Mostly a client that did not hear the answer; now and then one that uses the key for something else.
+        // Usually a retry after a lost response; sometimes a reuse of the key for a different request.
         again.idempotency.digest += u128::from(scene.random.chance(150));
         return Command::Once(again);
     }
     let kind = scene.random.pick(&KINDS).copied().unwrap_or(Kind::PauseQueue);
     let command = Box::new(scene.generate(kind));
-    // No two calls have the same digest, and none the next one's.
+    // Digests are unique and even, so adding 1 never gives another request's.
     let digest = u128::from(scene.workload.token()) * 2;
     let key = if scene.random.chance(20) {
         String::new()

@@ -1,4 +1,4 @@
-//! Asks for the data of a message: of one that is held, or of any.
+//! Opens the payload of a message, leased or not.
 
 use millpond_core::command::OpenData;
 use millpond_core::id::LeaseGeneration;
@@ -24,7 +24,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     {
         let generation = if scene.random.chance(250) { None } else { Some(hand.lease.generation) };
         let (queue, message) = (hand.queue.clone(), hand.lease.message);
-        // Who reads in a group has to ask its topic, where nobody needs a lease.
+        // A group's consumer must download from the topic, which needs no lease.
         let topic = names::topic_of(&queue).filter(|_| scene.random.chance(900)).map(Into::into);
         let generation = if topic.is_some() { None } else { generation };
         let queue = topic.unwrap_or(queue);

@@ -1,4 +1,4 @@
-//! Stops handing out.
+//! Pauses delivery.
 
 use millpond_core::{Command, Outcome, Rejection};
 
@@ -13,7 +13,7 @@ pub(super) fn predict(auditor: &mut Auditor, name: &str, answered: &Answered<'_>
     set(auditor, name, true, answered)
 }
 
-/// Pauses or resumes.
+/// Checks and records a pause or resume.
 pub(super) fn set(auditor: &mut Auditor, name: &str, paused: bool, answered: &Answered<'_>) -> Verdict {
     match answered.outcome {
         Outcome::Queue(view) => {

@@ -1,4 +1,4 @@
-//! Makes triggers, with a deployment or without.
+//! Creates triggers, with or without a deployment.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     Command::PutTriggers(PutTriggers { deployment, triggers, validate_only: scene.random.chance(60) })
 }
 
-/// Whether all numbers and names are such as can be, as far as the simulator draws others.
+/// Returns whether all numbers and names are valid. Checks only the mistakes that the simulator draws.
 fn is_valid(put: &PutTriggers) -> bool {
     let fits = |new: &NewTrigger| {
         let spec = &new.spec;
@@ -80,14 +80,14 @@ fn is_valid(put: &PutTriggers) -> bool {
     !put.triggers.is_empty() && put.triggers.iter().all(fits)
 }
 
-/// Whether an id is named twice, or taken by what this does not replace.
+/// Returns whether an ID appears twice, or belongs to a trigger that this request does not replace.
 fn is_taken(auditor: &Auditor, put: &PutTriggers, id: &str) -> bool {
     let named = put.triggers.iter().filter(|new| *new.id == *id).count();
     let known = auditor.triggers.rows.get(id);
     named > 1 || known.is_some_and(|known| put.deployment.is_none() || known.deployment != put.deployment)
 }
 
-/// Whether there can be a topic that both are for: the shorter of two prefixes is one of the longer.
+/// Returns whether two patterns can match the same topic.
 fn overlap(one: &str, other: &str) -> bool {
     let prefix = |pattern: &str| pattern.strip_suffix('*').map(str::to_owned);
     match (prefix(one), prefix(other)) {
@@ -98,7 +98,7 @@ fn overlap(one: &str, other: &str) -> bool {
     }
 }
 
-/// Pairs of triggers, of which one is new, that are for the same messages.
+/// Returns the pairs of triggers that match the same messages and include a new one.
 fn overlaps(auditor: &Auditor, put: &PutTriggers) -> Vec<(Box<str>, Box<str>)> {
     let mut found = Vec::new();
     for (index, new) in put.triggers.iter().enumerate() {
@@ -113,7 +113,7 @@ fn overlaps(auditor: &Auditor, put: &PutTriggers) -> Vec<(Box<str>, Box<str>)> {
     found
 }
 
-/// How many there would be.
+/// Returns the number of triggers that the request would leave.
 fn count_after(auditor: &Auditor, put: &PutTriggers) -> usize {
     let stays = |of: &&Option<Box<str>>| put.deployment.is_none() || **of != put.deployment;
     let rows = auditor.triggers.rows.values().map(|row| &row.deployment);

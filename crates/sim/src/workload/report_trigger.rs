@@ -1,4 +1,4 @@
-//! Says how a trigger's target is doing.
+//! Reports the health of a trigger's target.
 
 use millpond_core::command::Trouble;
 use millpond_core::id::Uid;
@@ -10,7 +10,7 @@ use crate::auditor::{Answered, Auditor, Verdict};
 
 pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let id: Box<str> = scene.random.pick(&put_triggers::IDS).copied().unwrap_or_default().into();
-    // Now and then of one that had the id before, or never was.
+    // Sometimes report on an earlier trigger with this ID, or on one that never existed.
     let known = scene.auditor.triggers.rows.get(&id).filter(|_| !scene.random.chance(50));
     let uid = known.map(|row| row.uid).unwrap_or_default();
     let since = Timestamp::ZERO.plus(scene.random.millis(0, 1_000));

@@ -1,4 +1,4 @@
-//! Hands out again.
+//! Resumes delivery.
 
 use millpond_core::Command;
 

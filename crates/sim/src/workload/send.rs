@@ -1,4 +1,4 @@
-//! Puts messages into a queue.
+//! Sends messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     Command::Send(draw(scene))
 }
 
-/// A message; those of topics have no priority, and many of them a short life.
+/// Draws a message. Those for topics have no priority, and often a short TTL.
 pub(super) fn draw_message(scene: &mut Scene<'_>, topical: bool) -> NewMessage {
     let token = scene.workload.token();
     let random = &mut *scene.random;
@@ -37,14 +37,14 @@ pub(super) fn draw_message(scene: &mut Scene<'_>, topical: bool) -> NewMessage {
     if topical {
         message.priority = if random.chance(10) { 1 } else { 0 };
         let life = message.delay.map(|delay| delay.max(LEASE_MIN) + random.millis(0, 20_000));
-        // Now and then it is over as soon as it is visible, and nobody will ever see it.
+        // Sometimes it expires as soon as it becomes visible, and is never delivered.
         let life = if random.chance(30) { message.delay.map(|delay| delay.max(LEASE_MIN)) } else { life };
         message.time_to_live = message.time_to_live.or(life.filter(|_| random.chance(300)));
     }
     message
 }
 
-/// A send, with the keys and mistakes of clients.
+/// Draws a send, sometimes with an idempotency key or invalid options.
 pub(super) fn draw(scene: &mut Scene<'_>) -> Send {
     let queue = scene.destination();
     let topical = kind_of(&queue) != Kind::Queue;
@@ -72,12 +72,12 @@ pub(super) fn draw(scene: &mut Scene<'_>) -> Send {
     send
 }
 
-/// Whether the options of a message are in their ranges, and data that comes whole fits.
+/// Returns whether a message's options are in range and its inline payload fits.
 pub(super) fn message_fits(auditor: &Auditor, queue: &str, message: &NewMessage) -> bool {
     let Some(queue) = auditor.queue(queue) else { return true };
     let delay = message.delay.unwrap_or(queue.spec.delay);
     let life = [queue.spec.retention, message.time_to_live].into_iter().flatten().min();
-    // A topic takes a message that nobody will ever see.
+    // A topic accepts a message that expires before it becomes visible.
     let is_log = queue.role.is_log();
     delay <= DELAY_MAX
         && message.time_to_live.is_none_or(|life| life >= LEASE_MIN)
@@ -86,7 +86,7 @@ pub(super) fn message_fits(auditor: &Auditor, queue: &str, message: &NewMessage)
         && message.content.data.held().len() <= auditor.settings.chunk_bytes
 }
 
-/// Whether the numbers of a send are in their ranges.
+/// Returns whether a send's values are in range.
 pub(super) fn is_valid(auditor: &Auditor, send: &Send) -> bool {
     if auditor.queue(&send.queue).is_none() {
         return true;
@@ -116,7 +116,7 @@ pub(super) fn predict(auditor: &mut Auditor, send: &Send, answered: &Answered<'_
     }
 }
 
-/// Whether a send may be refused so.
+/// Returns whether a send may get this rejection.
 pub(super) fn may_be_refused(
     auditor: &Auditor,
     send: &Send,

@@ -1,4 +1,4 @@
-//! Sets what pushes are signed with.
+//! Sets the signing secret of pushes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The store runs out of room, and gets it back.
+//! Reports that free space is low or has recovered.
 
 use millpond_core::{Command, Outcome};
 

@@ -1,4 +1,4 @@
-//! Ends and extends leases, and sends along with it.
+//! Settles leases, sometimes with sends in the same commit.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn draw_action(random: &mut Random) -> SettleAction {
         38..58 => SettleAction::Reserve,
         58..65 => SettleAction::EndCall,
         65..68 => SettleAction::Extend(Some(random.millis(1_000, 20_000))),
-        // Beyond the end of a message that does not live for long.
+        // Past the expiry of a short-lived message.
         68..72 => SettleAction::Extend(Some(random.millis(20_000, 4_000_000))),
         72..74 => SettleAction::Extend(None),
         74..86 => SettleAction::Nack(None),
@@ -31,13 +31,13 @@ fn draw_action(random: &mut Random) -> SettleAction {
     }
 }
 
-/// Whether the work on a message of a topic fails for ever.
+/// Returns whether a topic's message is a poison message, whose handler always fails.
 pub fn is_poisoned(auditor: &Auditor, message: &MessageId) -> bool {
     let Some((token, known)) = auditor.by_id.get(message).zip(auditor.message(message)) else { return false };
     token % 100 == 7 && auditor.queues.get(&known.queue).is_some_and(|log| log.role.is_log())
 }
 
-/// What a holder says beside its lease, and where it took it from; now and then not the truth.
+/// Draws a settlement's holder fields. Sometimes they, the queue or the delivery are wrong.
 fn draw_holder(scene: &mut Scene<'_>, hand: &mut Hand) -> Holder {
     if kind_of(&hand.queue) != Kind::Group && !scene.random.chance(5) {
         return Holder::default();
@@ -55,12 +55,12 @@ fn draw_holder(scene: &mut Scene<'_>, hand: &mut Hand) -> Holder {
         3 => hand.lease.delivery = hand.lease.message.sequence,
         _ => {}
     }
-    // A clock of its own.
+    // The holder has its own clock.
     let asked_at = scene.random.chance(250).then(|| Timestamp::ZERO.plus(scene.random.millis(0, 6)));
     Holder { asked_at, partition }
 }
 
-/// A lease of a group that was acked lately: who did not hear that its ack came asks again.
+/// Returns a group's recently acked lease, to retry an ack whose response was lost.
 fn last_acked(scene: &Scene<'_>) -> Option<Hand> {
     let is_acked = |hand: &&Hand| {
         let reader = scene.auditor.reader_named(&hand.queue);
@@ -70,14 +70,14 @@ fn last_acked(scene: &Scene<'_>) -> Option<Hand> {
     scene.workload.retired.iter().rev().take(40).find(is_acked).cloned()
 }
 
-/// One of the last leases of groups.
+/// Picks a group's recent lease.
 fn fresh_of_group(scene: &mut Scene<'_>) -> Option<Hand> {
     let of_group = |hand: &&Hand| kind_of(&hand.queue) == Kind::Group;
     let hands: Vec<&Hand> = scene.workload.hands.iter().rev().filter(of_group).take(3).collect();
     scene.random.pick(&hands).map(|hand| (*hand).clone())
 }
 
-/// A lease that was extended or reserved.
+/// Picks a lease that was extended or reserved.
 fn not_as_granted(scene: &mut Scene<'_>) -> Option<Hand> {
     let auditor = scene.auditor;
     let is_other = |hand: &&Hand| {
@@ -211,7 +211,7 @@ fn predict_refusal(
         }
         Rejection::QueueNotFound { name } => auditor.queue(name).is_none(),
         Rejection::OutOfRange { field, .. } => {
-            // An extension beyond the longest hold depends on the time of the grant.
+            // Whether an extension exceeds the maximum lease duration depends on when the lease was granted.
             let extends =
                 |one: &Settlement| matches!(one.action, SettleAction::Extend(None | Some(LEASE_MAX)));
             let far = *field == "visibility_timeout" && settle.settlements.iter().any(extends);

@@ -1,4 +1,4 @@
-//! Time passes at a moment of somebody else's choice; that changes nothing that clients see.
+//! Ticks at an arbitrary time, which must have no client-visible effect.
 
 use millpond_core::{Command, Outcome};
 

@@ -1,4 +1,4 @@
-//! Takes grants back, held ones and others.
+//! Revokes leases, both held and stale.
 
 use millpond_core::command::LeaseRef;
 use millpond_core::{Command, Outcome};

@@ -1,4 +1,4 @@
-//! Changes a queue.
+//! Updates a queue.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::names::{Kind, kind_of};
 use crate::random::Random;
 use crate::settings::{draw_spec, draw_topic_spec};
 
-/// What an operator changes: mostly one thing, now and then everything or nothing.
+/// Draws an update: usually of one policy, sometimes of all or none.
 fn draw_change(random: &mut Random, mut spec: QueueSpec, kind: Kind, names: &[Box<str>]) -> QueueSpec {
     let drawn = if kind == Kind::Queue { draw_spec(random, names) } else { draw_topic_spec(random) };
     match random.below(10) {
@@ -106,7 +106,7 @@ pub(super) fn predict(auditor: &mut Auditor, update: &UpdateQueue, answered: &An
     }
 }
 
-/// Whether a queue may have been changed so.
+/// Checks that an updated queue matches the request.
 fn check_updated(auditor: &Auditor, known: &QueueModel, update: &UpdateQueue, view: &QueueView) -> Verdict {
     let (name, row) = (&update.name, &view.queue);
     demand!(create_queue::is_valid(name, &update.spec), "{name} was given {:?}", update.spec);

@@ -1,4 +1,4 @@
-//! Many worlds of transactions beside the owner, none of which may go wrong. `SIM_SEED=n` runs one, `SIM_SEEDS=n` so many.
+//! Runs the simulation of application transactions. `SIM_SEED=n` runs one seed, and `SIM_SEEDS=n` runs n seeds.
 
 use millpond_sim::{Met, Trace, run_beside};
 

@@ -1,9 +1,9 @@
-//! The simulator finds what it is there to find: each planted fault within so many seeds.
+//! Tests the simulator itself: it must detect each planted fault within a bounded number of seeds.
 
 use millpond_core::planted::PlantedFault;
 use millpond_sim::{Trace, run, run_apps, run_beside, run_fan_out, run_jobs, run_pools, run_workers};
 
-/// Seeds in which a fault has to show.
+/// The number of seeds within which a fault must be detected.
 const SEEDS: u64 = 500;
 
 fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {

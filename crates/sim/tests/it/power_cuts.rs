@@ -17,10 +17,10 @@ const SEEDS_BY_DEFAULT: u64 = 40;
 /// The minimum power cuts and commands per seed, so that a trivial run cannot pass.
 const CUTS_LEAST: u64 = 3;
 const COMMANDS_LEAST: u64 = 500;
-/// How often everything has to occur in a run of [`SEEDS_FOR_COVERAGE`].
+/// The minimum count of each required event in a run of [`SEEDS_FOR_COVERAGE`] seeds.
 const LEAST: u64 = 50;
 const SEEDS_FOR_COVERAGE: u64 = 600;
-/// Seeds of a build that flushes nothing; each has to go wrong.
+/// The number of seeds that run on a store that never flushes. Each must fail.
 const SEEDS_UNFLUSHED: u64 = 20;
 
 fn commands(coverage: &Coverage) -> u64 {

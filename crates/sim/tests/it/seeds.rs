@@ -1,5 +1,5 @@
-//! Many seeds, none of which may go wrong. `SIM_SEED=n` runs one and prints the last `SIM_LINES` lines of its
-//! history on failure, `SIM_SEEDS=n` so many.
+//! Runs the main simulation. `SIM_SEED=n` runs one seed and prints the last `SIM_LINES` lines of its trace on
+//! failure. `SIM_SEEDS=n` runs n seeds.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,9 +11,9 @@ use std::time::Instant;
 use millpond_sim::{Coverage, Failure, Trace, run};
 
 const SEEDS_BY_DEFAULT: u64 = 200;
-/// Worlds at once.
+/// The number of seeds that run in parallel.
 const THREADS: usize = 2;
-/// How often everything has to occur in a run.
+/// The minimum count of each required event.
 const LEAST: u64 = 50;
 const LINES_BY_DEFAULT: u64 = 400;
 
@@ -21,7 +21,7 @@ pub(crate) fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// The commit that is checked out, if git can tell.
+/// Returns the checked-out git commit, if it is available.
 fn commit() -> String {
     let output = Command::new("git").args(["rev-parse", "--short", "HEAD"]).output();
     let text = output.ok().and_then(|output| String::from_utf8(output.stdout).ok()).unwrap_or_default();
@@ -37,7 +37,7 @@ pub(crate) fn report(failure: &Failure) -> String {
     text
 }
 
-/// Lives through the worlds of these seeds, a few at once. Answers what came of them, in order.
+/// Runs these seeds in parallel, and returns their results in order.
 pub(crate) fn live_through<R: Send>(
     seeds: Range<u64>,
     live: impl Fn(u64) -> R + Sync,

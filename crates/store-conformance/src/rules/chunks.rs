@@ -1,4 +1,4 @@
-//! Chunks and the rows that say whose they are not. Which of them have to be there is for the core to say.
+//! Rules for chunks and uploads. The core, not the store, decides which chunks must exist.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ fn range(sequence: u64, from: u32, until: u32) -> ChunkRange {
     ChunkRange { sequence: Sequence(sequence), from, until }
 }
 
-/// A message with data in so many chunks.
+/// Inserts a message whose payload is in `chunks` chunks.
 fn insert(changes: &mut ChangeSet, sequence: u64, data: impl Into<Data>, chunks: u32) {
     let content =
         MessageContent { attributes: "{\"a\":1}".into(), data_kind: DataKind::Binary, data: data.into() };
@@ -154,7 +154,7 @@ pub(super) fn uploads_are_written_over_and_removed(place: &mut dyn Place) {
     owner.commit(|changes| changes.uploads_put.extend([upload(3, 1), upload(2, u32::MAX)]));
     owner.commit(|changes| changes.uploads_put.push(upload(3, 2)));
     assert_eq!(owner.uploads(), [upload(2, u32::MAX), upload(3, 2)]);
-    // One that is not there is no error.
+    // Deleting a missing upload is not an error.
     owner.commit(|changes| changes.uploads_removed.extend([Sequence(2), Sequence(9)]));
     owner.close();
     assert_eq!(Owner::open(factory.as_ref()).uploads(), [upload(3, 2)]);

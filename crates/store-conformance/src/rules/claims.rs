@@ -13,9 +13,9 @@ use crate::Place;
 use crate::rows::{Owner, at, delivery, queue};
 use crate::rules::external::{begin, owner};
 
-/// Above what the rows of rules say of void leases.
+/// Higher than `leases_void_below` in the fixtures, so the lease is not void.
 const GENERATION: LeaseGeneration = LeaseGeneration(7 << 20);
-/// Far beyond what any clock shows.
+/// A time far in the future.
 const FAR: i64 = 4_000_000_000_000;
 
 fn leased(sequence: u64) -> DeliveryRow {

@@ -1,4 +1,4 @@
-//! What a commit writes is what reads find, all of it or nothing.
+//! Commits are atomic, and reads return exactly what was written.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -92,7 +92,7 @@ pub(super) fn every_hold_comes_back_in_every_state(place: &mut dyn Place) {
         .zip(pairs)
         .map(|(sequence, (state, hold))| DeliveryRow { state, hold, ..delivery(sequence) })
         .collect();
-    // As many as are written together, and more.
+    // More rows than one multi-row insert takes.
     let more = (rows.len()..40).zip(holds.iter().cycle());
     let more: Vec<_> = more.map(|(at, &hold)| DeliveryRow { hold, ..delivery(1 + at as u64) }).collect();
     rows.extend(more);
@@ -187,7 +187,7 @@ pub(super) fn a_remembered_call_comes_back_whatever_its_answer(place: &mut dyn P
     for row in &rows {
         assert_eq!(owner.dedup(&row.key).as_ref(), Some(row));
     }
-    // The same key of a queue is another one, and so is that of queue 0.
+    // The same key within a queue is a different key, even in queue 0.
     let first = &rows[0];
     for queue in [0, 1, u32::MAX] {
         let of_queue = dedup(queue, &first.key.key, 1);
@@ -205,7 +205,7 @@ pub(super) fn a_remembered_call_comes_back_whatever_its_answer(place: &mut dyn P
     assert!(owner.dedup(&dedup(0, &first.key.key, 1).key).is_some());
 }
 
-/// Answers of every kind, with values at their edges.
+/// Returns responses of every kind, with boundary values.
 fn every_answer() -> Vec<Remembered> {
     let id =
         |sequence| MessageId { sent_at: at(1 << 43), sequence: Sequence(sequence), nonce: (1 << 36) - 1 };

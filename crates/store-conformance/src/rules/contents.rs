@@ -1,4 +1,4 @@
-//! Contents of messages: exactly the bytes that were sent.
+//! Message contents round-trip byte for byte.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Copies of contents that are stored: new messages, with chunks of their own.
+//! A copy of a stored message is a new message with its own chunks.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::rows::{
     Owner, assert_fails, chunk, counters, delivery, insert_copy, queue, secret, segment, trigger,
 };
 
-/// A message with data in so many chunks.
+/// Inserts a message whose payload is in `chunks` chunks.
 fn insert(changes: &mut ChangeSet, sequence: u64, content: Arc<MessageContent>, chunks: u32) {
     changes.messages.push(MessageRow { sequence: Sequence(sequence), content, chunks });
     changes.deliveries.push(DeliveryChange::Insert(delivery(sequence)));
 }
 
-/// Message 1 in its row, 2 in one chunk, 3 in four chunks, of which the last is short.
+/// Stores message 1 inline, message 2 in one chunk, and message 3 in four chunks, the last of which is short.
 fn fill(owner: &mut Owner) {
     let content = |data: Data| {
         Arc::new(MessageContent { attributes: "{\"a\":1}".into(), data_kind: DataKind::Binary, data })
@@ -35,7 +35,7 @@ fn fill(owner: &mut Owner) {
         let bytes = parts.iter().map(Vec::len).sum::<usize>();
         let bytes = u64::try_from(bytes).expect("it is small");
         insert(changes, 3, content(Data::Chunked { bytes }), 4);
-        // Somebody else's on both sides of them.
+        // Unrelated chunks on both sides of them.
         changes.chunks.extend([chunk(4, 0), chunk(4, 1)]);
     });
 }
@@ -50,7 +50,7 @@ fn range(sequence: u64, until: u32) -> ChunkRange {
     ChunkRange { sequence: Sequence(sequence), from: 0, until }
 }
 
-/// The data of `sequence` and all its chunks are those of message 3.
+/// Asserts that `sequence` has the same payload and chunks as message 3.
 fn assert_is_third(owner: &mut Owner, sequence: u64) {
     let parts = parts();
     let content = owner.content(sequence).expect("it is there");
@@ -171,7 +171,7 @@ pub(super) fn chunks_of_a_copy_are_removed_without_those_of_its_source(place: &m
     assert_eq!(owner.chunk(4, 1), Some(chunk(4, 1).data.to_vec()));
 }
 
-/// A commit of everything in which `fill` asks for a copy that cannot be made: nothing of it may be there afterwards.
+/// Asserts that a commit with many kinds of change has no effect if `fill` adds an invalid copy.
 fn assert_does_not_fit(owner: &mut Owner, fill: impl FnOnce(&mut ChangeSet)) {
     let result = owner.try_commit(|changes| {
         changes.deliveries.push(DeliveryChange::Remove(Sequence(1)));
@@ -189,7 +189,7 @@ fn assert_does_not_fit(owner: &mut Owner, fill: impl FnOnce(&mut ChangeSet)) {
     assert_is_third(owner, 3);
 }
 
-/// Nothing but what [`fill`] wrote is found.
+/// Asserts that reopening finds only what [`fill`] wrote.
 fn assert_opens_as_filled(owner: Owner, place: &mut dyn Place) {
     let commit = owner.commit;
     owner.close();
@@ -202,7 +202,7 @@ pub(super) fn a_copy_of_nothing_changes_nothing(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     fill(&mut owner);
     assert_does_not_fit(&mut owner, |changes| insert_copy(changes, 9, delivery(70)));
-    // Chunks alone are no message.
+    // Chunks without a message row cannot be copied.
     assert_does_not_fit(&mut owner, |changes| insert_copy(changes, 4, delivery(70)));
     assert_does_not_fit(&mut owner, |changes| {
         crate::rows::insert(changes, delivery(9));
@@ -227,7 +227,7 @@ pub(super) fn a_copy_onto_something_changes_nothing(place: &mut dyn Place) {
     let onto = |to| MessageCopy { from: Sequence(2), to: Sequence(to) };
     assert_does_not_fit(&mut owner, |changes| changes.copies.push(onto(3)));
     assert_does_not_fit(&mut owner, |changes| changes.copies.push(onto(2)));
-    // Chunks that are there are somebody's.
+    // A copy must not overwrite existing chunks.
     assert_does_not_fit(&mut owner, |changes| insert_copy(changes, 2, delivery(4)));
     assert_eq!((owner.content(4), owner.chunk(4, 0)), (None, Some(chunk(4, 0).data.to_vec())));
     assert!(owner.content(2).is_some_and(|content| content.data == Data::from(parts().swap_remove(0))));

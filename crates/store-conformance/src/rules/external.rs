@@ -13,10 +13,10 @@ use millpond_store::{BesideError, ExternalPage, StoreErrorKind, StoreFactory};
 use crate::rows::{ENVIRONMENT, Owner, assert_fails, delivery, insert, message, queue};
 use crate::{Beside, Place};
 
-/// How long a wake-up may take to come.
+/// The timeout for a wake-up.
 const WAKE_MAX: Duration = Duration::from_secs(20);
 
-/// An owner of an environment in which queue 1 can be sent to, and is settled from beside.
+/// Opens an environment in which application transactions can send to queue 1 and settle its leases.
 pub(super) fn owner(factory: &dyn StoreFactory) -> Owner {
     let mut owner = Owner::open(factory);
     owner.commit(|changes| {
@@ -27,7 +27,7 @@ pub(super) fn owner(factory: &dyn StoreFactory) -> Owner {
     owner
 }
 
-/// The transactions of a place; only asked of one that has them.
+/// Begins an application transaction. The backend must support them.
 pub(super) fn begin(place: &mut dyn Place) -> Box<dyn Beside> {
     place.beside(ENVIRONMENT).expect("a place that has them gives them")
 }
@@ -52,7 +52,7 @@ fn page(owner: &mut Owner, limit: usize) -> ExternalPage {
     owner.reader.external(limit).expect("the intake is read")
 }
 
-/// Messages that wait, in order.
+/// Returns the messages pending in the intake, in order.
 fn waiting(owner: &mut Owner) -> Vec<MessageId> {
     let page = page(owner, 1_000);
     assert!(!page.more, "all of it fits");
@@ -180,7 +180,7 @@ pub(super) fn a_page_has_all_of_each_transaction(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     let (mut one, mut other) = (begin(place), begin(place));
-    // Sent by turns: a page of any length has a part of both.
+    // The sends are interleaved, so a page of any length includes part of both transactions.
     for number in 1..=5 {
         one.send(sent(number)).expect("it is sent");
         other.send(sent(number)).expect("it is sent");

@@ -1,4 +1,4 @@
-//! Random commits, read back beside the memory store: whatever the rules above forgot to name.
+//! Differential test: compares random commits with the in-memory store, to catch what the other rules miss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ const STATES: [DeliveryState; 6] = [
 
 const HOLDS: [Hold; 3] = [Hold::Granted, Hold::Extended, Hold::Reserved];
 
-/// Steele, Lea and Flood's generator, so that every run makes the same commits.
+/// The SplitMix64 generator of Steele, Lea and Flood, so that every run generates the same commits.
 struct SplitMix(u64);
 
 impl SplitMix {
@@ -46,7 +46,7 @@ impl SplitMix {
 
     fn row(&mut self, sequence: u64) -> DeliveryRow {
         DeliveryRow {
-            // Of its neighbour's message: so no two are of the same one.
+            // A progress row refers to its neighbour's message, so no two refer to the same one.
             message: Sequence(if self.below(3) == 0 { sequence ^ 1 } else { sequence }),
             queue: QueueNumber(u32::try_from(1 + self.below(2)).unwrap_or(1)),
             state: STATES[usize::try_from(self.below(6)).unwrap_or(0)],
@@ -89,14 +89,14 @@ impl SplitMix {
     }
 }
 
-/// Rows that exist, so that changes fit.
+/// The existing rows, tracked so that the generated changes are valid.
 #[derive(Default)]
 struct Model {
     live: BTreeSet<u64>,
-    /// Those that have a message.
+    /// The deliveries that have a message row.
     messages: BTreeSet<u64>,
     next: u64,
-    /// Chunks of a few sequences, from 0 on.
+    /// The chunk counts of a few sequences. Chunks are numbered from 0.
     chunks: BTreeMap<u64, u32>,
 }
 
@@ -123,7 +123,7 @@ impl Model {
         }
     }
 
-    /// Segments of two logs and runs of two cursors: anything fits.
+    /// Changes the segments of two logs and the runs of two cursors. Any such change is valid.
     fn log_changes(random: &mut SplitMix, changes: &mut ChangeSet) {
         for number in 1..=2 {
             let queue = QueueNumber(number);
@@ -149,7 +149,7 @@ impl Model {
         }
     }
 
-    /// Triggers and the secret: anything fits.
+    /// Changes triggers and the secret. Any such change is valid.
     fn trigger_changes(random: &mut SplitMix, changes: &mut ChangeSet) {
         for id in ["a", "b", "A", "ü"] {
             match random.below(8) {
@@ -164,7 +164,7 @@ impl Model {
         }
     }
 
-    /// New messages: whole in their rows, in one chunk or in some, and copies of what was there before.
+    /// Adds messages: inline, in one or several chunks, or as copies of existing ones.
     fn message_changes(&mut self, random: &mut SplitMix, before: &[u64], changes: &mut ChangeSet) {
         for _ in 0..random.below(20) {
             self.next += 1 + random.below(2);
@@ -183,7 +183,7 @@ impl Model {
                 continue;
             }
             self.messages.insert(self.next);
-            // The first few have chunks of their own.
+            // The chunks of the first few sequences are generated separately.
             let Some(message) = changes.messages.last_mut().filter(|_| self.next > 4) else { continue };
             message.chunks = u32::try_from(random.below(4)).unwrap_or(0);
             if message.chunks > 1 {
@@ -208,7 +208,7 @@ impl Model {
             }
         }
         self.message_changes(random, &before, changes);
-        // Keys are drawn apart, so that no remembered call is both written and forgotten.
+        // One choice per key, so that a commit never both writes and deletes an idempotency record.
         for key in 0..12 {
             let (name, expires_at) = (format!("key-{key}"), random.small());
             match random.below(7) {
@@ -246,7 +246,7 @@ pub(super) fn random_commits_read_as_from_memory(place: &mut dyn Place) {
         for _ in 0..6 {
             let scan = random.scan();
             let (mut page, mut expected) = (owner.scan(&scan), reference.scan(&scan));
-            // Ties in this order are broken as the backend likes, so a cut page may differ among them.
+            // A backend may break ties in this index in any order, so truncated pages can differ.
             if let Scan::DedupExpiry { .. } = scan {
                 let time_of = |row: &millpond_core::row::DedupRow| row.expires_at;
                 assert!(page.dedup.is_sorted_by_key(time_of));
@@ -271,7 +271,7 @@ pub(super) fn random_commits_read_as_from_memory(place: &mut dyn Place) {
         let read = |owner: &mut Owner| owner.reader.read(&keys).expect("reads work");
         assert_eq!(read(&mut owner), read(&mut reference), "round {round}");
         let few = (1 + random.below(5), u32::try_from(random.below(8)).unwrap_or(0));
-        // Most that live are young.
+        // Most of the remaining rows are recent.
         let mut young = || (model.next + 2).saturating_sub(random.below(80));
         let messages: Vec<Sequence> = (0..20).map(|_| Sequence(young())).collect();
         let any = (young(), u32::try_from(random.below(4)).unwrap_or(0));

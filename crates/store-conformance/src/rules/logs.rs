@@ -1,4 +1,4 @@
-//! Segments of logs, runs of cursors, and groups' progress with messages.
+//! Rules for log segments, cursor runs and the progress rows of groups.
 
 use millpond_core::id::{LogNumber, QueueNumber, Sequence};
 use millpond_core::row::{DeliveryRow, DeliveryState, RunRow, SegmentRow};
@@ -8,7 +8,7 @@ use millpond_store::StoreFactory;
 use crate::Place;
 use crate::rows::{Owner, at, counters, delivery, message, progress, queue, run, segment};
 
-/// What an owner finds that opens after this one.
+/// Reopens the environment, and returns the new owner with the segments and runs that it loaded.
 fn reopened(owner: Owner, factory: &dyn StoreFactory) -> (Owner, Vec<SegmentRow>, Vec<RunRow>) {
     owner.close();
     let owner = Owner::open(factory);
@@ -95,7 +95,7 @@ pub(super) fn removing_a_queue_removes_its_segments_and_runs(place: &mut dyn Pla
     });
     owner.commit(|changes| {
         changes.queues_removed = vec![QueueNumber(1), QueueNumber(2)];
-        // What the same commit writes leaves too.
+        // Rows written by the same commit are deleted too.
         changes.segments_put = vec![segment(1, 2)];
         changes.runs_put = vec![run(2, 6, 6)];
     });
@@ -110,7 +110,7 @@ pub(super) fn removing_a_queue_removes_its_segments_and_runs(place: &mut dyn Pla
 
 pub(super) fn progress_is_read_by_cursor_and_message(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
-    // Messages 1 and 2 are in queue 1 themselves, whose number is asked for like a cursor's.
+    // Messages 1 and 2 are in queue 1, whose number is then looked up as if it were a cursor's.
     owner.send([delivery(1), delivery(2)]);
     assert_eq!((owner.progress(1, 1), owner.progress(5, 1)), (None, None));
     owner.send([progress(10, 5, 1), progress(11, 6, 1), progress(12, 5, 2)]);
@@ -168,7 +168,7 @@ pub(super) fn progress_is_in_the_orders_like_any_delivery(place: &mut dyn Place)
     let mut owner = Owner::open(place.factory().as_ref());
     let leased =
         |row: DeliveryRow, due_at| DeliveryRow { state: DeliveryState::Leased, due_at: at(due_at), ..row };
-    // In queue 5 the deliveries of two messages lie among a cursor's: a store tells them apart by the message alone.
+    // Queue 5 mixes two ordinary deliveries with progress rows. A store can distinguish them only by `message`.
     let rows = [
         DeliveryRow { queue: QueueNumber(5), ..delivery(1) },
         leased(DeliveryRow { queue: QueueNumber(5), ..delivery(2) }, 15),
@@ -199,7 +199,7 @@ pub(super) fn removing_progress_leaves_the_message(place: &mut dyn Place) {
     owner.remove([3]);
     assert_eq!(owner.content(1), Some(message(1).content));
     assert_eq!(owner.delivery(1), Some(delivery(1)));
-    // The message may leave before what groups did with it.
+    // A message can be deleted before its progress rows.
     owner.remove([2]);
     assert_eq!(owner.content(2), None);
     assert_eq!(owner.progress(5, 2), Some(progress(4, 5, 2)));

@@ -11,8 +11,8 @@ use crate::rows::{
     queue, run, secret, segment, trigger,
 };
 
-/// Fills an environment in three commits: queues 1 and 2, deliveries 1 to 3 of which 2 is gone but for copy 5 of its message, remembered
-/// calls, a secret, and segments, runs and triggers of which some are gone.
+/// Fills an environment in three commits: queues 1 and 2; deliveries 1 to 3, of which 2 is copied to 5 and
+/// deleted; idempotency records; a secret; and segments, runs and triggers, some of which are deleted again.
 fn fill(owner: &mut Owner) {
     owner.commit(|changes| {
         changes.queues_put = vec![queue(1), QueueRow { deleted: true, ..queue(2) }];

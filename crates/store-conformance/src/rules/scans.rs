@@ -1,4 +1,4 @@
-//! Ordered scans: the order, the page's edges, and the exact end.
+//! Rules for index scans: ordering, page boundaries and exact detection of the end.
 
 use millpond_core::id::{QueueNumber, Sequence};
 use millpond_core::row::{DeliveryRow, DeliveryState, DueKey, ReadyKey};

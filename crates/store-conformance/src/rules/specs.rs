@@ -1,4 +1,4 @@
-//! Rows of queues, every field of every policy.
+//! Queue rows round-trip, including every field of every policy.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub(super) fn every_role_comes_back(place: &mut dyn Place) {
         .map(|(number, (name, role))| QueueRow { name: name.into(), role, ..queue(number) })
         .collect();
     comes_back(place, rows.clone());
-    // The same numbers in other roles.
+    // The same queue numbers with different roles.
     let roles: Vec<Role> = rows.iter().map(|row| row.role).collect();
     for (row, role) in rows.iter_mut().zip(roles.into_iter().rev()) {
         row.role = role;
@@ -54,7 +54,8 @@ pub(super) fn any_policy_comes_back(place: &mut dyn Place) {
     comes_back(place, rows);
 }
 
-/// Writes queues, opens again, and expects them; queues that were there must be among them.
+/// Writes queues, reopens the environment and asserts that they are loaded. `rows` must include all existing
+/// queues.
 fn comes_back(place: &mut dyn Place, mut rows: Vec<QueueRow>) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());

@@ -1,4 +1,4 @@
-//! Triggers, and what their pushes are signed with.
+//! Rules for triggers and the push signing secret.
 
 use millpond_core::id::Uid;
 use millpond_core::row::{SecretRow, TriggerRow};
@@ -12,7 +12,7 @@ use super::specs::any_duration;
 use crate::Place;
 use crate::rows::{Owner, at, delivery, odd_trigger, secret, trigger};
 
-/// What an owner finds that opens after this one.
+/// Reopens the environment, and returns the new owner with the triggers and the secret that it loaded.
 fn reopened(owner: Owner, factory: &dyn StoreFactory) -> (Owner, Vec<TriggerRow>, SecretRow) {
     owner.close();
     let owner = Owner::open(factory);
@@ -20,7 +20,7 @@ fn reopened(owner: Owner, factory: &dyn StoreFactory) -> (Owner, Vec<TriggerRow>
     (owner, triggers, secret)
 }
 
-/// Equality of all of a secret, with words for what `Debug` does not show.
+/// Compares secrets field by field, so that a failure shows what their `Debug` output hides.
 #[track_caller]
 fn assert_secret(found: &SecretRow, expected: &SecretRow) {
     assert_eq!(found.current, expected.current);
@@ -93,7 +93,7 @@ pub(super) fn a_secret_is_the_last_that_was_written(place: &mut dyn Place) {
     assert_secret(&owner.opened.secret, &SecretRow::default());
     let alone = SecretRow { current: "first".into(), previous: None, since: at(i64::MIN) };
     owner.commit(|changes| changes.secret = Some(alone.clone()));
-    // A commit that says nothing of it leaves it.
+    // A commit that does not set the secret leaves it unchanged.
     owner.send([delivery(1)]);
     let (mut owner, _, found) = reopened(owner, factory.as_ref());
     assert_secret(&found, &alone);

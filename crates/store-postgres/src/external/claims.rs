@@ -22,7 +22,7 @@ use crate::keyed::lookup;
 use crate::row::{get, unsigned};
 use crate::session::Session;
 
-/// Only of leases that are held: a key of another would stay for ever.
+/// Inserts claims only for leases that are still held. A claim on any other lease would never be removed.
 pub(crate) const CLAIM: &str = concat!(
     "insert into settlement (environment, delivery, generation, owner) select $1, n.delivery, n.generation, true from ",
     lookup!(
@@ -33,27 +33,28 @@ pub(crate) const CLAIM: &str = concat!(
     " where t.state = 2 and t.lease_generation = n.generation and (select h.epoch from head h where h.environment = $1 order by h.commit_seq desc limit 1) = $4 \
      on conflict do nothing"
 );
-/// The same key by key; answers the places of those that are held.
+/// Inserts claims one by one, and returns the positions of those that open transactions hold.
 const CLAIM_EACH: &str = "select claim_each($1, $2, $3, $4)";
 pub(crate) const CLAIMED: &str = "select n.delivery, n.generation, \
      coalesce((select s.owner from settlement s where s.environment = $1 and s.delivery = n.delivery \
      and s.generation = n.generation), true), (select h.epoch from head h where h.environment = $1 \
      order by h.commit_seq desc limit 1) from unnest($2::bigint[], $3::bigint[]) n(delivery, generation)";
 
-/// How long one call may try key by key.
+/// The time budget of one call for claiming key by key.
 const TIME: Duration = Duration::from_millis(200);
-/// Keys of one transaction that tries key by key: each has a subtransaction, and of more the database keeps no list in memory.
+/// The maximum number of keys claimed one by one in a transaction. Each uses a subtransaction, and PostgreSQL
+/// caches only 64 of those per transaction.
 const EACH_MAX: usize = 64;
-/// Beyond so many, all that is known is forgotten: leases that end otherwise leave their keys behind.
+/// The size above which the set of held keys is cleared. Leases that end in other ways leave their keys in it.
 const KNOWN_MAX: usize = 100_000;
 
-/// What is known of leases of one environment that open transactions end.
+/// The claims in one environment that open transactions are known to hold.
 #[derive(Debug, Default)]
 pub(crate) struct Claims {
     held: Mutex<HashSet<LeaseKey>>,
 }
 
-/// One call.
+/// The state of one call of [`Claims::claim`].
 struct Call<'a> {
     session: &'a Session,
     environment: i32,
@@ -62,7 +63,7 @@ struct Call<'a> {
 }
 
 impl Claims {
-    /// Takes what is free of the right to end these leases. It takes a bounded time, however many of them are held.
+    /// Acquires whichever of these claims are free. It takes bounded time, however many of them are held.
     pub(crate) fn claim(
         &self,
         session: &Session,
@@ -87,7 +88,7 @@ impl Claims {
         Ok(call.answers)
     }
 
-    /// Those that were found to be held, and the others.
+    /// Splits keys into those last found held and the rest.
     fn known(&self, keys: &[LeaseKey]) -> (Vec<LeaseKey>, Vec<LeaseKey>) {
         let held = self.lock();
         keys.iter().partition(|key| held.contains(key))
@@ -113,7 +114,7 @@ impl Claims {
 }
 
 impl Call<'_> {
-    /// Claims all or nothing. `false`: one of them is held.
+    /// Claims all keys or none. Returns `false` if one of them is held.
     fn together(&mut self, keys: &[LeaseKey]) -> Result<bool, StoreError> {
         if keys.is_empty() {
             return Ok(true);
@@ -132,7 +133,7 @@ impl Call<'_> {
                 return Ok(false);
             }
             Some(Err(error)) => {
-                // The error that counts is the one that led here.
+                // The original error takes precedence over a failed rollback.
                 let _: Result<(), StoreError> = self.session.batch("rollback", context);
                 return Err(crate::error::before_commit(context)(error));
             }
@@ -144,7 +145,7 @@ impl Call<'_> {
         Ok(true)
     }
 
-    /// Claims those that are free; answers those that are held.
+    /// Claims the free keys and returns the held ones.
     fn each(&mut self, keys: &[LeaseKey]) -> Result<HashSet<LeaseKey>, StoreError> {
         let (deliveries, generations) = columns(keys);
         let values: [&(dyn tokio_postgres::types::ToSql + Sync); 4] =
@@ -161,7 +162,7 @@ impl Call<'_> {
         Ok(held)
     }
 
-    /// Whose these keys are, which nobody holds.
+    /// Reads who won each of these claims. No open transaction holds them.
     fn ask(&mut self, keys: &[LeaseKey]) -> Result<(), StoreError> {
         let (deliveries, generations) = columns(keys);
         let values: [&(dyn tokio_postgres::types::ToSql + Sync); 3] =

@@ -15,30 +15,30 @@ use crate::row::get;
 /// The snapshot that all reads of one transaction share.
 pub(crate) const HORIZON: &str = "select pg_current_snapshot()::text";
 
-/// Which transactions a snapshot does not see.
+/// The transactions that are invisible to a snapshot.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Horizon {
-    /// This one and all later ones.
+    /// The snapshot's `xmax`. This transaction and all later ones are invisible.
     pub(crate) next: i64,
-    /// Earlier ones that are open, in order.
+    /// The earlier transactions that are still open, sorted.
     pub(crate) open: Vec<i64>,
 }
 
 impl Horizon {
-    /// Of the answer to [`HORIZON`].
+    /// Decodes the result of [`HORIZON`].
     pub(crate) fn of(answer: &[Row]) -> Result<Self, StoreError> {
         let text: String = answer.first().map_or_else(|| Ok(String::new()), |row| get(row, 0))?;
         let parsed = Self::parse(&text);
         parsed.ok_or_else(|| StoreError::new(StoreErrorKind::Corrupt, format!("invalid snapshot {text:?}")))
     }
 
-    /// As far as it holds for good. `durable`: a transaction that is. After a crash the database gives numbers again that are higher than all
-    /// that is durable.
+    /// Limits the horizon to what stays valid after a crash. `durable` is a durably committed transaction.
+    /// After a crash, PostgreSQL can reuse transaction IDs above the last durable one.
     pub(crate) fn up_to(self, durable: i64) -> Self {
         Self { next: self.next.min(durable + 1), ..self }
     }
 
-    /// `xmin:xmax:` and the open ones between, with commas.
+    /// Parses `xmin:xmax:xip_list`.
     fn parse(text: &str) -> Option<Self> {
         let mut parts = text.split(':');
         let (_oldest, next, open) = (parts.next()?, parts.next()?, parts.next()?);
@@ -49,22 +49,23 @@ impl Horizon {
     }
 }
 
-/// Transactions of which something in the intake may not have been read and taken in; `Default`: any.
+/// The transactions that may have intake rows which are not ingested yet. `Default` covers all transactions.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Reach {
-    /// This one and all later ones.
+    /// This transaction and all later ones are covered.
     pub(crate) since: i64,
-    /// Earlier ones, in order.
+    /// The earlier transactions that are also covered, sorted.
     pub(crate) earlier: Vec<i64>,
 }
 
 impl Reach {
-    /// What the next read has to look at. `page`: the transactions of what a read within this reach found, in order, which stay until they
-    /// are taken in. `more`: there was more behind it.
+    /// Returns the reach of the next read. `page` lists, in order, the transactions of the rows that a read
+    /// with this reach found; they stay covered until they are ingested. `more` is whether rows follow the
+    /// page.
     pub(crate) fn after(&self, horizon: &Horizon, page: &[i64], more: bool) -> Self {
         let behind = if more { self.since } else { horizon.next };
         let first = page.iter().copied().find(|transaction| *transaction >= self.since);
-        // Data from another cluster may have transactions that are yet to come here.
+        // Data from another cluster can contain transaction IDs that this cluster has not reached yet.
         let since = first.unwrap_or(behind).min(horizon.next);
         let last = page.last().copied().unwrap_or_default();
         let unread = self.earlier.iter().filter(|transaction| more && **transaction >= last);
@@ -81,7 +82,7 @@ impl Reach {
 /// first read.
 const STORE_EVERY: usize = 250;
 
-/// The reach of one environment, as its readers know it.
+/// The reach of one environment, cached and shared by its readers.
 #[derive(Debug, Default)]
 pub(crate) struct Reached {
     known: Mutex<Known>,
@@ -89,24 +90,24 @@ pub(crate) struct Reached {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// `None`: what the database was told counts.
+    /// `None` if the stored reach applies.
     reach: Option<Reach>,
-    /// Commands taken in since the database was told.
+    /// The number of commands ingested since the reach was last stored.
     taken: usize,
 }
 
 impl Reached {
-    /// `None`: the database has to be asked.
+    /// Returns the cached reach, or `None` if it must be read from the database.
     pub(crate) fn get(&self) -> Option<Reach> {
         self.lock().reach.clone()
     }
 
-    /// What a read leaves to the next one.
+    /// Records the reach for the next read.
     pub(crate) fn note(&self, reach: Reach) {
         self.lock().reach = Some(reach);
     }
 
-    /// What the database is told by the commit that takes these, if it is time for that.
+    /// Returns the reach to store in the commit that ingests these commands, if a write is due.
     pub(crate) fn to_store(&self, taken: &[ExternalId]) -> Option<Reach> {
         let mut known = self.lock();
         known.taken += taken.len();
@@ -142,7 +143,7 @@ mod tests {
         let horizon = Horizon { next: 100, open: vec![7, 60] };
         let first = Reach::default().after(&horizon, &[], false);
         assert_eq!(first, reach(100, &[7, 60]));
-        // 60 has ended, and wrote; 7 is open still.
+        // Transaction 60 wrote rows and has ended; 7 is still open.
         let horizon = Horizon { next: 150, open: vec![7, 140] };
         let second = first.after(&horizon, &[60, 60, 110, 120], false);
         assert_eq!(second, reach(110, &[7, 60]));

@@ -7,10 +7,10 @@ use tokio_postgres::Row;
 use super::intake_columns;
 use crate::row::get;
 
-/// More rows than this of one transaction are neither counted nor read.
+/// The maximum number of one transaction's rows that are counted or read.
 pub(crate) const REST_MAX: i64 = EXTERNAL_REST_COMMANDS.cast_signed() as i64 + 1;
 
-/// What one transaction wrote behind a command.
+/// Selects the commands of one transaction that follow a given command.
 macro_rules! behind {
     ($columns:expr) => {
         concat!(
@@ -23,7 +23,8 @@ macro_rules! behind {
     };
 }
 
-/// Commands of one transaction behind a number, in order: asked as a range, so that only the index by environment gives the order.
+/// The condition and order for one transaction's commands after an ID. The transaction is matched as a range,
+/// so that only the index by environment can provide the order.
 macro_rules! of_transaction {
     ($transaction:literal, $behind:literal) => {
         concat!(
@@ -39,7 +40,7 @@ macro_rules! of_transaction {
 }
 pub(crate) use of_transaction;
 
-/// Its commands and bytes. A job command counts once for each of its jobs.
+/// Counts the commands and bytes in the rest of a transaction. A job command counts once for each of its jobs.
 pub(crate) const SIZE: &str = concat!(
     "select coalesce(sum(case b.kind when 7 then b.data_kind else 1 end), 0), coalesce(sum(coalesce(octet_length(b.data), 0) \
      + coalesce(octet_length(b.attributes), 0) + coalesce(octet_length(b.output), 0)), 0)::bigint from (",
@@ -48,7 +49,7 @@ pub(crate) const SIZE: &str = concat!(
 );
 pub(crate) const REST: &str = behind!(intake_columns!());
 
-/// Whether all of it comes with the page. `size`: what [`SIZE`] answers.
+/// Returns whether the rest of the transaction can be added to the page. `size` is the result of [`SIZE`].
 pub(crate) fn fits(size: &Row) -> Result<bool, StoreError> {
     let number = |column| get::<i64>(size, column).map(|size| usize::try_from(size).unwrap_or(usize::MAX));
     let commands = number(0)?;

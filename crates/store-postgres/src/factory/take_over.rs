@@ -11,7 +11,7 @@ use crate::row::{self, QUEUE_COLUMNS, get, newest_counters, unsigned};
 use crate::session::Session;
 use crate::text;
 
-/// What taking an environment over found.
+/// The result of a takeover.
 pub(super) struct Taken {
     pub(super) number: i32,
     pub(super) epoch: i64,
@@ -20,7 +20,7 @@ pub(super) struct Taken {
     lineage: Lineage,
 }
 
-/// Raises the epoch in a transaction of its own, which fences whoever was the owner, and settles the lineage.
+/// Increments the epoch in its own transaction, which fences the previous owner, and determines the lineage.
 pub(super) fn take_over(
     session: &Session,
     name: &str,
@@ -29,7 +29,7 @@ pub(super) fn take_over(
 ) -> Result<Taken, StoreError> {
     let result = take_over_in_transaction(session, name, identity, shared);
     if result.is_err() {
-        // The error that counts is the one that led here.
+        // The original error takes precedence over a failed rollback.
         let _: Result<(), StoreError> = session.batch("rollback", "taking ownership of an environment");
     }
     result
@@ -53,7 +53,7 @@ fn take_over_in_transaction(
         return Err(not_held());
     }
     let number: i32 = get(known, 0)?;
-    // Waits for a commit that is under way.
+    // The row lock waits for any commit in flight.
     let sql = "select epoch, commit_seq, incarnation, stamp, next_sequence, next_queue, dedup_count, leases_void_below \
                from head where environment = $1 order by commit_seq desc limit 1 for update";
     let rows = session.query(sql, &[&number], context)?;
@@ -61,9 +61,9 @@ fn take_over_in_transaction(
     let (stored, mut environment) = stored(known, head)?;
     let seen = shared.presence.memory.of(name);
     let judged = judge(&stored, identity, seen, shared.presence.lived_lately());
-    // A copy that lacks no commit is a restart to a server that lives on, and is elsewhere all the same.
+    // A server that kept running treats a copy with all commits as a restart, but it is still a different database.
     if judged == Lineage::Restored || !stored.identity.is_same_database(identity) {
-        // Numbers of transactions may be of where it came from: the keys of leases ended now.
+        // Stored transaction IDs may be from the source cluster, so ended claims are marked as having ended now.
         let sql = "update settlement set ended_by = pg_current_xact_id() where environment = $1 and ended_by is not null";
         session.query(sql, &[&number], context)?;
         session.query("delete from intake_reach where environment = $1", &[&number], context)?;
@@ -73,7 +73,7 @@ fn take_over_in_transaction(
         judged => judged,
     };
     if lineage == Lineage::Restored {
-        // Along with the lineage: an owner that dies before its first commit leaves its successor the same.
+        // Committed with the lineage, so leases stay void even if this owner crashes before its first commit.
         environment.leases_void_below = LeaseGeneration::HIGHEST;
     }
     // A schema that is created again reuses environment and commit numbers. Each opening uses up a transaction ID, so
@@ -102,7 +102,7 @@ fn stored(known: &Row, head: &Row) -> Result<(Stored, EnvironmentRow), StoreErro
     Ok((stored, row::environment(head, 2)?))
 }
 
-/// What an owner begins with. It alone writes these rows, so they are read one kind after the other.
+/// Loads an owner's initial state. Only the owner writes these rows, so they need not be read in one snapshot.
 pub(super) fn read_all(session: &Session, taken: &Taken) -> Result<Opened, StoreError> {
     let context = "reading an environment";
     let read = |sql: &str| session.query(sql, &[&taken.number], context);
@@ -118,7 +118,7 @@ pub(super) fn read_all(session: &Session, taken: &Taken) -> Result<Opened, Store
     let sql = "select id, number, uid, created_at, deployment, topic, consumer, target, spec from trigger \
                where environment = $1";
     let mut triggers = read(sql)?.iter().map(row::trigger).collect::<Result<Vec<_>, _>>()?;
-    // As it is stored a text may sort otherwise than as it was given.
+    // Escaped text can sort differently from the original.
     triggers.sort_unstable_by(|one, other| one.id.cmp(&other.id));
     let sql = "select queue, kind, priority_descending, retried, order_at, sequence from low_water \
                where environment = $1";

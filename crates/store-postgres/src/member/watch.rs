@@ -107,7 +107,7 @@ impl Shared {
         }
     }
 
-    /// Has the engine close what other servers own, and tells them once it has.
+    /// Makes the engine close the environments that other servers own, and then notifies those servers.
     fn hand_over(&self, session: &Session, factory: &FactoryState, reports: bool) -> Result<(), StoreError> {
         let (own, terms) = {
             let roster = self.roster.read();

@@ -16,12 +16,12 @@ use crate::{process, schema};
 
 const CONTEXT: &str = "acquiring the ownership lease";
 
-/// The lock blocks every renewal, so a server that freezes while it has it is disconnected in good time.
+/// The lock blocks every renewal, so a server that freezes while holding it is disconnected promptly.
 const LOCK: &str =
     "begin; set local idle_in_transaction_session_timeout = '2s'; lock table server in exclusive mode";
 
-/// Whether a row is old. That cannot be told just after the database has started or been promoted, because the row
-/// may have been renewed on the former primary. For a while only the new timeline shows a promotion.
+/// Whether a row has expired. This is unknown just after the database has started or been promoted, because
+/// the row may have been renewed on the former primary. For a while only the new timeline shows a promotion.
 const IS_OLD: &str = "(select clock_timestamp() - greatest(seen_at, pg_postmaster_start_time(), c.checkpoint_time) \
      > interval '5 seconds' and c.timeline_id = ('x' || substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8))::bit(32)::int \
      from pg_control_checkpoint() c)";
@@ -40,7 +40,7 @@ pub(super) struct Taken {
     replaced: Vec<String>,
 }
 
-/// Another server whose lease is in the way.
+/// Another server that holds a conflicting lease.
 pub(crate) struct Busy {
     pub(super) id: String,
     pub(super) name: String,
@@ -101,7 +101,7 @@ impl Presence {
         Ok(())
     }
 
-    /// Takes the ownership lease if no other is in the way.
+    /// Acquires the ownership lease unless another server holds a conflicting one.
     pub(super) fn ask(&self, pool: &Pool) -> Result<Asked, StoreError> {
         let sent = self.begun.elapsed();
         // Before the hold changes, so that nothing is opened under the new hold until the others have yielded.
@@ -109,7 +109,7 @@ impl Presence {
         let asked = pool.with(|session| {
             let result = self.ask_in_transaction(session, &pool.settings().schema);
             if !matches!(result, Ok(Asked::Taken(_))) {
-                // The error that counts is the one that led here.
+                // The original error takes precedence over a failed rollback.
                 let _: Result<(), StoreError> = session.batch("rollback", CONTEXT);
             }
             result

@@ -9,24 +9,24 @@ use millpond_store::StoreError;
 use crate::row::get;
 use crate::session::Session;
 
-/// Looks at the clock before the first answer.
+/// The number of samples taken before the first offset is reported.
 pub(super) const CLOCK_SAMPLES_FIRST: usize = 3;
-/// Looks at the clock that count: those of the last minute.
+/// The number of samples kept: one minute's worth.
 const CLOCK_SAMPLES: usize = 60;
-/// Clocks that are further apart are told of in the log.
+/// Skew above this is logged.
 const SKEW_MILLIS_MAX: u64 = 5_000;
 
-/// Looks at the database's clock. Half the round trip is how far each may be off, so the shortest counts.
+/// Samples of the database's clock. Each can be off by half its round trip, so the one with the shortest is used.
 #[derive(Debug, Default)]
 pub(super) struct ClockSamples {
-    /// Round trips and offsets, the latest last.
+    /// Round-trip times and offsets, oldest first.
     samples: VecDeque<(Duration, i64)>,
-    /// Whether the clocks were too far apart at the last look.
+    /// Whether the skew exceeded the limit at the last sample.
     is_skewed: bool,
 }
 
 impl ClockSamples {
-    /// Looks once; answers how far the database is ahead, in milliseconds.
+    /// Takes a sample, and returns how far the database's clock is ahead, in milliseconds.
     pub(super) fn add(&mut self, session: &Session) -> Result<i64, StoreError> {
         let begun = Instant::now();
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

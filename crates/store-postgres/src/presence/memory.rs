@@ -12,32 +12,33 @@ use crate::row::{self, get, unsigned};
 use crate::session::Session;
 use crate::text;
 
-/// What was seen last of each environment that this process has opened.
+/// The last durable commit of each environment that this process has opened.
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
-    /// With whether it is known to be lost.
+    /// The flag is whether the commit is already known to be lost.
     environments: Mutex<HashMap<String, (Seen, bool)>>,
 }
 
 impl Memory {
-    /// What was seen last of an environment.
+    /// Returns the last durable commit seen for an environment.
     pub(crate) fn of(&self, name: &str) -> Option<Seen> {
         self.lock().get(name).map(|(seen, _)| *seen)
     }
 
-    /// An environment was opened: what was seen before is of another epoch, be it a later one of a database that went back.
+    /// Records that an environment was opened. It replaces any earlier entry, even one with a higher epoch
+    /// from before the database was rolled back.
     pub(crate) fn begin(&self, name: &str, seen: Seen) {
         self.lock().insert(name.to_owned(), (seen, false));
     }
 
-    /// Remembers what was seen durable.
+    /// Records a durable commit.
     pub(crate) fn note(&self, name: &str, seen: Seen) {
         if let Some((known, _)) = self.lock().get_mut(name).filter(|(known, _)| known.epoch == seen.epoch) {
             *known = seen;
         }
     }
 
-    /// Whether a database lacks anything that was seen durable, and that was not known to be lost.
+    /// Returns whether the database lacks a durable commit that was not already known to be lost.
     pub(super) fn is_lost(&self, session: &Session) -> Result<bool, StoreError> {
         let before = self.lock().clone();
         let names: Vec<_> = before.keys().map(|name| text::stored(name)).collect();

@@ -29,7 +29,7 @@ pub(crate) const COPY_MESSAGES: &str = concat!(
     " returning 1) select demand(count(*), $4, 'MP002') from copied"
 );
 
-/// Before anything is removed: a message may leave with the commit that copies it.
+/// Copies messages. It runs before any deletion, because a commit can both copy and delete a message.
 pub(super) fn copy_messages(
     steps: &mut Steps,
     environment: i32,
@@ -58,7 +58,7 @@ pub(crate) const REMOVE_DELIVERIES: &str = concat!(
     ") select demand(count(*), $3, 'MP002') from gone"
 );
 
-/// The columns of a delivery but for the environment, as arrays from `$2` on. In a select list, unlike in
+/// The columns of a delivery except `environment`, as arrays from `$2` on. In a select list, unlike in
 /// `from`, `unnest` does not first copy each array into a temporary table.
 macro_rules! delivery_arrays {
     () => {
@@ -92,7 +92,8 @@ pub(crate) const INSERT_MESSAGES: &str = "insert into message \
      select $1, unnest($2::bigint[]), unnest($3::text[]), unnest($4::smallint[]), unnest($5::bigint[]), \
      unnest($6::bigint[]), unnest($7::bytea[]), unnest($8::integer[])";
 
-/// Far beyond, so that nobody who draws at this moment is set back, and most pages of an import find it done.
+/// Advances `external_sequence` past an imported sequence. The wide margin keeps it from moving backwards
+/// under concurrent senders, and makes this a no-op for most pages of an import.
 pub(crate) const PASS_SEQUENCE: &str = "select setval('external_sequence', least($1::bigint + 1000000, 281474976710655)) \
      from external_sequence where last_value <= $1::bigint";
 
@@ -133,7 +134,7 @@ pub(super) fn write_deliveries(steps: &mut Steps, environment: i32, changes: &Ch
     if !inserted.is_empty() {
         step_of_deliveries(steps, INSERT_DELIVERIES, environment, &inserted);
     }
-    // With nothing taken in they were drawn elsewhere, and are imported.
+    // If the commit ingests no commands, these sequences were allocated elsewhere and are being imported.
     let external = inserted.iter().map(|row| row.sequence).filter(|sequence| sequence.is_external());
     if let Some(highest) = external.max().filter(|_| changes.external_taken.is_empty()) {
         step!(steps, PASS_SEQUENCE, highest.0.cast_signed());

@@ -166,7 +166,7 @@ pub(crate) const PUT_RUNS: &str = put_newest!(
     "$5::bigint"
 );
 
-/// Clears, then removes, then writes.
+/// Clears logs, then deletes segments and runs, then writes them.
 pub(super) fn put_logs(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
     if !changes.segments_cleared.is_empty() {
         step!(steps, CLEAR_SEGMENTS, environment, column(&changes.segments_cleared, |log| i64::from(log.0)));
@@ -217,7 +217,7 @@ pub(crate) const PUT_SECRET: &str = "insert into secret values ($1, $2, $3, $4, 
      on conflict (environment) do update set current = excluded.current, previous = excluded.previous, \
      previous_until = excluded.previous_until, since = excluded.since";
 
-/// Removes, then writes.
+/// Applies deletions before writes.
 pub(super) fn put_triggers(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
     if !changes.triggers_removed.is_empty() {
         step!(steps, REMOVE_TRIGGERS, environment, column(&changes.triggers_removed, |id| text_of(id)));
@@ -252,7 +252,7 @@ const INSERT_RECORDS: &str = "insert into record select $1, unnest($2::text[]), 
 pub(crate) const PUT_RECORDS: &str = "insert into record select $1, unnest($2::text[]), unnest($3::text[]) \
      on conflict (environment, key) do update set value = excluded.value";
 
-/// Removes, then writes.
+/// Applies deletions before writes.
 pub(super) fn put_records(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
     if !changes.records_removed.is_empty() {
         step!(
@@ -271,7 +271,7 @@ pub(super) fn put_records(steps: &mut Steps, environment: i32, changes: &ChangeS
     }
 }
 
-/// A queue leaves with what it has here, whichever role it had, and whatever this commit wrote of it.
+/// Deletes queues and their dependent rows, whatever their role, including rows that this commit wrote.
 pub(super) fn remove_queues(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
     if !changes.queues_removed.is_empty() {
         let numbers = column(&changes.queues_removed, |number| i64::from(number.0));

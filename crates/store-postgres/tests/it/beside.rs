@@ -1,4 +1,4 @@
-//! A transaction beside the owner, by the SQL functions.
+//! The conformance suite's application transaction, implemented with the SQL functions.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl SqlBeside {
         Self { client, environment: environment.to_owned() }
     }
 
-    /// Runs one call; what it raises ends the call, not the transaction.
+    /// Runs one call. An error aborts only the call, not the transaction.
     fn call<T>(
         &mut self,
         call: impl FnOnce(&mut Client) -> Result<T, postgres::Error>,

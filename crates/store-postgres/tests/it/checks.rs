@@ -1,4 +1,4 @@
-//! What SQL may write: any text, within bounds, by roles that may.
+//! Input validation and authorization in the SQL functions.
 
 use millpond_core::external::ExternalCommand;
 use millpond_core::row::{QueueRow, Role};
@@ -15,14 +15,14 @@ fn world() -> (Cluster, PostgresFactory) {
     (cluster, factory)
 }
 
-/// The owner of an environment that has this queue, or topic.
+/// Opens an environment that has this queue or topic.
 fn owner_of(factory: &PostgresFactory, environment: &str, name: &str, role: Role) -> Owner {
     let mut owner = Owner::open_named(factory, environment);
     owner.commit(|changes| changes.queues_put.push(QueueRow { name: name.into(), role, ..queue(1) }));
     owner
 }
 
-/// U+10FFFF announces U+0000 in what the server stores; what SQL writes is taken as it is.
+/// U+10FFFF escapes U+0000 in text that the server stores, but text written from SQL is taken literally.
 #[test]
 fn any_text_that_sql_writes_is_taken_in() {
     const ODD: &str = "\u{10FFFF}";
@@ -50,7 +50,7 @@ fn any_text_that_sql_writes_is_taken_in() {
     }
 }
 
-/// What a role may write is bounded, and by the rules of the calls over HTTP (SQLSTATE 22023).
+/// Options are validated by the same rules as in the HTTP API (SQLSTATE 22023).
 #[test]
 fn options_that_cannot_be_are_refused_by_their_names() {
     let (cluster, factory) = world();
@@ -115,11 +115,11 @@ fn a_text_with_a_zero_byte_keeps_no_view_from_being_read() {
     sql("update millpond.message set data_kind = 2, data = '\\x610062', attributes = '{}'");
     let shown = sql("select data, data_bytes_raw from millpond.messages");
     assert_eq!(shown, [[None, Some("\\x610062".to_owned())]]);
-    // Backslashes in what functions are made of would mean something else to who has this set.
+    // With this setting, backslashes in function bodies would be read as escapes.
     assert_eq!(sql("set standard_conforming_strings = off; select data from millpond.messages"), [[None]]);
 }
 
-/// A role that has another's name is another role.
+/// A role that takes another role's name does not get its access.
 #[test]
 fn access_is_a_roles_and_not_a_names() {
     let (cluster, factory) = world();
@@ -141,7 +141,7 @@ fn access_is_a_roles_and_not_a_names() {
     sql("set role other_name; select millpond.send('q', '1')").expect_err("it was taken away");
 }
 
-/// Rights in a dump are those of names, whatever numbers roles have in the cluster that it is loaded into.
+/// A dump records privileges by role name, so role OIDs in the target cluster do not matter.
 #[test]
 fn access_in_a_dump_is_that_of_the_same_roles_elsewhere() {
     let (cluster, factory) = world();
@@ -171,8 +171,8 @@ fn access_in_a_dump_is_that_of_the_same_roles_elsewhere() {
     }
 }
 
-/// Who reads a view runs what it calls: nobody may put anything of their own in between, although they may create in a schema
-/// that is on the reader's search path.
+/// A view's functions run as its reader. Another role must not be able to substitute its own, even if it can
+/// create objects in a schema on the reader's search path.
 #[test]
 fn nobodys_functions_and_operators_are_run_by_who_reads_a_view() {
     let (cluster, factory) = world();
@@ -211,7 +211,7 @@ fn nobodys_functions_and_operators_are_run_by_who_reads_a_view() {
     }
     assert!(replaced > 700, "{replaced}");
     session.batch_execute("reset role; set search_path = public").expect("it is set");
-    // It is on the path, and would be taken.
+    // The planted operator is on the search path, so an unqualified call would use it.
     let taken = session.batch_execute("select 1::smallint + 'a'::text").expect_err("that is replaced");
     assert!(taken.as_db_error().is_some_and(|error| error.message() == "replaced"), "{taken:?}");
     for view in ["queues", "messages", "deliveries", "dead_letters", "stats", "refused"] {
@@ -221,7 +221,7 @@ fn nobodys_functions_and_operators_are_run_by_who_reads_a_view() {
     }
 }
 
-/// By the rules of the calls over HTTP: one such value would make a whole answer unreadable.
+/// The HTTP API has the same rules, because one such value would make a whole response unparsable.
 #[test]
 fn json_that_not_every_parser_takes_is_refused() {
     let (cluster, factory) = world();

@@ -1,4 +1,4 @@
-//! Keys of leases that SQL may end: claimed by the owner, and removed when they are of no use any more.
+//! Claims on leases that SQL can settle: how the owner acquires them, and their cleanup.
 
 use std::time::{Duration, Instant};
 
@@ -15,15 +15,16 @@ use crate::factory;
 
 const DEFAULT: &str = "orgs/default/projects/default/envs/default";
 const GENERATION: u64 = 9 << 20;
-/// Leases that one transaction ends.
+/// The number of leases that one open transaction settles.
 const HELD: u64 = 1_000;
-/// Others that the owner wants to end.
+/// The number of other leases that the owner claims.
 const FREE: u64 = 40;
 /// Half of the lock timeouts, 20 ms for each held key, that a call must not wait out.
 const ONE_CALL: Duration = Duration::from_millis(20 * HELD / 2);
-/// Calls in which every key was come to, on any machine.
+/// Enough calls to reach every key, on any machine.
 const CALLS_MAX: usize = 40;
-/// What has to happen by itself has happened by then, on any machine; at a thousand keys each ten seconds it has not.
+/// The timeout for cleanup. It suffices on any machine, but not for a sweep limited to 1,000 keys every ten
+/// seconds.
 const LATEST: Duration = Duration::from_secs(60);
 
 fn leased(sequence: u64) -> DeliveryRow {
@@ -46,7 +47,7 @@ fn owner(factory: &millpond_store_postgres::PostgresFactory) -> Owner {
     owner
 }
 
-/// In one call.
+/// Claims leases in one call.
 fn claim(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>) -> Vec<(u64, Claim)> {
     let key = |sequence| LeaseKey { delivery: Sequence(sequence), generation: LeaseGeneration(GENERATION) };
     let keys: Vec<_> = sequences.into_iter().map(|sequence| RowKey::Claim(key(sequence))).collect();
@@ -57,7 +58,7 @@ fn claim(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>) -> Vec<(u6
     rows.claims.into_iter().map(|(key, claim)| (key.delivery.0, claim)).collect()
 }
 
-/// Claims again and again those that are said to be held, until so many are.
+/// Retries the claims that are reported as held, until only `left` are.
 fn claim_until(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>, left: u64) -> Vec<(u64, Claim)> {
     let mut known = Vec::new();
     let mut asked: Vec<u64> = sequences.into_iter().collect();
@@ -94,7 +95,7 @@ fn a_claim_takes_a_bounded_time_however_many_leases_a_transaction_ends() {
     assert_eq!(found, free(HELD + 1), "what is free is found among what is held");
     let found = claim_until(&mut owner, 1..=HELD, HELD);
     assert_eq!(found, []);
-    // By now it is known which are held: they keep no other waiting.
+    // The held keys are known by now, so they do not delay the others.
     let answers = claim(&mut owner, 1..=HELD + 2 * FREE);
     let found: Vec<_> = answers.into_iter().filter(|(_, claim)| *claim != Claim::Held).collect();
     assert_eq!(found, [free(HELD + 1), free(HELD + 1 + FREE)].concat());
@@ -127,7 +128,7 @@ fn what_a_savepoint_undid_is_free_and_what_a_prepared_transaction_ended_is_held(
     assert_eq!(claim(&mut owner, [1]), [(1, Claim::Settled)]);
 }
 
-/// Waits until so many keys are left.
+/// Waits until `left` claims remain.
 fn await_keys(cluster: &Cluster, left: &str) {
     let begun = Instant::now();
     eventually("the keys are swept", || {
@@ -144,7 +145,7 @@ fn keys_of_leases_that_ended_are_gone_soon_however_many_there_are() {
     let mut owner = owner(&factory);
     owner.send([leased(1)]);
     assert_eq!(claim(&mut owner, [1]), [(1, Claim::Free)]);
-    // Of these it is noted that they ended, of the others it is not.
+    // The first set is marked as ended, and the second is not.
     let fill = "insert into millpond.settlement select 1, n, 7, false, '3' from generate_series(1, 20000) n; \
                 insert into millpond.settlement select 1, n, 8, true, null from generate_series(1, 2500) n";
     cluster.sql("postgres", fill).expect("they are written");
@@ -160,7 +161,7 @@ fn a_copy_in_another_cluster_does_not_keep_keys_for_ever() {
     let mut first = owner(&factory);
     first.send([leased(1)]);
     drop(first);
-    // Transactions of where it came from have numbers that are far ahead here.
+    // Transaction IDs from the source cluster are far ahead of this one's.
     let copied = "insert into millpond.settlement values (1, 1, 7, false, '1000000000000'); \
                   update millpond.environment set system = 'another', database = 1";
     cluster.sql("postgres", copied).expect("it is written");

@@ -1,4 +1,4 @@
-//! The PostgreSQL store keeps the contract.
+//! Runs the conformance suite on the PostgreSQL store.
 
 use std::rc::Rc;
 
@@ -9,7 +9,7 @@ use millpond_test_postgres::{Cluster, unique_name};
 use crate::beside::SqlBeside;
 use crate::factory;
 
-/// A database of its own, and a copy of it as a dump that is loaded gives: another database.
+/// A dedicated database. Restoring its copy yields a different database, as loading a dump does.
 struct Database {
     cluster: Rc<Cluster>,
     name: String,

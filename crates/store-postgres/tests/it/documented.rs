@@ -17,7 +17,8 @@ const OTHER: &str = "orgs/acme/projects/shop/envs/prod";
 const MESSAGE: &str = "msg_06EZ3TB6ZG0000G00000RTQ3MZ";
 const GENERATION: u64 = 1_048_577;
 
-/// What the examples speak of: two queues that SQL settles, a topic, a job queue, a message that is leased, tables and a role.
+/// Creates what the examples refer to: two queues that SQL can settle, a topic, a job queue, a leased
+/// message, tables and a role.
 fn prepare(cluster: &Cluster, owner: &mut Owner) {
     let named = |number, name: &str, role| QueueRow {
         name: name.into(),
@@ -68,7 +69,7 @@ fn the_sql_of_the_page_works() {
     let blocks = PAGE.split("```sql\n").skip(1).filter_map(|block| block.split("\n```").next());
     let mut run = 0;
     for block in blocks {
-        // Nothing of it stays: the next one finds the same.
+        // Each example is rolled back, so the next one starts from the same state.
         let body = block.replace("begin;\n", "").replace("commit;", "");
         let done = cluster.sql("postgres", &format!("begin; {body}; rollback"));
         done.unwrap_or_else(|error| panic!("{block}: {error:#}"));

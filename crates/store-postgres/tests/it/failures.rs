@@ -1,4 +1,4 @@
-//! What becomes of an owner when its database, its connections or its place are gone.
+//! An owner's behaviour when it loses its database, its connections or its ownership lease.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -29,14 +29,14 @@ pub(crate) fn sql_despite_deadlocks(cluster: &Cluster, text: &str) {
     sql(cluster, &format!("do $$ begin loop {attempt}; end loop; end $$"));
 }
 
-/// Asks until the database says so.
+/// Polls until an SQL condition is true.
 pub(crate) fn wait_for(cluster: &Cluster, condition: &str) {
     eventually("the query returns true", || {
         sql(cluster, &format!("select {condition}")) == [[Some("t".to_owned())]]
     });
 }
 
-/// Tries again while the database, or the server's place in it, is not there.
+/// Retries while the database or the ownership lease is unavailable.
 pub(crate) fn until_reached<T>(mut work: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
     loop {
         match work() {
@@ -46,7 +46,7 @@ pub(crate) fn until_reached<T>(mut work: impl FnMut() -> Result<T, StoreError>) 
     }
 }
 
-/// A change set that sends one message.
+/// Returns a change set that sends one message.
 pub(crate) fn sending(commit: u64) -> ChangeSet {
     let mut changes = ChangeSet {
         commit: CommitSequence(commit),
@@ -57,7 +57,7 @@ pub(crate) fn sending(commit: u64) -> ChangeSet {
     changes
 }
 
-/// Commits, and finds out what became of it if that is not known; whether it happened.
+/// Commits, resolves an unknown outcome, and returns whether the commit succeeded.
 pub(crate) fn commit(owner: &mut Owner) -> Result<bool, StoreError> {
     let changes = sending(owner.commit + 1);
     let result = until_reached(|| owner.store.commit(&changes));
@@ -130,7 +130,7 @@ fn another_server_is_refused_while_the_first_lives_and_takes_over_when_it_is_gon
     assert!(taken.hold().is_some());
     let others = "select count(*) from millpond.server where process = 'elsewhere 7 7'";
     assert_eq!(sql(&cluster, others), [[Some("0".to_owned())]]);
-    // Nor does the first one get its place back while this one lives.
+    // The first server cannot reacquire the lease while this one is running.
     assert!(sql(&cluster, &format!("{renew} returning 1")).is_empty());
 }
 
@@ -187,13 +187,13 @@ fn a_connection_that_is_lost_before_a_commit_happens_loses_the_commit() {
         let store = &mut owner.store;
         let resolved = scope.spawn(|| {
             assert_fails(store.commit(&changes), StoreErrorKind::Unknown);
-            // Nothing else is written before it is known.
+            // No other commit is accepted until this one is resolved.
             assert_fails(store.commit(&changes), StoreErrorKind::Unavailable);
             store.resolve(changes.commit)
         });
         wait_for(&cluster, waits);
         sql(&cluster, "select pg_terminate_backend(pid, 5000) from pg_locks where not granted");
-        // Now the question waits for the lock.
+        // Now `resolve` waits for the lock.
         wait_for(&cluster, waits);
         open.rollback().expect("it is over");
         resolved.join().expect("it ends")
@@ -210,7 +210,7 @@ fn a_connection_that_is_lost_behind_a_commit_has_not_lost_it() {
     let factory = factory(&cluster.url(DATABASE));
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
     assert!(commit(&mut owner).expect("it works"));
-    // A standby that never answers: the commit is done here, and its answer waits.
+    // With a standby that never confirms, the commit completes locally but is not acknowledged.
     sql(&cluster, "alter system set synchronous_standby_names = 'nobody'");
     sql(&cluster, "select pg_reload_conf()");
     wait_for(&cluster, "current_setting('synchronous_standby_names') = 'nobody'");
@@ -272,7 +272,8 @@ fn a_commit_that_no_standby_has_is_not_known_to_have_happened() {
     );
 }
 
-/// The question itself may take the number, and its answer be lost: then nobody can tell any more who took it.
+/// `resolve` can claim the commit number and then lose its response. A retry cannot tell whether the claim or
+/// the commit took the number.
 #[test]
 fn a_question_whose_answer_is_lost_is_not_taken_for_the_commit() {
     let cluster = cluster();
@@ -294,7 +295,7 @@ fn a_question_whose_answer_is_lost_is_not_taken_for_the_commit() {
         wait_for(&cluster, waits);
         sql(&cluster, "select pg_terminate_backend(pid, 5000) from pg_locks where not granted");
         wait_for(&cluster, waits);
-        // The question gets its number, and waits for a standby that never answers.
+        // `resolve` claims the number, and waits for a standby that never confirms.
         sql(&cluster, "alter system set synchronous_standby_names = 'nobody'");
         sql(&cluster, "select pg_reload_conf()");
         wait_for(&cluster, "current_setting('synchronous_standby_names') = 'nobody'");
@@ -311,7 +312,7 @@ fn a_question_whose_answer_is_lost_is_not_taken_for_the_commit() {
     assert!(owner.delivery(changes.commit.0).is_none(), "the commit was lost");
 }
 
-/// A row that is old in a database that just came back may be renewed as lately as a moment ago, where the database was before.
+/// Just after the database starts, an old row may have been renewed a moment ago on the former primary.
 #[test]
 fn a_place_in_a_database_that_was_started_just_now_is_not_free_at_once() {
     let mut cluster = cluster();

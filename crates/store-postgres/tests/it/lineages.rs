@@ -16,7 +16,7 @@ use crate::sql::taken;
 
 const OTHER: &str = "orgs/default/projects/default/envs/other";
 
-/// What a new process takes an environment for.
+/// Returns the lineage that a new process finds.
 fn found(url: &str) -> Lineage {
     let factory = factory(url);
     lineage(&factory, ENVIRONMENT)
@@ -26,7 +26,7 @@ fn lineage(factory: &PostgresFactory, environment: &str) -> Lineage {
     until_reached(|| factory.open(environment)).expect("it opens").1.lineage
 }
 
-/// When the server that was there last was seen.
+/// Sets when the last server was seen.
 fn seen(cluster: &Cluster, when: &str) {
     sql(cluster, &format!("update millpond.server set seen_at = clock_timestamp() + interval '{when}'"));
 }
@@ -43,7 +43,7 @@ fn what_was_copied_is_told_from_what_only_stopped() {
     cluster.kill().expect("it runs");
     cluster.run().expect("it can be started");
     assert_eq!(found(&url), Lineage::Restarted, "a database that crashed");
-    // The number of a database is one of those that are not copied with it.
+    // A copy of a database gets a new OID.
     sql(&cluster, "create database cloned template postgres");
     assert_eq!(found(&cluster.url("cloned")), Lineage::Restored, "a database that was cloned");
     assert_eq!(found(&cluster.url("cloned")), Lineage::Restarted, "once it is known");
@@ -82,13 +82,13 @@ fn a_timeline_that_rose_is_a_failover_if_a_server_was_there_within_a_minute() {
     assert_eq!(found(&url), Lineage::Restarted, "once it is known");
 }
 
-/// What a server has not opened yet it cannot know by what it saw; that it was there itself a moment ago counts.
+/// A server remembers no commits of an environment that it has not opened, so it relies on its own recent renewal.
 #[test]
 fn a_server_that_lives_through_a_failover_takes_all_for_what_it_was() {
     let mut cluster = cluster();
     let url = cluster.url(DATABASE);
     drop(Owner::open_named(&factory(&url), OTHER));
-    // It was started after a long time without any.
+    // The server starts long after the previous one stopped.
     seen(&cluster, "-1 hour");
     let factory = factory(&url);
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
@@ -99,7 +99,7 @@ fn a_server_that_lives_through_a_failover_takes_all_for_what_it_was() {
     assert_eq!(lineage(&factory, OTHER), Lineage::Restarted, "which it does not");
 }
 
-/// The owner's number rises anew from where the database went back to: it must not be taken for the one that is lost.
+/// After a restore, the epoch counts up again from its restored value and must not be compared with the lost one.
 #[test]
 fn a_database_that_went_back_once_is_not_taken_for_one_that_does_so_each_time() {
     let mut cluster = cluster();
@@ -118,7 +118,7 @@ fn a_database_that_went_back_once_is_not_taken_for_one_that_does_so_each_time() 
     cluster.run().expect("it can be started");
     assert_eq!(lineage(&factory, ENVIRONMENT), Lineage::Restored);
     assert_eq!(lineage(&factory, ENVIRONMENT), Lineage::Restarted);
-    // Its place notices at its next renewal, and has the owner opened anew once more.
+    // The next lease renewal also detects the restore, which forces one more reopen.
     while let Err(error) = commit(&mut Owner::open_named(&factory, ENVIRONMENT)) {
         assert_eq!(error.kind, StoreErrorKind::Fenced, "{error}");
     }
@@ -135,7 +135,7 @@ fn a_server_that_finds_an_older_database_holds_its_place_anew() {
     cluster.stop().expect("it runs");
     cluster.copy_of_data(&copy).expect("it is copied");
     cluster.run().expect("it can be started");
-    // It was there since.
+    // The server renews its lease after the copy was taken.
     wait_for(&cluster, "(select seen_at > pg_postmaster_start_time() from millpond.server)");
     cluster.stop().expect("it runs");
     cluster.restore_data(&copy).expect("it is a copy");
@@ -144,7 +144,7 @@ fn a_server_that_finds_an_older_database_holds_its_place_anew() {
     assert_eq!(held, first + 1, "what was opened before is of the past");
 }
 
-/// Transactions that leave nothing behind do not count after a crash: their numbers are given to others.
+/// After a crash, PostgreSQL reuses the IDs of transactions that left nothing durable.
 #[test]
 fn what_is_sent_under_numbers_that_a_crash_gave_again_is_taken_in() {
     let mut cluster = cluster();
@@ -168,7 +168,7 @@ fn what_is_sent_under_numbers_that_a_crash_gave_again_is_taken_in() {
     assert_eq!(found.commands.len(), 1);
 }
 
-/// The transactions that had been read where the copy comes from are higher than those of a new cluster.
+/// The transaction IDs already read in the source cluster are higher than those of a new cluster.
 #[test]
 fn what_is_sent_to_a_copy_before_it_is_served_wakes_the_server() {
     let (old, new) = (cluster(), cluster());

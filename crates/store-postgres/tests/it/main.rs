@@ -1,4 +1,4 @@
-//! What the PostgreSQL store has to do, on a PostgreSQL of its own.
+//! Integration tests of the PostgreSQL store, on dedicated clusters.
 
 mod beside;
 mod checks;
@@ -24,7 +24,7 @@ mod versions;
 
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 
-/// A factory over a database's own schema.
+/// Opens a factory on a database's default schema.
 fn factory(url: &str) -> PostgresFactory {
     PostgresFactory::open(url, PostgresSettings::default()).expect("the database is reachable")
 }

@@ -1,4 +1,4 @@
-//! Errors that a real server is brought to give, by settings of the role and from beside.
+//! Errors provoked on a real server, by role settings and from other sessions.
 
 use millpond_store::{StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, assert_fails};
@@ -7,16 +7,17 @@ use millpond_test_wait::eventually;
 use crate::factory;
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, sql, wait_for};
 
-/// Ends all connections but the one that asks.
+/// Terminates all other connections.
 const END_ALL: &str = "select pg_terminate_backend(pid) from pg_stat_activity \
      where backend_type = 'client backend' and pid <> pg_backend_pid()";
 
 #[test]
 fn settings_of_the_role_that_a_connection_makes_itself_stand_in_no_ones_way() {
     let cluster = cluster();
-    // What is set counts for who logs in later.
+    // Role settings apply only to later logins.
     let mut before = postgres::Client::connect(&cluster.url(DATABASE), postgres::NoTls).expect("it runs");
-    // A time that is short enough to end a commit can also end the statement that turns it off: so each commit shows that it is off.
+    // A timeout short enough to cancel a commit could also cancel the statement that disables it. A
+    // constraint therefore checks on each commit that it is disabled.
     drop(factory(&cluster.url(DATABASE)));
     let is_off = "alter table millpond.head add check (current_setting('statement_timeout') = '0')";
     before.batch_execute(is_off).expect("the owner may");

@@ -1,4 +1,4 @@
-//! Who may do what, where somebody tries to be another.
+//! Access control in SQL, and its resistance to privilege escalation.
 
 use millpond_core::row::QueueRow;
 use millpond_store::StoreErrorKind;
@@ -11,7 +11,8 @@ use crate::sql::{DEFAULT, taken};
 
 const EVIL: &str = "create role evil login; grant create on database postgres to evil";
 
-/// PostgreSQL runs what an index calls with the rights of the table's owner, whoever logged in: by itself, too, as its superuser.
+/// PostgreSQL runs an index's functions as the table's owner, whatever the session user. That includes
+/// automatic maintenance, which runs as a superuser.
 #[test]
 fn upkeep_of_somebodys_table_lends_that_role_nobodys_rights() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -42,7 +43,7 @@ fn upkeep_of_somebodys_table_lends_that_role_nobodys_rights() {
     }
 }
 
-/// Whoever owns the schema could put other functions in the place of those that run with the rights of the server.
+/// The schema's owner could replace the functions that run with the server's privileges.
 #[test]
 fn a_schema_in_which_others_may_change_functions_is_refused() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -74,7 +75,7 @@ fn a_schema_in_which_others_may_change_functions_is_refused() {
     assert!(open(&cluster.url("postgres")).is_err(), "also once it is in use");
 }
 
-/// A session goes on with the name that it set; another role may have got it since.
+/// A session keeps the name from `set role`, which another role may have taken since.
 #[test]
 fn a_role_that_was_set_and_renamed_is_not_who_has_its_name_now() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -98,7 +99,7 @@ fn a_role_that_was_set_and_renamed_is_not_who_has_its_name_now() {
     session.batch_execute("set role before; select millpond.send('q', '1')").expect("it is the same role");
 }
 
-/// Environments with a queue `q` each, the default one first.
+/// Creates two environments with a queue `q` each, the default one first.
 fn environments(cluster: &Cluster) -> (PostgresFactory, [Owner; 2]) {
     let factory = factory(&cluster.url("postgres"));
     let owners = [DEFAULT, ENVIRONMENT].map(|name| {
@@ -136,7 +137,7 @@ fn nothing_of_a_roles_own_and_nothing_that_everybody_has_stands_for_a_grant() {
         assert_eq!(shown.expect("it is granted"), [[Some(DEFAULT.to_owned())]], "{before}");
     };
     refused(&format!("create temp table environment_{other} ()"));
-    // As a dump leaves it that was loaded without rights: a new type is everybody's.
+    // As after loading a dump without privileges, where `public` may use every new type.
     sql(&format!("create domain millpond.environment_{other} as boolean")).expect("the owner may");
     refused("");
     sql(&format!("create role app; select millpond.grant_access('app', '{ENVIRONMENT}')"))
@@ -145,8 +146,8 @@ fn nothing_of_a_roles_own_and_nothing_that_everybody_has_stands_for_a_grant() {
     sql(&format!("set role app; select millpond.send('q', '1', {named})")).expect("it is granted");
 }
 
-/// A session that compiles a function on a search path of its own choice would have its own types in it, and what these call would run with
-/// the rights of the schema's owner.
+/// A session that compiles a function under its own search path could substitute its own types, whose
+/// functions would then run as the schema's owner.
 #[test]
 fn nobody_puts_a_type_of_their_own_into_a_function() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -182,7 +183,7 @@ fn nobody_puts_a_type_of_their_own_into_a_function() {
     }
 }
 
-/// As a dump leaves a schema that was loaded without rights.
+/// Starts from the state that loading a dump without privileges leaves.
 #[test]
 fn a_grant_takes_away_what_everybody_has_and_goes_to_roles_only() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -229,7 +230,8 @@ fn servers_that_are_started_at_once_make_one_schema() {
     assert!(refused.iter().all(|why| why.contains("another server")), "{refused:?}");
 }
 
-/// The server's role is often the one that makes an application's tables, and has all of them granted.
+/// The server's role often also creates the application's tables, and has default privileges that grant all
+/// of them.
 #[test]
 fn default_privileges_of_the_owner_open_nothing() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -252,7 +254,8 @@ fn default_privileges_of_the_owner_open_nothing() {
     }
 }
 
-/// `explain analyze` counts the rows that meet a condition wherever it is tried, also if none of them is shown.
+/// `explain analyze` counts the rows that match a condition wherever it is evaluated, even if none of them is
+/// returned.
 #[test]
 fn no_condition_of_a_reader_is_tried_on_a_table() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");

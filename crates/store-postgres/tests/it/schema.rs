@@ -1,4 +1,4 @@
-//! `schema.sql` says what the steps make.
+//! Checks that `schema.sql` matches the result of the migrations.
 
 use millpond_store_conformance::rows::Owner;
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
@@ -22,11 +22,11 @@ fn the_schema_that_is_kept_is_the_one_that_the_steps_make() {
     let told_by =
         KEPT.lines().find_map(|line| line.strip_prefix("-- As PostgreSQL ")?.strip_suffix(" tells it."));
     let command = "cargo run -p millpond-store-postgres --example schema > crates/store-postgres/schema.sql";
-    // Another version words views and functions in another way.
+    // Other PostgreSQL versions format views and functions differently.
     assert!(told_by != Some(&version) || KEPT == stepped, "schema.sql is old; write it anew: {command}");
 }
 
-/// Lines, so that a difference can be read.
+/// Splits text into lines, so that a diff is readable.
 fn lines(text: &str) -> Vec<&str> {
     text.lines().collect()
 }

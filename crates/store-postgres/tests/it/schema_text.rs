@@ -1,4 +1,4 @@
-//! A schema as the statements that make it, read from PostgreSQL's catalogs.
+//! Generates a schema's DDL from PostgreSQL's catalogs.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -10,7 +10,7 @@ use millpond_test_postgres::{Cluster, Rows};
 /// The name of the schema, in both databases.
 pub(crate) const SCHEMA: &str = "millpond";
 
-/// Above everything else.
+/// The header of the generated file.
 const HEAD: &str = "\
 -- The whole schema of Millpond, as the steps in migrations/ make it, for readers. Nothing is made from this file.
 --
@@ -65,7 +65,7 @@ const COMMENTS: &str = "select format('comment on %s %s is %L;', \
      from pg_description d join pg_proc p on d.classoid = 'pg_proc'::regclass and p.oid = d.objoid \
      where p.pronamespace = 'millpond'::regnamespace order by 1";
 
-/// The statements that make the schema of a database, and the server's major version, which decides how some of them look.
+/// Returns a database's DDL and the server's major version, which affects the formatting.
 pub(crate) fn text(cluster: &Cluster, database: &str) -> (String, String) {
     let ask = |sql: &str| cluster.sql(database, sql).expect("the catalogs can be read");
     let version = cell(&ask("select current_setting('server_version_num')::int / 10000"), 0, 0);
@@ -129,7 +129,7 @@ fn tables(text: &mut String, ask: &impl Fn(&str) -> Rows) {
     }
 }
 
-/// What the steps say behind columns, by table and column; catalogs know nothing of it.
+/// Returns the migrations' trailing comments by table and column. The catalogs do not contain them.
 fn notes() -> HashMap<(String, String), String> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("migrations");
     let files = fs::read_dir(folder).expect("the folder is there");

@@ -1,4 +1,4 @@
-//! What SQL may do, and what comes of it in the intake.
+//! The SQL functions, and the commands that they write to the intake.
 
 use millpond_core::external::{ExternalAction, ExternalCommand};
 use millpond_core::id::{MessageId, QueueNumber, Sequence};
@@ -53,17 +53,17 @@ fn nothing_is_compiled_or_parsed_for_each_message() {
         let rows = cluster.sql("postgres", &sql).expect("catalogs are there");
         rows.into_iter().flatten().flatten().collect::<Vec<_>>()
     };
-    // A scan that is made to look dear is compiled, for 9 ms.
+    // A disabled sequential scan has a cost high enough to trigger JIT compilation, which takes 9 ms.
     let compiled = "proconfig @> '{enable_seqscan=off}' and not proconfig @> '{jit=off}'";
     assert_eq!(named(compiled), [""; 0]);
-    // Settings of their own keep functions in SQL from being inlined; this one is for views.
+    // An SQL function with its own settings cannot be inlined. The one exception is used by views.
     let parsed = "lanname = 'sql' and (proconfig is not null or prosecdef)";
     assert_eq!(named(parsed), ["allowed_environments"]);
     let inherits = "proname = 'send_batch' and proconfig @> '{jit=off}'";
     assert_eq!(named(inherits), ["send_batch"]);
 }
 
-/// What SQL sent to a queue, as commands of the intake; taken out of it.
+/// Consumes and returns pending commands from the intake.
 pub(crate) fn taken(owner: &mut Owner, limit: usize) -> Vec<ExternalCommand> {
     let page = reader(owner).external(limit).expect("reads work");
     let ids: Vec<_> = page.commands.iter().map(|external| external.id).collect();
@@ -298,7 +298,7 @@ fn an_intake_that_waits_is_told_of_at_once_and_what_comes_later_too() {
     cluster.sql("postgres", "select millpond.send('q', '1')").expect("it is sent");
     let (woken, wakes) = std::sync::mpsc::channel();
     factory.watch(std::sync::Arc::new(move |name: &str| {
-        // The test may be over.
+        // The test may have finished.
         let _: Result<(), _> = woken.send(name.to_owned());
     }));
     let patience = std::time::Duration::from_secs(20);

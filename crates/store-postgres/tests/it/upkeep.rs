@@ -1,4 +1,4 @@
-//! Tables are kept in shape while the server works.
+//! The server vacuums and truncates its tables while it runs.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::failures::{DATABASE, ENVIRONMENT, sql};
 
 const ROWS: u64 = 500;
 
-/// Messages that come with one commit and are gone with the next.
+/// Inserts messages in one commit and deletes them in the next.
 fn pass(owner: &mut Owner) {
     let first = owner.commit * ROWS + 1;
     let mut sent = ChangeSet::default();

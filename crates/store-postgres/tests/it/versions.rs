@@ -1,4 +1,4 @@
-//! Which databases are served. The version: the same test on each, with whichever is installed.
+//! Which databases are supported. The version test runs against whichever PostgreSQL is installed.
 
 use millpond_store::{StoreErrorKind, StoreFactory as _};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};

@@ -14,14 +14,14 @@ use crate::factory::SqliteFactory;
 use crate::row::{self, CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::{segment, trigger};
 
-/// Page cache of a dump's connection.
+/// The page cache size of a dump's connection.
 const CACHE_KIB: u32 = 1_024;
 
 impl SqliteFactory {
-    /// All rows of an environment, read on a connection of its own, which is closed again.
+    /// Reads all rows of an environment on a temporary connection.
     ///
     /// # Errors
-    /// `Unavailable`: there is no such environment. Otherwise those of reading.
+    /// `Unavailable` if the environment does not exist, or any read error.
     pub fn dump(&self, environment: &str) -> Result<MemoryDump, StoreError> {
         let shared = self.shared();
         let Some(entry) = shared.catalogue.find(environment)? else {
@@ -40,7 +40,7 @@ impl SqliteFactory {
             Ok(dump)
         };
         let dump = dump().map_err(before_commit("dumping an environment"))?;
-        // A queue is read along with its counters, so counters alone would be overlooked.
+        // Counters are read through their queue, so orphaned ones would go unnoticed.
         let orphans = "select count(*) from counters where queue not in (select number from queue)";
         let orphans: i64 = connection
             .query_row(orphans, [], |row| row.get(0))
@@ -64,7 +64,7 @@ fn all_rows(connection: &Connection) -> Result<MemoryDump, Error> {
     );
     let with_counters = list(connection, &sql, |row| {
         let (queue, counters) = row::queue_with_counters(row)?;
-        // Without a row of counters their columns are null.
+        // The counter columns are null if the queue has no counters row.
         Ok((queue, row.get::<_, Option<i64>>(13)?.map(|_| counters)))
     })?;
     let (queues, counters): (Vec<_>, Vec<_>) = with_counters.into_iter().unzip();

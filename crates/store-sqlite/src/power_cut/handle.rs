@@ -14,7 +14,7 @@ use super::locks::{EXCLUSIVE, SLOTS};
 use super::medium::{Failure, File, Medium};
 use super::shared_memory::{REGION_BYTES, SharedMemory};
 
-/// What SQLite allocates for each open file.
+/// The struct that SQLite allocates for each open file.
 #[repr(C)]
 struct Handle {
     base: sqlite3_file,
@@ -26,10 +26,10 @@ pub(super) struct Open {
     medium: Arc<Mutex<Medium>>,
     generation: u64,
     file: u64,
-    /// Tells handles apart in locks.
+    /// Identifies this handle in locks.
     handle: u64,
     shared_memory: Option<Arc<SharedMemory>>,
-    /// To be deleted when it is closed.
+    /// The name to delete on close, for a temporary file.
     temporary: Option<String>,
 }
 
@@ -53,18 +53,18 @@ impl Open {
 /// Bytes that SQLite allocates for each open file.
 pub(super) const BYTES: usize = size_of::<Handle>();
 
-/// Makes an open file of the room that SQLite gave.
+/// Initializes an open file in the memory that SQLite allocated.
 ///
 /// Safety: `file` has room for [`BYTES`].
 pub(super) unsafe fn put(file: *mut sqlite3_file, open: Open) {
-    // Safety: the caller's.
+    // Safety: guaranteed by the caller.
     unsafe {
         (*file.cast::<Handle>()).open = Box::into_raw(Box::new(open));
         (*file).pMethods = &raw const METHODS;
     }
 }
 
-/// What SQLite is told.
+/// Converts a result to an SQLite result code.
 pub(super) fn code(result: Result<(), Failure>, io_code: c_int) -> c_int {
     match result {
         Ok(()) => ffi::SQLITE_OK,
@@ -81,12 +81,12 @@ unsafe fn opened<'a>(file: *mut sqlite3_file) -> &'a mut Open {
 }
 
 unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
-    // Safety: SQLite closes an open file once, and uses nothing of it afterwards.
+    // Safety: SQLite closes an open file once, and does not use it afterwards.
     let open = unsafe { Box::from_raw((*file.cast::<Handle>()).open) };
     if let Some(memory) = &open.shared_memory {
         memory.locks.lock().unwrap_or_else(PoisonError::into_inner).release(open.handle, 0..SLOTS);
     }
-    // Of an earlier generation: its locks went with the power.
+    // This fails for a handle from before a power cut, whose locks are already gone.
     let _: Result<(), Failure> = open.with_file(|file| file.locks.lower(open.handle, 0));
     if let Some(path) = &open.temporary {
         let _: Result<(), Failure> = lock(&open.medium).delete(path, false);
@@ -95,7 +95,7 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
 }
 
 unsafe extern "C" fn read(file: *mut sqlite3_file, out: *mut c_void, count: c_int, offset: i64) -> c_int {
-    // Safety: SQLite gives an open file and `count` bytes of room.
+    // Safety: SQLite passes an open file and a buffer of `count` bytes.
     let (open, out) = unsafe {
         (opened(file), std::slice::from_raw_parts_mut(out.cast::<u8>(), usize::try_from(count).unwrap_or(0)))
     };
@@ -107,7 +107,7 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, out: *mut c_void, count: c_in
 }
 
 unsafe extern "C" fn write(file: *mut sqlite3_file, data: *const c_void, count: c_int, offset: i64) -> c_int {
-    // Safety: SQLite gives an open file and `count` bytes.
+    // Safety: SQLite passes an open file and `count` bytes.
     let (open, data) = unsafe {
         (opened(file), std::slice::from_raw_parts(data.cast::<u8>(), usize::try_from(count).unwrap_or(0)))
     };
@@ -116,27 +116,27 @@ unsafe extern "C" fn write(file: *mut sqlite3_file, data: *const c_void, count: 
 }
 
 unsafe extern "C" fn truncate(file: *mut sqlite3_file, length: i64) -> c_int {
-    // Safety: SQLite gives an open file.
+    // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
     let length = usize::try_from(length).unwrap_or(0);
     code(lock(&open.medium).truncate(open.generation, open.file, length), ffi::SQLITE_IOERR_TRUNCATE)
 }
 
 unsafe extern "C" fn sync(file: *mut sqlite3_file, _: c_int) -> c_int {
-    // Safety: SQLite gives an open file.
+    // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
     code(lock(&open.medium).flush(open.generation, open.file), ffi::SQLITE_IOERR_FSYNC)
 }
 
 unsafe extern "C" fn file_size(file: *mut sqlite3_file, out: *mut i64) -> c_int {
-    // Safety: SQLite gives an open file and room for the size.
+    // Safety: SQLite passes an open file and a valid output pointer.
     let (open, out) = unsafe { (opened(file), &mut *out) };
     let size = open.with_file(|file| file.image.len());
     code(size.map(|size| *out = i64::try_from(size).unwrap_or(i64::MAX)), ffi::SQLITE_IOERR_FSTAT)
 }
 
 unsafe extern "C" fn lock_file(file: *mut sqlite3_file, level: c_int) -> c_int {
-    // Safety: SQLite gives an open file.
+    // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
     match open.with_file(|file| file.locks.raise(open.handle, level.min(EXCLUSIVE))) {
         Ok(true) => ffi::SQLITE_OK,
@@ -146,13 +146,13 @@ unsafe extern "C" fn lock_file(file: *mut sqlite3_file, level: c_int) -> c_int {
 }
 
 unsafe extern "C" fn unlock_file(file: *mut sqlite3_file, level: c_int) -> c_int {
-    // Safety: SQLite gives an open file.
+    // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
     code(open.with_file(|file| file.locks.lower(open.handle, level)), ffi::SQLITE_IOERR_UNLOCK)
 }
 
 unsafe extern "C" fn check_reserved(file: *mut sqlite3_file, out: *mut c_int) -> c_int {
-    // Safety: SQLite gives an open file and room for the answer.
+    // Safety: SQLite passes an open file and a valid output pointer.
     let (open, out) = unsafe { (opened(file), &mut *out) };
     let reserved = open.with_file(|file| file.locks.is_reserved());
     code(reserved.map(|reserved| *out = c_int::from(reserved)), ffi::SQLITE_IOERR_CHECKRESERVEDLOCK)
@@ -167,7 +167,7 @@ unsafe extern "C" fn sector_size(_: *mut sqlite3_file) -> c_int {
 }
 
 unsafe extern "C" fn characteristics(_: *mut sqlite3_file) -> c_int {
-    // As SQLite's own layer says: a torn write leaves the bytes beside it alone.
+    // As in SQLite's default VFS: a torn write does not damage adjacent bytes.
     ffi::SQLITE_IOCAP_POWERSAFE_OVERWRITE
 }
 
@@ -178,7 +178,7 @@ unsafe extern "C" fn shm_map(
     extend: c_int,
     out: *mut *mut c_void,
 ) -> c_int {
-    // Safety: SQLite gives an open file and room for the address.
+    // Safety: SQLite passes an open file and a valid output pointer.
     let (open, out) = unsafe { (opened(file), &mut *out) };
     if usize::try_from(bytes) != Ok(REGION_BYTES) {
         return ffi::SQLITE_IOERR_SHMMAP;
@@ -196,7 +196,7 @@ unsafe extern "C" fn shm_map(
 }
 
 unsafe extern "C" fn shm_lock(file: *mut sqlite3_file, offset: c_int, count: c_int, flags: c_int) -> c_int {
-    // Safety: SQLite gives an open file.
+    // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
     let Some(memory) = &open.shared_memory else { return ffi::SQLITE_IOERR_SHMLOCK };
     let first = usize::try_from(offset).unwrap_or(SLOTS);
@@ -215,13 +215,13 @@ unsafe extern "C" fn shm_barrier(_: *mut sqlite3_file) {
 }
 
 unsafe extern "C" fn shm_unmap(file: *mut sqlite3_file, delete: c_int) -> c_int {
-    // Safety: SQLite gives an open file.
+    // Safety: SQLite passes an open file.
     let open = unsafe { opened(file) };
     if let Some(memory) = open.shared_memory.take() {
         memory.locks.lock().unwrap_or_else(PoisonError::into_inner).release(open.handle, 0..SLOTS);
     }
     if delete != 0 {
-        // Of an earlier generation: it went with the power.
+        // This fails for a handle from before a power cut, whose shared memory is already gone.
         let _: Result<(), Failure> = open.with_file(|file| file.shared_memory = Weak::new());
     }
     ffi::SQLITE_OK

@@ -1,6 +1,6 @@
 //! One simulated file: its durable contents, its visible contents and its unflushed writes.
 
-/// What a disk writes whole or not at all.
+/// The size of an atomic disk write.
 pub(super) const SECTOR: usize = 512;
 
 /// One file.
@@ -18,7 +18,7 @@ enum Change {
 }
 
 impl Image {
-    /// A file that is durable as it is.
+    /// Creates a file whose contents are already durable.
     pub(super) fn of(content: Vec<u8>) -> Self {
         Self { durable: content.clone(), current: content, pending: Vec::new() }
     }
@@ -31,7 +31,7 @@ impl Image {
         self.current.len()
     }
 
-    /// Fills `out` from `offset` on, with zeros behind the end; `false`: the end was met.
+    /// Fills `out` from `offset`, padding with zeros past the end of the file. Returns `false` for a short read.
     pub(super) fn read(&self, offset: usize, out: &mut [u8]) -> bool {
         let found = self.current.get(offset..).unwrap_or_default();
         let count = found.len().min(out.len());
@@ -57,10 +57,10 @@ impl Image {
         }
     }
 
-    /// Makes any part of what is pending durable and forgets the rest, which readers still see.
+    /// Makes a random subset of the pending writes durable and discards the rest, which stay visible to readers.
     pub(super) fn flush_some(&mut self, random: &mut dyn FnMut() -> u64) {
         let pending = std::mem::take(&mut self.pending);
-        // How much survives differs from cut to cut: nothing, all and every share between are as likely.
+        // The fraction that survives varies per cut, uniformly from none to all.
         let share = random() % 9;
         let mut survivors = Vec::new();
         for change in pending {
@@ -84,7 +84,7 @@ impl Image {
         }
     }
 
-    /// After a cut a reader sees what is durable.
+    /// Resets the visible contents to the durable ones, as after a power cut.
     pub(super) fn forget_pending(&mut self) {
         self.pending.clear();
         self.current.clone_from(&self.durable);
@@ -110,7 +110,7 @@ fn put(to: &mut Vec<u8>, offset: usize, data: &[u8]) {
     }
 }
 
-/// A write by the sectors that it touches.
+/// Splits a write at sector boundaries.
 fn sectors(offset: usize, data: &[u8]) -> Vec<(usize, &[u8])> {
     let mut found = Vec::new();
     let (mut start, mut rest) = (offset, data);

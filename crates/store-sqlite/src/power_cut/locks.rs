@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// How strongly a connection holds a database file, weakest first, as SQLite numbers them.
+/// A lock level on a database file, in SQLite's numbering: higher is stronger.
 pub(super) type Level = i32;
 
 pub(super) const SHARED: Level = 1;
@@ -10,17 +10,17 @@ pub(super) const RESERVED: Level = 2;
 pub(super) const PENDING: Level = 3;
 pub(super) const EXCLUSIVE: Level = 4;
 
-/// Slots of the log's index.
+/// The number of lock slots in the WAL index.
 pub(super) const SLOTS: usize = 8;
 
-/// Who holds a database file how strongly; handles by number.
+/// The lock level of each handle on a database file.
 #[derive(Debug, Default)]
 pub(super) struct FileLocks {
     held: BTreeMap<u64, Level>,
 }
 
 impl FileLocks {
-    /// Raises a handle's level; `false`: another one is in the way.
+    /// Raises a handle's lock level. Returns `false` if another handle's lock conflicts.
     pub(super) fn raise(&mut self, handle: u64, level: Level) -> bool {
         let strongest = self.others(handle);
         let is_free = match level {
@@ -53,7 +53,7 @@ impl FileLocks {
     }
 }
 
-/// Who holds which slots of the log's index.
+/// The holders of each WAL index slot.
 #[derive(Debug, Default)]
 pub(super) struct SlotLocks {
     slots: [Slot; SLOTS],
@@ -66,7 +66,7 @@ struct Slot {
 }
 
 impl SlotLocks {
-    /// Takes slots together or not at all.
+    /// Locks all of the slots or none.
     pub(super) fn take(&mut self, handle: u64, slots: std::ops::Range<usize>, exclusive: bool) -> bool {
         let Some(slots) = self.slots.get_mut(slots) else { return false };
         let is_free = |slot: &Slot| {

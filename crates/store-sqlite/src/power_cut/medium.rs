@@ -15,16 +15,16 @@ pub(super) enum Failure {
     NotFound,
 }
 
-/// Everything that is on a disk.
+/// The state of a disk.
 #[derive(Debug, Default)]
 pub(super) struct Medium {
-    /// Files by number, in the order in which they were made, so that a cut is the same in each run.
+    /// Files by number, in creation order, so that a power cut is deterministic.
     files: BTreeMap<u64, File>,
-    /// The directory as it is seen, and as it is durable.
+    /// The visible directory, and the durable one.
     names: BTreeMap<String, u64>,
     durable_names: BTreeMap<String, u64>,
     next_file: u64,
-    /// Rises with each cut: handles of an earlier time only fail.
+    /// Incremented by each power cut. Handles from an earlier generation only return errors.
     pub(super) generation: u64,
     pub(super) operations: u64,
     pub(super) operations_left: Option<u64>,
@@ -35,12 +35,12 @@ pub(super) struct Medium {
     pub(super) marks: BTreeMap<String, (String, u64)>,
 }
 
-/// One file and what connections share about it.
+/// One file and the state that its connections share.
 #[derive(Debug, Default)]
 pub(super) struct File {
     pub(super) image: Image,
     pub(super) locks: FileLocks,
-    /// As long as a connection uses it; then the next one has to recover the log.
+    /// Lives while a connection uses it. Once it is gone, the next connection must recover the WAL.
     pub(super) shared_memory: Weak<SharedMemory>,
 }
 
@@ -57,7 +57,7 @@ impl Medium {
         self.names.contains_key(name)
     }
 
-    /// The number of a file, which is made if `create` says so.
+    /// Returns a file's number, creating the file if it is missing and `create` is set.
     pub(super) fn open(&mut self, name: &str, create: bool) -> Result<u64, Failure> {
         self.check_power()?;
         if let Some(number) = self.names.get(name) {
@@ -81,7 +81,7 @@ impl Medium {
         Ok(())
     }
 
-    /// A file of the present generation.
+    /// Returns a file, or fails if `generation` is not the current one.
     pub(super) fn file(&mut self, generation: u64, number: u64) -> Result<&mut File, Failure> {
         self.check_power()?;
         if generation != self.generation {
@@ -116,7 +116,7 @@ impl Medium {
         Ok(())
     }
 
-    /// Flushes a file and, as Linux's file systems do, its name.
+    /// Flushes a file and, as Linux file systems do, its directory entry.
     pub(super) fn flush(&mut self, generation: u64, number: u64) -> Result<(), Failure> {
         self.step()?;
         if self.failing_flushes > 0 {
@@ -145,7 +145,7 @@ impl Medium {
         let seen = std::mem::take(&mut self.names);
         let durable = std::mem::take(&mut self.durable_names);
         let all: std::collections::BTreeSet<&String> = seen.keys().chain(durable.keys()).collect();
-        // In the order of their making: names are random, and may not decide which file meets which number.
+        // Sorted in creation order: names are random, and must not determine which random value a file gets.
         let mut all: Vec<(Option<u64>, Option<u64>, &String)> =
             all.into_iter().map(|name| (seen.get(name).copied(), durable.get(name).copied(), name)).collect();
         all.sort_unstable();
@@ -188,7 +188,7 @@ impl Medium {
         if self.operations_left == Some(0) { Err(Failure::Io) } else { Ok(()) }
     }
 
-    /// Counts an operation that changes something, and fails when the power is gone.
+    /// Counts a mutating operation, and fails if the power is off.
     fn step(&mut self) -> Result<(), Failure> {
         self.check_power()?;
         self.operations += 1;

@@ -5,13 +5,13 @@ use std::sync::{Mutex, PoisonError};
 
 use super::locks::SlotLocks;
 
-/// Bytes of a region, as SQLite asks for them.
+/// The region size that SQLite requests.
 pub(super) const REGION_BYTES: usize = 32 << 10;
 
-/// Words, so that the memory is aligned as SQLite expects.
+/// An array of words, so that the memory is aligned as SQLite expects.
 type Region = [u64; REGION_BYTES / 8];
 
-/// The index of one log; it lives as long as the last handle that uses it.
+/// One WAL index. It lives as long as the last handle that uses it.
 #[derive(Debug, Default)]
 pub(super) struct SharedMemory {
     regions: Mutex<Vec<Address>>,
@@ -21,11 +21,11 @@ pub(super) struct SharedMemory {
 #[derive(Debug)]
 struct Address(*mut Region);
 
-// Safety: the address is only handed to SQLite, which guards what is behind it by `locks`.
+// Safety: the address is only passed to SQLite, which guards the memory with `locks`.
 unsafe impl Send for Address {}
 
 impl SharedMemory {
-    /// The address of a region; `None`: it is not there and was not asked to be.
+    /// Returns a region's address, or `None` if it does not exist and `extend` is not set.
     pub(super) fn region(&self, index: usize, extend: bool) -> Option<*mut u8> {
         let mut regions = self.regions.lock().unwrap_or_else(PoisonError::into_inner);
         while extend && regions.len() <= index {

@@ -12,7 +12,7 @@ use super::handle::{self, Open, code};
 use super::lock;
 use super::medium::Medium;
 
-/// Its name, to be given when a database is opened.
+/// The VFS name to pass when opening a database.
 pub(super) const NAME: &str = "millpond-power-cut";
 const C_NAME: &CStr = c"millpond-power-cut";
 
@@ -20,12 +20,12 @@ const PATH_BYTES_MAX: c_int = 512;
 
 static DISKS: Mutex<BTreeMap<u64, Weak<Mutex<Medium>>>> = Mutex::new(BTreeMap::new());
 
-/// Makes a disk known under its number until it is dropped.
+/// Registers a disk under its number until it is dropped.
 pub(super) fn register(number: u64, medium: &Arc<Mutex<Medium>>) -> Result<(), c_int> {
     static LAYER: OnceLock<c_int> = OnceLock::new();
     let code = *LAYER.get_or_init(|| {
         let layer = Box::leak(Box::new(layer()));
-        // Safety: the table lives for ever.
+        // Safety: the VFS struct is never freed.
         unsafe { ffi::sqlite3_vfs_register(layer, 0) }
     });
     if code != ffi::SQLITE_OK {
@@ -37,12 +37,12 @@ pub(super) fn register(number: u64, medium: &Arc<Mutex<Medium>>) -> Result<(), c
     Ok(())
 }
 
-/// The disk of a path, if it is still there, and the path. Safety: `path` is a C string or null.
+/// Returns a path's disk, if it still exists, and the path. Safety: `path` is a C string or null.
 unsafe fn disk_of(path: *const c_char) -> Option<(Arc<Mutex<Medium>>, String)> {
     if path.is_null() {
         return None;
     }
-    // Safety: the caller's.
+    // Safety: guaranteed by the caller.
     let path = unsafe { CStr::from_ptr(path) }.to_str().ok()?;
     let number = path.strip_prefix('/')?.split('/').next()?.parse().ok()?;
     let disks = DISKS.lock().unwrap_or_else(PoisonError::into_inner);
@@ -56,7 +56,7 @@ unsafe extern "C" fn open(
     flags: c_int,
     out_flags: *mut c_int,
 ) -> c_int {
-    // Safety: SQLite gives room for a `Handle`, and a C string.
+    // Safety: SQLite passes memory for a `Handle`, and a C string.
     unsafe {
         (*file).pMethods = std::ptr::null();
         let Some((medium, path)) = disk_of(path) else { return ffi::SQLITE_CANTOPEN };
@@ -76,13 +76,13 @@ unsafe extern "C" fn open(
 }
 
 unsafe extern "C" fn delete(_: *mut sqlite3_vfs, path: *const c_char, sync_directory: c_int) -> c_int {
-    // Safety: SQLite gives a C string.
+    // Safety: SQLite passes a C string.
     let Some((medium, path)) = (unsafe { disk_of(path) }) else { return ffi::SQLITE_IOERR_DELETE };
     code(lock(&medium).delete(&path, sync_directory != 0), ffi::SQLITE_IOERR_DELETE)
 }
 
 unsafe extern "C" fn access(_: *mut sqlite3_vfs, path: *const c_char, _: c_int, out: *mut c_int) -> c_int {
-    // Safety: SQLite gives a C string and room for the answer.
+    // Safety: SQLite passes a C string and a valid output pointer.
     let (found, out) = unsafe { (disk_of(path), &mut *out) };
     *out = c_int::from(found.is_some_and(|(medium, path)| lock(&medium).exists(&path)));
     ffi::SQLITE_OK
@@ -94,7 +94,7 @@ unsafe extern "C" fn full_path(
     room: c_int,
     out: *mut c_char,
 ) -> c_int {
-    // Safety: SQLite gives a C string and `room` bytes.
+    // Safety: SQLite passes a C string and a buffer of `room` bytes.
     unsafe {
         let path = CStr::from_ptr(path).to_bytes_with_nul();
         if path.len() > usize::try_from(room).unwrap_or(0) {
@@ -107,7 +107,7 @@ unsafe extern "C" fn full_path(
 
 unsafe extern "C" fn randomness(_: *mut sqlite3_vfs, count: c_int, out: *mut c_char) -> c_int {
     let bytes = usize::try_from(count).unwrap_or(0);
-    // Safety: SQLite gives `count` bytes of room.
+    // Safety: SQLite passes a buffer of `count` bytes.
     let out = unsafe { std::slice::from_raw_parts_mut(out.cast::<u8>(), bytes) };
     for (byte, at) in out.iter_mut().zip(0u8..) {
         *byte = at.wrapping_mul(97);
@@ -121,7 +121,7 @@ unsafe extern "C" fn sleep(_: *mut sqlite3_vfs, micros: c_int) -> c_int {
 }
 
 unsafe extern "C" fn current_time(_: *mut sqlite3_vfs, out: *mut i64) -> c_int {
-    // Safety: SQLite gives room for the time. In Julian milliseconds; nothing looks at it.
+    // Safety: SQLite passes a valid output pointer. The time is in Julian milliseconds, and is never used.
     unsafe { *out = 212_000_000_000_000 };
     ffi::SQLITE_OK
 }

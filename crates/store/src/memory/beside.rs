@@ -11,23 +11,23 @@ use std::time::Duration;
 use super::intake::TransactionId;
 use super::{Contents, Known, MemoryDisk};
 
-/// Why a transaction could not do something. Whether it can go on after that is the backend's to say.
+/// An error in an application transaction. Whether the transaction can continue depends on the backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BesideError {
-    /// The queue's leases may not be settled from beside.
+    /// The queue does not allow application transactions to settle its leases.
     NotAllowed,
-    /// There is no such queue, or it cannot be sent to.
+    /// The queue does not exist or does not accept sends.
     NoQueue,
-    /// The lease is not held any more, is settled, or is the owner's to end.
+    /// The lease is no longer held, is already settled, or has been claimed by the owner.
     Stale,
-    /// Another open transaction has the lease: a database would wait here until that ends.
+    /// Another open transaction has claimed the lease. A database would block until that transaction ends.
     Waits,
-    /// A copy was restored in place of what the transaction began with.
+    /// The data was replaced by a restore after the transaction began.
     Over,
 }
 
-/// A transaction. Nothing that it does can be seen before it commits, except that the leases that it settles are held. Dropped, it
-/// is rolled back.
+/// An application transaction, rolled back when dropped. Until it commits, its only visible effect is that it
+/// holds the claims of the leases that it settles.
 #[derive(Debug)]
 pub struct MemoryBeside {
     disk: MemoryDisk,
@@ -39,7 +39,7 @@ pub struct MemoryBeside {
 }
 
 impl MemoryDisk {
-    /// Begins a transaction beside the owner. The environment becomes known, but is not opened.
+    /// Begins an application transaction. Creates the environment if necessary, without opening it.
     #[must_use]
     pub fn beside(&self, environment: &str) -> MemoryBeside {
         let mut contents = self.lock();
@@ -57,12 +57,12 @@ impl MemoryDisk {
 }
 
 impl MemoryBeside {
-    /// The time by the database's clock, which does not run by itself.
+    /// Sets the simulated database clock, which does not advance by itself.
     pub fn set_now(&mut self, now: Timestamp) {
         self.now = now;
     }
 
-    /// Sends a message; answers its id. That which `send` brings is passed over.
+    /// Sends a message and returns its new ID. The ID in `send` is ignored.
     ///
     /// # Errors
     /// [`BesideError::NoQueue`], [`BesideError::Over`].
@@ -81,15 +81,15 @@ impl MemoryBeside {
         Ok(message)
     }
 
-    /// Ends a lease whose work is done.
+    /// Acks a lease.
     ///
     /// # Errors
-    /// All of [`BesideError`] but `NoQueue`.
+    /// Any [`BesideError`] except `NoQueue`.
     pub fn complete(&mut self, lease: LeaseRef, output: Option<Box<str>>) -> Result<(), BesideError> {
         self.settle(ExternalSettle { lease, action: ExternalAction::Complete { output } })
     }
 
-    /// Ends a lease whose work failed.
+    /// Nacks a lease.
     ///
     /// # Errors
     /// As [`MemoryBeside::complete`].
@@ -127,7 +127,7 @@ impl MemoryBeside {
         })
     }
 
-    /// Makes a lease last longer.
+    /// Extends a lease.
     ///
     /// # Errors
     /// [`BesideError::Over`].
@@ -135,7 +135,7 @@ impl MemoryBeside {
         self.add(ExternalCommand::Extend { queue: queue.into(), lease, by })
     }
 
-    /// Ends a message before it is done.
+    /// Cancels a message.
     ///
     /// # Errors
     /// [`BesideError::Over`].
@@ -143,7 +143,7 @@ impl MemoryBeside {
         self.add(ExternalCommand::Cancel(MessageRef { queue: queue.into(), message }))
     }
 
-    /// Lets leases of a queue or group be settled from beside.
+    /// Allows application transactions to settle the leases of a queue or group.
     ///
     /// # Errors
     /// [`BesideError::Over`].
@@ -151,10 +151,10 @@ impl MemoryBeside {
         self.add(ExternalCommand::AllowSettle { queue: queue.into() })
     }
 
-    /// Makes all of it durable, and wakes whoever watches the disk.
+    /// Commits the transaction and notifies the disk's watcher.
     ///
     /// # Errors
-    /// [`BesideError::Over`]: nothing of it is there.
+    /// [`BesideError::Over`], in which case nothing was written.
     pub fn commit(mut self) -> Result<(), BesideError> {
         let commands = std::mem::take(&mut self.commands);
         let adds = !commands.is_empty();
@@ -169,7 +169,7 @@ impl MemoryBeside {
         Ok(())
     }
 
-    /// Undoes all of it.
+    /// Rolls the transaction back.
     pub fn roll_back(self) {}
 
     fn add(&mut self, command: ExternalCommand) -> Result<(), BesideError> {
@@ -190,7 +190,7 @@ impl MemoryBeside {
 impl Drop for MemoryBeside {
     fn drop(&mut self) {
         let transaction = self.transaction;
-        // One that is over holds nothing.
+        // A transaction that a restore has aborted holds no claims.
         let _ = self.with(|known| {
             known.data.intake.roll_back(transaction);
             Ok(())

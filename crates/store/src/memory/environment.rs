@@ -26,7 +26,7 @@ use super::intake::Intake;
 use super::{BesideError, MemoryDump};
 use crate::{Lineage, Opened, StoreError, StoreErrorKind};
 
-/// One environment. `lineage` 0: it was never opened.
+/// One environment. Its `lineage` is 0 until it is first opened.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Environment {
     pub(super) lineage: u64,
@@ -55,14 +55,14 @@ pub(super) struct Environment {
     pub(super) intake: Intake,
 }
 
-/// A message's row. Data that is not in it is named by its length.
+/// A message's row. For a chunked payload it holds only the length.
 #[derive(Clone, Debug)]
 struct Message {
     content: Arc<MessageContent>,
     chunks: u32,
 }
 
-/// Stands for the overhead of a row in `used_bytes`.
+/// The overhead that `used_bytes` counts for each row.
 const ROW_BYTES: u64 = 256;
 
 impl Environment {
@@ -84,7 +84,7 @@ impl Environment {
         }
     }
 
-    /// Leases found in a restored copy belong to nobody, also if this owner dies before it commits.
+    /// Voids the leases in a restored copy. They stay void even if this owner crashes before its first commit.
     pub(super) fn void_leases(&mut self) {
         self.row.leases_void_below = LeaseGeneration::HIGHEST;
     }
@@ -132,7 +132,7 @@ impl Environment {
         self.content_bytes + ROW_BYTES * u64::try_from(rows).unwrap_or(u64::MAX / ROW_BYTES)
     }
 
-    /// Moves the commit sequence from n − 1 to n for the owner of `epoch`, or says that it is fenced.
+    /// Checks the fence: returns `Fenced` unless `epoch` is current and `commit` is the next commit number.
     pub(super) fn claim(&self, epoch: u64, commit: CommitSequence) -> Result<(), StoreError> {
         if self.epoch == epoch && self.commit.0.checked_add(1) == Some(commit.0) {
             return Ok(());
@@ -141,7 +141,7 @@ impl Environment {
         Err(StoreError::new(StoreErrorKind::Fenced, found))
     }
 
-    /// Checks that every change meets the row that it expects, so that a commit that fails changes nothing.
+    /// Validates every change against the stored rows first, so that a failed commit changes nothing.
     pub(super) fn check(&self, changes: &ChangeSet) -> Result<(), StoreError> {
         self.intake.check(changes)?;
         self.check_chunks(changes)?;
@@ -203,7 +203,7 @@ impl Environment {
         Ok(())
     }
 
-    /// Writes changes that were checked and whose number was claimed.
+    /// Applies changes that have passed the fence and validation.
     pub(super) fn write(&mut self, changes: &ChangeSet) {
         self.commit = changes.commit;
         self.row = changes.environment.clone();
@@ -295,7 +295,7 @@ impl Environment {
         }
     }
 
-    /// Its source was checked.
+    /// Copies a message. The source has already been validated.
     fn copy_message(&mut self, copy: MessageCopy) {
         let Some(message) = self.messages.get(&copy.from).cloned() else { return };
         for number in 0..message.chunks {
@@ -366,13 +366,13 @@ impl Environment {
         }
     }
 
-    /// Whether a name is that of something that can be sent to, as of the last commit.
+    /// Returns whether a name accepts sends, as of the last commit.
     pub(super) fn takes_messages(&self, name: &str) -> bool {
         let mut named = self.queues.values().filter(|queue| !queue.deleted && *queue.name == *name);
         named.any(|queue| queue.role == Role::Queue || queue.role.is_log())
     }
 
-    /// Whether a lease may be settled from beside, as of the last commit.
+    /// Checks that an application transaction may settle a lease, as of the last commit.
     pub(super) fn check_settlement(&self, lease: &LeaseRef, now: Timestamp) -> Result<(), BesideError> {
         let row = self.deliveries.get(&lease.delivery).ok_or(BesideError::Stale)?;
         let mut queue = self.queues.get(&row.queue).ok_or(BesideError::Stale)?;
@@ -493,7 +493,7 @@ fn length(data: &[u8]) -> u64 {
     u64::try_from(data.len()).unwrap_or(u64::MAX)
 }
 
-/// The data comes along with the message and goes into a chunk.
+/// Returns whether the payload is passed with the message but stored as a single chunk.
 fn is_whole_in_chunk(message: &MessageRow) -> bool {
     message.chunks == 1 && matches!(message.content.data, Data::Whole(_))
 }
@@ -511,7 +511,7 @@ const LOWEST_READY: ReadyKey = ReadyKey {
     sequence: Sequence(0),
 };
 
-/// Turns `from..` into bounds that leave `from` itself out.
+/// Converts `from..` to bounds that exclude `from`.
 trait BoundsAfter<T> {
     fn bounds_after(self, exclusive: bool) -> (std::ops::Bound<T>, std::ops::Bound<T>);
 }

@@ -10,7 +10,7 @@ use millpond_core::{ChangeSet, Claim, LeaseKey};
 
 use crate::{StoreError, StoreErrorKind};
 
-/// Names an open transaction.
+/// The ID of an application transaction.
 pub(super) type TransactionId = u64;
 
 #[derive(Clone, Debug, Default)]
@@ -19,10 +19,10 @@ pub(super) struct Intake {
     drawn_sequences: u64,
     drawn_places: u64,
     drawn_transactions: TransactionId,
-    /// Each with the transaction that wrote it.
+    /// The pending commands, each with the transaction that wrote it.
     waiting: BTreeMap<u64, (TransactionId, External)>,
     places: BTreeMap<ExternalId, u64>,
-    /// Keys that are stored for good: [`Claim::Free`] for the owner, [`Claim::Settled`].
+    /// Committed claims: [`Claim::Free`] for the owner's, [`Claim::Settled`] for an application's.
     claims: BTreeMap<LeaseKey, Claim>,
     held: BTreeMap<LeaseKey, TransactionId>,
 }
@@ -33,12 +33,12 @@ impl Intake {
         self.drawn_transactions
     }
 
-    /// Whether anybody but the owner has ever written here. Until then no call waits for a look.
+    /// Returns whether an application transaction has ever begun. Until then, no request waits for an intake read.
     pub(super) fn is_used(&self) -> bool {
         self.drawn_transactions > 0
     }
 
-    /// Drawn as a sequence of a database is: by who writes, whether or not that is ever committed.
+    /// Allocates an ID like a database sequence: it is used up even if the transaction rolls back.
     pub(super) fn draw_id(&mut self) -> ExternalId {
         self.drawn_ids += 1;
         ExternalId(self.drawn_ids)
@@ -49,12 +49,12 @@ impl Intake {
         Sequence(Sequence::FIRST_EXTERNAL.0 + self.drawn_sequences - 1)
     }
 
-    /// Nothing that is open lives on in a copy.
+    /// Releases the claims of open transactions, which do not survive in a copy.
     pub(super) fn end_all(&mut self) {
         self.held.clear();
     }
 
-    /// A transaction stores the key of a lease.
+    /// Claims a lease for an open transaction.
     pub(super) fn hold(
         &mut self,
         key: LeaseKey,
@@ -91,7 +91,7 @@ impl Intake {
         self.waiting.is_empty()
     }
 
-    /// The first of what waits, up to the end of a transaction, and whether there is more.
+    /// Returns the first `limit` pending commands and the rest of their last transaction, and whether more follow.
     pub(super) fn page(&self, limit: usize) -> (Vec<External>, bool) {
         let mut last = None;
         let on_page = self.waiting.values().enumerate().take_while(|(index, (transaction, _))| {
@@ -104,7 +104,8 @@ impl Intake {
         (commands, more)
     }
 
-    /// The owner asks for the key of a lease. `is_leased`: that lease is held. If it is not, nobody can settle it, and nothing is kept.
+    /// Claims a lease for the owner. `is_leased` is whether the lease is held. If not, it cannot be settled,
+    /// so no claim is stored.
     pub(super) fn claim(&mut self, key: LeaseKey, is_leased: bool) -> Claim {
         if self.held.contains_key(&key) {
             return Claim::Held;
@@ -135,7 +136,7 @@ impl Intake {
         }
     }
 
-    /// Writes changes that were checked.
+    /// Applies changes that have passed validation.
     pub(super) fn write(&mut self, changes: &ChangeSet) {
         for id in &changes.external_taken {
             if let Some(place) = self.places.remove(id) {

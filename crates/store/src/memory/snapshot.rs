@@ -60,7 +60,7 @@ impl Snapshot for MemorySnapshot {
     }
 }
 
-/// All rows, in the order of their kinds.
+/// Returns all rows, ordered by kind.
 fn rows(dump: MemoryDump) -> VecDeque<StoredRow> {
     let counters = |number| dump.counters.iter().find(|row: &&CountersRow| row.queue == number).copied();
     let mut rows = VecDeque::new();
@@ -86,7 +86,7 @@ fn rows(dump: MemoryDump) -> VecDeque<StoredRow> {
     rows
 }
 
-/// Its data in a chunk stays there.
+/// Replaces a chunked payload with its length, because a snapshot returns chunks as separate rows.
 fn without_chunk(message: MessageRow) -> MessageRow {
     if message.chunks == 0 {
         return message;

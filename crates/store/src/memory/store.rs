@@ -11,7 +11,7 @@ use super::environment::Environment;
 use super::{MemoryDisk, Witness};
 use crate::{ExternalPage, Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 
-/// The right to write one environment of a [`MemoryDisk`].
+/// The write handle for one environment of a [`MemoryDisk`].
 #[derive(Debug)]
 pub struct MemoryStore {
     disk: MemoryDisk,
@@ -86,7 +86,7 @@ impl Drop for MemoryStore {
     }
 }
 
-/// Reads of one environment; it outlives the store that made it.
+/// The read handle for one environment. It can outlive the store that created it.
 #[derive(Debug)]
 struct MemoryReader {
     disk: MemoryDisk,

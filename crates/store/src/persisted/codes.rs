@@ -1,9 +1,9 @@
-//! Codes that stand for values in columns. Persisted: a code is never given another meaning.
+//! Integer codes for enum columns. They are persisted, so a code never changes its meaning.
 
 use millpond_core::id::{LogNumber, QueueNumber};
 use millpond_core::row::{DataKind, DeadReason, DeliveryState, Hold, Role};
 
-/// Code of a value.
+/// Encodes a delivery state.
 #[must_use]
 pub fn state_code(state: DeliveryState) -> i64 {
     match state {
@@ -16,7 +16,7 @@ pub fn state_code(state: DeliveryState) -> i64 {
     }
 }
 
-/// What a code stands for; `None`: none of this version.
+/// Decodes a delivery state. Returns `None` for an unknown code.
 #[must_use]
 pub fn state_of(code: i64) -> Option<DeliveryState> {
     Some(match code {
@@ -30,10 +30,10 @@ pub fn state_of(code: i64) -> Option<DeliveryState> {
     })
 }
 
-/// Columns `role`, `parent`, `log` and `start`.
+/// The columns `role`, `parent`, `log` and `start`.
 pub type RoleColumns = (i64, Option<u32>, Option<u32>, Option<i64>);
 
-/// A role as columns.
+/// Encodes a role as columns.
 #[must_use]
 pub fn role_columns(role: Role) -> RoleColumns {
     match role {
@@ -45,7 +45,7 @@ pub fn role_columns(role: Role) -> RoleColumns {
     }
 }
 
-/// What a code stands for; `None`: none of this version.
+/// Decodes a role. Returns `None` for an unknown code or invalid columns.
 #[must_use]
 pub fn role_of(columns: RoleColumns) -> Option<Role> {
     Some(match columns {
@@ -62,7 +62,7 @@ pub fn role_of(columns: RoleColumns) -> Option<Role> {
     })
 }
 
-/// Code of a value.
+/// Encodes a payload kind.
 #[must_use]
 pub fn data_kind_code(kind: DataKind) -> i64 {
     match kind {
@@ -73,7 +73,7 @@ pub fn data_kind_code(kind: DataKind) -> i64 {
     }
 }
 
-/// What a code stands for; `None`: none of this version.
+/// Decodes a payload kind. Returns `None` for an unknown code.
 #[must_use]
 pub fn data_kind_of(code: i64) -> Option<DataKind> {
     Some(match code {
@@ -85,7 +85,7 @@ pub fn data_kind_of(code: i64) -> Option<DataKind> {
     })
 }
 
-/// Code of a value.
+/// Encodes a dead-letter reason.
 #[must_use]
 pub fn dead_reason_code(reason: DeadReason) -> i64 {
     match reason {
@@ -98,7 +98,7 @@ pub fn dead_reason_code(reason: DeadReason) -> i64 {
     }
 }
 
-/// What a code stands for; `None`: none of this version.
+/// Decodes a dead-letter reason. Returns `None` for an unknown code.
 #[must_use]
 pub fn dead_reason_of(code: i64) -> Option<DeadReason> {
     Some(match code {
@@ -112,7 +112,7 @@ pub fn dead_reason_of(code: i64) -> Option<DeadReason> {
     })
 }
 
-/// Code of a value.
+/// Encodes a [`Hold`].
 #[must_use]
 pub fn hold_code(hold: Hold) -> i64 {
     match hold {
@@ -122,7 +122,7 @@ pub fn hold_code(hold: Hold) -> i64 {
     }
 }
 
-/// What a code stands for; `None`: none of this version.
+/// Decodes a [`Hold`]. Returns `None` for an unknown code.
 #[must_use]
 pub fn hold_of(code: i64) -> Option<Hold> {
     Some(match code {

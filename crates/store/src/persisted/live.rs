@@ -1,13 +1,13 @@
-//! The bitmap of a segment as bytes. Persisted.
+//! The stored format of a segment's bitmap.
 
 use millpond_core::row::SegmentRow;
 
 const WORD_BYTES: usize = 8;
 
-/// Bytes of a bitmap.
+/// The size of a bitmap in bytes.
 pub const LIVE_BYTES: usize = SegmentRow::WORDS * WORD_BYTES;
 
-/// A bitmap as bytes: bit n of byte m is that of the segment's number 8 m + n.
+/// Encodes a bitmap. Bit `n` of byte `m` represents offset `8 * m + n` within the segment.
 #[must_use]
 pub fn live_to_bytes(live: &[u64; SegmentRow::WORDS]) -> [u8; LIVE_BYTES] {
     let mut bytes = [0; LIVE_BYTES];
@@ -17,7 +17,7 @@ pub fn live_to_bytes(live: &[u64; SegmentRow::WORDS]) -> [u8; LIVE_BYTES] {
     bytes
 }
 
-/// A bitmap from bytes.
+/// Decodes a bitmap.
 #[must_use]
 pub fn live_from_bytes(bytes: &[u8; LIVE_BYTES]) -> [u64; SegmentRow::WORDS] {
     let mut live = [0; SegmentRow::WORDS];

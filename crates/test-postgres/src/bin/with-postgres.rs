@@ -1,5 +1,5 @@
-//! `with-postgres [--] COMMAND…`: runs a command with a cluster of its own, whose URL it finds in `MILLPOND_TEST_STORE`.
-//! The command's exit code is passed on; the cluster is gone afterwards.
+//! `with-postgres [--] COMMAND…` runs a command with a temporary cluster, whose URL is in
+//! `MILLPOND_TEST_STORE`. It then removes the cluster and exits with the command's code.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitCode};
@@ -7,9 +7,9 @@ use std::process::{Command, ExitCode};
 use anyhow::Context as _;
 use millpond_test_postgres::{Cluster, STORE};
 
-/// What shells answer for a command that cannot be run.
+/// The shell's exit code for a command that cannot be run.
 const NOT_RUN: u8 = 126;
-/// What shells add to the number of a signal.
+/// The offset that shells add to a signal number.
 const SIGNALLED: i32 = 128;
 
 fn main() -> ExitCode {

@@ -1,4 +1,4 @@
-//! Recovery to a point in time: a base backup, an archive of the log, and a cluster that is put back to where it was.
+//! Point-in-time recovery from a base backup and a WAL archive.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,20 +8,20 @@ use anyhow::{Context as _, ensure};
 
 use super::{Cluster, copy};
 
-/// A copy of the data of a server that ran, and the log from there on.
+/// A base backup of a running server, with the WAL from that point.
 #[derive(Debug)]
 pub struct Base {
     data: PathBuf,
 }
 
-/// A moment to which a cluster can go back.
+/// A named restore point.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Moment {
     name: String,
 }
 
 impl Cluster {
-    /// Makes a cluster that archives its log, and starts it.
+    /// Creates and starts a cluster that archives its WAL.
     ///
     /// # Errors
     /// As [`Cluster::start`].
@@ -38,32 +38,32 @@ impl Cluster {
         Ok(own)
     }
 
-    /// Copies the data of the running server, as `pg_basebackup` does it.
+    /// Takes a base backup of the running server, like `pg_basebackup`.
     ///
     /// # Errors
-    /// The server does not run, or refuses.
+    /// The server is not running, or a statement fails.
     pub fn base_backup(&self) -> anyhow::Result<Base> {
         let data = self.directory.join(crate::unique_name());
         self.copy_running(&data)?;
         Ok(Base { data })
     }
 
-    /// Names the present moment.
+    /// Creates a restore point.
     ///
     /// # Errors
-    /// The server does not run, or refuses.
+    /// The server is not running, or the statement fails.
     pub fn name_moment(&self) -> anyhow::Result<Moment> {
         let name = crate::unique_name();
         self.sql("postgres", &format!("select pg_create_restore_point('{name}')"))?;
         Ok(Moment { name })
     }
 
-    /// Stops the server and has it come back, on the same port, as it was at a moment: on a timeline of its own.
+    /// Stops the server and recovers it to a restore point, on the same port and a new timeline.
     ///
     /// # Errors
-    /// The server does not run, or the moment is not in the archive.
+    /// The server is not running, or the restore point is not in the archive.
     pub fn go_back(&mut self, base: &Base, to: &Moment) -> anyhow::Result<()> {
-        // The archive gets whole files only; what is in the last one is wanted.
+        // Only complete WAL segments are archived, and recovery needs the current one.
         self.sql("postgres", "select pg_switch_wal()")?;
         self.stop()?;
         fs::remove_dir_all(self.data_dir()).context("the data cannot be removed")?;
@@ -81,7 +81,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The same under a running server, with what PostgreSQL has for those who copy files.
+    /// Copies the data of the running server, using PostgreSQL's low-level backup API.
     pub(super) fn copy_running(&self, to: &Path) -> anyhow::Result<()> {
         std::thread::scope(|scope| {
             let copied = scope.spawn(|| self.copy_in_session(to)).join();
@@ -89,7 +89,7 @@ impl Cluster {
         })
     }
 
-    /// In one session, with which the copy is over.
+    /// Takes the copy in one session, because a backup ends with its session.
     fn copy_in_session(&self, to: &Path) -> anyhow::Result<()> {
         let mut client = postgres::Client::connect(&self.url("postgres"), postgres::NoTls)?;
         let rows = client.query("select current_setting('server_version_num')::int >= 150000", &[])?;
@@ -103,7 +103,7 @@ impl Cluster {
         client.query(begin, &[])?;
         copy_while_written(&self.data_dir(), to)?;
         let label: String = client.query_one(end, &[])?.get(0);
-        // All of the log that the copy needs is there now.
+        // All the WAL that the copy needs has now been written.
         fs::remove_dir_all(to.join("pg_wal")).context("the copied log cannot be removed")?;
         copy_while_written(&self.data_dir().join("pg_wal"), &to.join("pg_wal"))?;
         fs::remove_file(to.join("postmaster.pid")).context("the server's mark cannot be removed")?;
@@ -120,7 +120,7 @@ impl Cluster {
     }
 }
 
-/// As `cp -a` does it. Files that vanish meanwhile are not needed.
+/// Copies with `cp -a`. Files that are deleted during the copy are not needed.
 fn copy_while_written(from: &Path, to: &Path) -> anyhow::Result<()> {
     let output = Command::new("cp").env("LC_ALL", "C").arg("-a").arg(from).arg(to).output();
     let output = output.context("cp cannot be run")?;

@@ -1,14 +1,14 @@
-//! A standby: a cluster that follows another one until it is promoted.
+//! Standbys, which replicate another cluster until they are promoted.
 
 use anyhow::{Context as _, ensure};
 
 use super::{Cluster, copy};
 
 impl Cluster {
-    /// Makes a cluster that follows this one under a name, through this port, and can be read from.
+    /// Creates a hot standby with this name, which replicates this cluster through `port`.
     ///
     /// # Errors
-    /// This one does not run, or refuses.
+    /// This server is not running, or a statement fails.
     pub fn standby(&self, name: &str, port: u16) -> anyhow::Result<Self> {
         let follow = format!(
             "host=127.0.0.1 port={port} user={} sslmode=disable gssencmode=disable application_name={name}",
@@ -24,10 +24,10 @@ impl Cluster {
         Ok(own)
     }
 
-    /// A copy of this one's data, taken while it runs, as a cluster of its own: the same system, another place.
+    /// Clones this running cluster into an independent one with the same system identifier.
     ///
     /// # Errors
-    /// This one does not run, or refuses.
+    /// This server is not running, or a statement fails.
     pub fn twin(&self) -> anyhow::Result<Self> {
         let mut own = Self::without_data(&[])?;
         let copied = self.directory.join(crate::unique_name());
@@ -37,10 +37,10 @@ impl Cluster {
         Ok(own)
     }
 
-    /// Stops the server and has it come back on a timeline of its own, as after a failover; nothing is lost.
+    /// Restarts the server on a new timeline, as after a failover without data loss.
     ///
     /// # Errors
-    /// It does not run.
+    /// It is not running.
     pub fn raise_timeline(&mut self) -> anyhow::Result<()> {
         self.stop()?;
         std::fs::write(self.data_dir().join("standby.signal"), "").context("it cannot be made a standby")?;
@@ -49,10 +49,10 @@ impl Cluster {
         self.promote()
     }
 
-    /// Dumps a database and loads that into one that is made for it, here or in another cluster.
+    /// Dumps a database and loads it into a new one, in this cluster or another.
     ///
     /// # Errors
-    /// One of the servers does not run, or refuses.
+    /// One of the servers is not running, or a statement fails.
     pub fn load_dump(&self, database: &str, into: &Self, name: &str) -> anyhow::Result<()> {
         into.create_database(name)?;
         let dump = self.directory.join(crate::unique_name());
@@ -76,10 +76,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes a primary of a standby, and waits until it is.
+    /// Promotes a standby and waits until it is a primary.
     ///
     /// # Errors
-    /// It is none.
+    /// The cluster is not a standby.
     pub fn promote(&mut self) -> anyhow::Result<()> {
         let rows = self.sql("postgres", "select pg_promote()")?;
         ensure!(rows == [[Some("t".to_owned())]], "it is not promoted: {rows:?}");

@@ -1,4 +1,4 @@
-//! Schemas of one's own.
+//! Per-test schemas.
 
 use millpond_test_postgres::{Cluster, Schema};
 
@@ -18,7 +18,7 @@ fn schemas_are_apart_and_go_with_their_owners() {
     assert_eq!((one.sql("select n from t").expect("an answer").len(), schemas()), (1, "2".to_owned()));
     drop(one);
     assert_eq!((two.sql("select n from t").expect("an answer").len(), schemas()), (1, "1".to_owned()));
-    // One that nobody has made.
+    // A schema that was never created.
     drop(Schema::of(&url));
     drop(two);
     assert_eq!(schemas(), "0");

@@ -12,7 +12,7 @@ fn payloads(body: &str) -> Result<Vec<String>, String> {
     Ok(parts.iter().map(|part| String::from_utf8_lossy(part.payload).into_owned()).collect())
 }
 
-/// What a client writes.
+/// Builds a request body as a client would.
 fn written(parts: &[(&str, &[u8])]) -> Vec<u8> {
     let mut out = Vec::new();
     for (headers, payload) in parts {
@@ -108,7 +108,7 @@ fn parts_and_headers_have_their_limits() {
     assert_eq!(many(VERCEL_BATCH_MESSAGES_MAX + 1).expect_err("too many").limit.as_deref(), Some("100"));
     let lines = |count: usize| parse(&written(&[(&"a: b\r\n".repeat(count), b"")]), B).is_ok();
     assert!(lines(VERCEL_PART_HEADERS_MAX) && !lines(VERCEL_PART_HEADERS_MAX + 1));
-    // With "a: ", the line's end and the empty line behind it.
+    // The size includes "a: ", the line break and the blank line after it.
     let wide =
         |bytes: usize| parse(&written(&[(&format!("a: {}\r\n", "x".repeat(bytes - 7)), b"")]), B).is_ok();
     assert!(wide(VERCEL_PART_HEADER_BYTES_MAX) && !wide(VERCEL_PART_HEADER_BYTES_MAX + 1));

@@ -1,4 +1,4 @@
-//! Time is the database's, whatever the clock of a server's machine says.
+//! Servers use the database's clock, regardless of their own.
 
 use std::process::Command;
 
@@ -8,11 +8,12 @@ use millpond_blackbox::server::Server;
 use super::{LONG, QUEUE, World, group, number, send, take};
 
 const MOVES: usize = 10;
-/// How far a server's time may be from the database's.
+/// The allowed skew between a server's time and the database's.
 const ERROR_MILLIS_MAX: i64 = 1_000;
 const NOW: &str = "select millpond.now_millis()";
 
-/// A server whose wall clock is off. `faketime` would stay as its parent, so only its library is taken.
+/// Starts a server with a skewed wall clock. Only the library of `faketime` is used, because the command
+/// would remain as the parent process.
 fn start_off_by(world: &World, offset: &str) -> Server {
     let told = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
     let library = String::from_utf8(told.expect("faketime is installed").stdout).expect("a path");
@@ -65,7 +66,7 @@ fn a_lease_keeps_its_end_when_it_passes_between_running_servers_whose_clocks_dif
     let earliest_end = before + 3_000 - ERROR_MILLIS_MAX;
     owner.stop();
 
-    // The new owner ends the short lease, and its stamp on the next one shows when by its own clock.
+    // The new owner expires the short lease. The next lease's timestamp shows when that was by the owner's clock.
     let before = number(&mut session, NOW);
     assert_eq!(take(&mut client, 600).event["data"], "short");
     let after = number(&mut session, NOW);

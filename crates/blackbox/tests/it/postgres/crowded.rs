@@ -1,5 +1,5 @@
-//! Others on the same database get in the way: they take all of its connections, or lock the server's tables the other way round.
-//! Calls fail so that who calls may try again, and all goes on once they are gone.
+//! Other database clients use up all connections, or lock the server's tables in the opposite order. Requests
+//! fail with retryable errors, and the server recovers once those clients are gone.
 
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use super::ledger::assert_will_pass;
 use super::outages::{drain, until_answered};
 use super::{LATEST, QUEUE, World, number, send, state};
 
-/// Those of the server.
+/// The server's own connections.
 const OWN: &str = "from pg_stat_activity where application_name = 'millpond'";
 
 #[test]
@@ -24,7 +24,7 @@ fn a_server_that_gets_no_connection_goes_on_when_there_are_some_again() {
     send(&mut client, "before");
     let mut own = world.session();
     let mut others = Vec::new();
-    // Until they have those of the server, too, which keeps trying.
+    // Repeats until the other clients also hold the server's connection slots, since the server keeps reconnecting.
     let begun = Instant::now();
     loop {
         let refused = loop {
@@ -52,7 +52,8 @@ fn a_server_that_gets_no_connection_goes_on_when_there_are_some_again() {
 
 #[test]
 fn a_commit_that_a_deadlock_ended_is_made_again_or_said_to_have_failed() {
-    // Time for whoever locks to ask for the second table. It is the server that looks for a deadlock, and that gives way.
+    // Gives the other session time to request the second table, so that the server's session detects the
+    // deadlock and is aborted.
     let cluster = Cluster::start_with(&[("deadlock_timeout", "3s")]).expect("PostgreSQL is installed");
     let (world, server) = World::with_queue_on(cluster);
     let mut client = server.client();

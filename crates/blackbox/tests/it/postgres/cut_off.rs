@@ -1,5 +1,5 @@
-//! The connection to the database is cut so that nobody hears of it: a server that cannot know whether another
-//! one has taken its place tells nothing from memory, while clients still reach it.
+//! A silent network partition separates a server from the database while clients can still reach it. The
+//! server cannot know whether it was replaced, so it serves nothing from memory.
 
 use millpond_blackbox::client::{Counts, event};
 use millpond_blackbox::server::{Launch, Server};
@@ -10,10 +10,11 @@ use serde_json::json;
 use super::takeover::{start_unreachable, tell_nothing};
 use super::{LONG, QUEUE, World, number, send, take, until};
 
-/// Where somebody stands: does the work there.
+/// A function that runs a closure in a particular network namespace.
 pub(super) type InNetwork<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send));
 
-/// `near` and `far` are where the first and the second server are reached.
+/// Partitions the first server and lets a second take over. `near` and `far` are the networks from which each
+/// is reachable.
 pub(super) fn take_over(
     first: &Server,
     launch: &Launch,
@@ -44,7 +45,7 @@ pub(super) fn take_over(
     let left = Counts { ready: 1, ..Counts::default() };
     near(&mut || assert_eq!(tell_nothing(&mut client, &held), 7));
     cut(false);
-    // Nor when it sees the database again, for as long as the other one is there.
+    // It still serves nothing after the partition heals, while the other server is the owner.
     near(&mut || assert_eq!(tell_nothing(&mut client, &held), 7));
     far(&mut || assert_eq!(other.counts(QUEUE).expect("counts"), left));
     second.stop();
@@ -56,7 +57,7 @@ pub(super) fn take_over(
     });
 }
 
-/// A connection that is dead without anybody's saying so, as where something between forgot it: new ones would work.
+/// An existing connection silently drops packets, as when a firewall forgets it, but new connections work.
 #[test]
 fn a_connection_that_died_silently_does_not_cost_the_place() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -70,7 +71,7 @@ fn a_connection_that_died_silently_does_not_cost_the_place() {
     let mut session = world.session();
     let seen = "select (extract(epoch from max(seen_at)) * 1000)::bigint from millpond.server";
     relay.vanish(true);
-    // Long enough for the renewal of each second to be among what is lost.
+    // Waits until the dropped traffic includes the lease renewal that runs every second.
     let is_late =
         "select count(*) from millpond.server where clock_timestamp() - seen_at > interval '1500 ms'";
     eventually("the heartbeat is late", || number(&mut session, is_late) != 0);
@@ -81,11 +82,11 @@ fn a_connection_that_died_silently_does_not_cost_the_place() {
     println!("the place is renewed after {gap} ms; connections that died: {}", relay.vanished());
     until(&Counts { leased: 1, ..Counts::default() }, || client.counts(QUEUE));
     assert!(client.ack(QUEUE, &[held.lease]).expect("an answer").is_empty());
-    // Nobody waits for thirty seconds, as for the answer of a statement that may take its time.
+    // A renewal must not wait out the 30-second timeout of an ordinary statement.
     assert!(gap < 20_000, "{gap} ms");
 }
 
-/// The commit is done, and its answer lost: asked again, the database tells.
+/// The commit succeeds but its response is lost. The server asks the database for the outcome.
 #[test]
 fn a_send_whose_commit_was_not_answered_is_answered_all_the_same() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");

@@ -1,4 +1,4 @@
-//! The end of a lease and the commit of who completes it, in both orders: exactly one of them counts.
+//! Lease expiry races with the commit of a completing transaction. In either order, exactly one takes effect.
 
 use millpond_blackbox::client::{Client, Counts};
 use millpond_blackbox::server::Server;
@@ -6,9 +6,9 @@ use postgres::IsolationLevel;
 
 use super::{LONG, QUEUE, World, complete, number, send, state, take};
 
-/// What a handler writes, beside its message.
+/// Counts the application rows that a handler writes along with its completion.
 const EFFECTS: &str = "select count(*) from effect";
-/// Seconds of a lease within which a transaction can be begun.
+/// A lease duration, in seconds, that leaves time to begin a transaction.
 const SHORT: u64 = 3;
 
 fn with_effects() -> (World, Server, postgres::Client) {
@@ -22,7 +22,7 @@ fn write(transaction: &mut postgres::Transaction<'_>, message: &str) {
     transaction.execute("insert into effect values ($1)", &[&message]).expect("it is written");
 }
 
-/// All that was committed is taken in.
+/// Waits until the server has applied every committed command.
 fn settle_down(session: &mut postgres::Client, client: &mut Client) {
     session.execute(&format!("select millpond.send('{QUEUE}', '1')"), &[]).expect("it is sent");
     let mark = take(client, LONG);

@@ -1,5 +1,5 @@
-//! The primary is lost and a standby promoted: what was answered is there if the standby had to have it. A standby that is not
-//! promoted is not served.
+//! Acknowledged writes survive the loss of the primary and the promotion of a synchronous standby. The server
+//! does not run on a standby that has not been promoted.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,10 +17,10 @@ use super::timelines::HEALED;
 use super::{LONG, QUEUE, SCHEMA, World, send, take, until};
 
 const SENDERS: u64 = 3;
-/// Answered calls before and after.
+/// Successful requests before and after the failover.
 const CALLS: u64 = 60;
 
-/// Asks until the database says so.
+/// Polls until an SQL condition is true.
 pub(super) fn wait_for(cluster: &Cluster, condition: &str) {
     let sql = format!("select {condition}");
     eventually("the query returns true", || {
@@ -28,7 +28,7 @@ pub(super) fn wait_for(cluster: &Cluster, condition: &str) {
     });
 }
 
-/// How far the log is written.
+/// Returns the current WAL position.
 pub(super) fn position(cluster: &Cluster) -> String {
     let mut rows = cluster.sql("postgres", "select pg_current_wal_lsn()").expect("it runs");
     rows.remove(0).remove(0).expect("it is known")
@@ -92,7 +92,7 @@ fn a_standby_is_not_served_and_a_server_that_is_led_to_one_waits_for_a_primary()
     let held = take(&mut client, LONG);
     relay.lead_to(standby.port());
     relay.cut();
-    // The first may be under way when the connection is cut.
+    // The first request may be in flight when the connection is cut.
     let refused = loop {
         let refused = client.send(QUEUE, &[event("x", "refused")], None).expect_err("it cannot be written");
         assert_will_pass(&refused);
@@ -101,7 +101,7 @@ fn a_standby_is_not_served_and_a_server_that_is_led_to_one_waits_for_a_primary()
         }
     };
     assert_eq!(refused.code(), "storage_unavailable", "{refused:?}");
-    // Nor does it tell of what it remembers, once somebody else could have changed it.
+    // Cached reads also stop once another server could have changed the data.
     while let Ok(counts) = client.counts(QUEUE) {
         assert_eq!(counts, Counts { leased: 1, ..Counts::default() });
     }

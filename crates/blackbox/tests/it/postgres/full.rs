@@ -1,4 +1,5 @@
-//! A database without room: what needs room is refused, nothing that was answered is lost, and with room all goes on by itself.
+//! The database's disk is full. Writes that need space fail, no acknowledged write is lost, and the server
+//! recovers automatically once space is freed.
 
 use std::fs::File;
 use std::io::{ErrorKind, Write as _};
@@ -13,11 +14,11 @@ use super::outages::drain;
 use super::{LONG, QUEUE, World, take, until};
 
 const ROOM_MIB: u32 = 120;
-/// What is removed when there is to be room.
+/// The size of the filler file that is deleted to free space.
 const JUNK_BYTES: usize = 32 << 20;
 const EVENT_BYTES: usize = 50_000;
 const EVENTS_PER_CALL: usize = 10;
-/// More than the room.
+/// More than enough requests to fill the disk.
 const CALLS_MAX: usize = 2 * (ROOM_MIB as usize) * 1_000_000 / EVENT_BYTES / EVENTS_PER_CALL;
 
 #[test]
@@ -37,7 +38,7 @@ fn sends_are_refused_while_the_tables_have_no_room_and_taken_again_when_they_hav
     assert!(sent.len() > 20, "only {} were taken", sent.len());
     fill_up(&world.cluster.in_room("rest").expect("it has room"));
     assert_full(&send(&mut client, CALLS_MAX, &mut Vec::new()).expect_err("there is no room"));
-    // There is no reserve: what is asked for is answered truly, be it that it cannot be done.
+    // There is no reserve, so a request may fail, but its response must be accurate.
     let leases = std::slice::from_ref(&held);
     let acked = with_room(client.ack(QUEUE, leases));
     println!("an ack with no room at all: {acked:?}");
@@ -46,7 +47,7 @@ fn sends_are_refused_while_the_tables_have_no_room_and_taken_again_when_they_hav
         Err(error) => assert_will_pass(error),
     }
     std::fs::remove_file(&junk).expect("it is removed");
-    // It goes on by itself, with what was answered and no more.
+    // The server recovers automatically, with exactly the acknowledged messages.
     until(&Some(sent.len() as u64), || with_room(client.counts(QUEUE).map(|counts| counts.ready)));
     if !matches!(acked, Ok(Some(_))) {
         until(&Some(Vec::new()), || with_room(client.ack(QUEUE, leases)));
@@ -72,7 +73,7 @@ fn a_database_that_breaks_down_without_room_for_its_log_loses_nothing_that_was_a
     let failed = failed.expect("more was taken than there is room for");
     assert!(world.cluster.log().contains("PANIC"), "{failed:?}: {}", world.cluster.log());
     std::fs::remove_file(&junk).expect("it is removed");
-    // It may have given up by then; whoever watches over it starts it again.
+    // PostgreSQL may have shut down by now. Restart it as a supervisor would.
     world.cluster.kill().expect("it was started");
     world.cluster.run().expect("there is room");
     until(&true, || client.counts(QUEUE).map(|counts| counts.ready >= sent.len() as u64));
@@ -81,7 +82,7 @@ fn a_database_that_breaks_down_without_room_for_its_log_loses_nothing_that_was_a
     server.stop();
 }
 
-/// `None`: there is no room, or not yet.
+/// Maps an error to `None` while space is still unavailable.
 fn with_room<T>(answer: Called<T>) -> Called<Option<T>> {
     match answer {
         Err(error) if error.code() == "storage_full" => Ok(None),
@@ -89,7 +90,7 @@ fn with_room<T>(answer: Called<T>) -> Called<Option<T>> {
     }
 }
 
-/// Sends a few messages; the tags of what was answered are noted.
+/// Sends a few messages, and records their tags if the send is acknowledged.
 fn send(client: &mut Client, call: usize, sent: &mut Vec<String>) -> Result<(), CallError> {
     let tags: Vec<String> = (0..EVENTS_PER_CALL).map(|number| format!("{call}-{number}-")).collect();
     let padding = noise(EVENT_BYTES);
@@ -99,7 +100,7 @@ fn send(client: &mut Client, call: usize, sent: &mut Vec<String>) -> Result<(), 
     Ok(())
 }
 
-/// What cannot be stored in less room.
+/// Returns incompressible text.
 fn noise(length: usize) -> String {
     let mut random = millpond_blackbox::random::Random::new(7);
     (0..length).map(|_| char::from(b'a' + u8::try_from(random.below(26)).expect("a letter"))).collect()
@@ -125,7 +126,7 @@ fn assert_full(error: &CallError) {
     assert_eq!((&problem["effect"], &problem["retryable"]), (&json!("none"), &json!(true)), "{text}");
 }
 
-/// All that was answered comes, once; what was not may.
+/// Asserts that every acknowledged message is delivered once. Unacknowledged ones may also be delivered.
 fn assert_all_come(client: &mut Client, sent: &[String]) {
     let came = drain(client);
     for tag in sent {

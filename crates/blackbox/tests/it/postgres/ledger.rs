@@ -1,7 +1,8 @@
-//! Exactly once: workers write a row for each message and complete it in one transaction, while their connections, the server
-//! and the database are killed. In the end there is one row for each message, and nobody ever tried to write a second.
+//! Exactly-once processing: workers insert a row and complete the message in one transaction, while their
+//! connections, the server and the database are killed. Each message must end up with one row, and no worker
+//! may attempt a second.
 //!
-//! `MILLPOND_KILLS` sets how often (24), `MILLPOND_SEED` chooses what is killed and when.
+//! `MILLPOND_KILLS` sets the number of kills (default 24), and `MILLPOND_SEED` chooses what is killed and when.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -60,11 +61,11 @@ fn every_message_has_one_row_however_much_is_killed() {
     assert!(cut > 0, "no kill met a transaction");
 }
 
-/// What all threads share.
+/// State shared by all threads.
 struct Run {
     url: String,
     pulse: Pulse,
-    /// Where the server is, unless it or the database is gone.
+    /// The server's address, or `None` while it or the database is down.
     place: Mutex<Option<SocketAddr>>,
     moved: Condvar,
     drains: AtomicBool,
@@ -90,14 +91,14 @@ impl Run {
         self.moved.notify_all();
     }
 
-    /// A client of the server, once there is one.
+    /// Waits for a running server and returns a client for it.
     fn client(&self) -> Client {
         let place = self.place.lock().expect("no thread panics");
         let place = self.moved.wait_while(place, |place| place.is_none()).expect("no thread panics");
         Client::new(place.expect("it was waited for"))
     }
 
-    /// Sends and kills; the last server, and what was sent.
+    /// Alternates sends and kills. Returns the last server and the sent messages.
     fn kill(
         &self,
         world: &mut World,
@@ -157,7 +158,7 @@ impl Run {
                 assert!(progress.1.elapsed() < STALL_MAX, "the queue does not drain: {counts:?}");
             }
             for delivery in &deliveries {
-                // A session that failed once is of no use any more.
+                // A session is discarded after its first failure.
                 let taken = session.take().map_or_else(|| self.connect(), Some);
                 session = taken.and_then(|own| self.handle(own, delivery, &mut random));
             }
@@ -168,7 +169,7 @@ impl Run {
         postgres::Client::connect(&format!("{}?application_name=worker", self.url), NoTls).ok()
     }
 
-    /// Writes the row and completes the message; the session, if it goes on.
+    /// Inserts the row and completes the message. Returns the session if it is still usable.
     fn handle(
         &self,
         mut session: postgres::Client,
@@ -181,11 +182,11 @@ impl Run {
                 self.done.fetch_add(1, Ordering::SeqCst);
                 return Some(session);
             }
-            // It dies before it commits.
+            // Simulates a worker that dies before it commits.
             Ok(false) => return None,
             Err(error) => match state(&error) {
                 UNIQUE_VIOLATION => panic!("{} came again although it is done", delivery.lease.message_id),
-                // The lease is over, or is held by whoever's end the database has not noticed yet.
+                // The lease has expired, or is held by a dead session that the database has not yet noticed.
                 "MP010" => return Some(session),
                 "" | "57P01" | "57P02" | "57P03" | "08006" => {}
                 other => panic!("{other}: {error}"),
@@ -196,7 +197,7 @@ impl Run {
     }
 }
 
-/// `false`: it was left open.
+/// Inserts the row and completes the message. Returns `false` if it abandoned the transaction without committing.
 fn write_and_complete(
     session: &mut postgres::Client,
     delivery: &Delivery,
@@ -212,7 +213,7 @@ fn write_and_complete(
     transaction.commit().map(|()| true)
 }
 
-/// Sends by SQL; the message ids.
+/// Sends messages from SQL and returns their IDs.
 fn send_some(session: &mut postgres::Client) -> Vec<String> {
     let sql = format!(
         "select millpond.send('{QUEUE}', to_jsonb(n)) from generate_series(1, {MESSAGES_PER_KILL}) n"
@@ -220,13 +221,13 @@ fn send_some(session: &mut postgres::Client) -> Vec<String> {
     session.query(&sql, &[]).expect("it is sent").iter().map(|row| row.get(0)).collect()
 }
 
-/// Ends the database in this way and starts it again.
+/// Stops the database with `end` and starts it again.
 pub(super) fn restart(cluster: &mut Cluster, end: fn(&mut Cluster) -> anyhow::Result<()>) {
     end(cluster).expect("it runs");
     cluster.run().expect("it can be started again");
 }
 
-/// What fails while something is gone says that it may be tried again.
+/// Asserts that an error during an outage is retryable.
 pub(super) fn assert_will_pass(error: &CallError) {
     if let CallError::Refused { status, code, text } = error {
         let retryable = ["outcome_unknown", "shutting_down", "storage_unavailable"];

@@ -1,4 +1,4 @@
-//! What takes longer than tests do that run all the time: `make soak` runs these.
+//! Tests that are too slow for the regular suite. `make soak` runs them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use super::ledger::assert_will_pass;
 use super::timelines::{HEALED, present};
 use super::{QUEUE, SCHEMA, World, number, send, take, until};
 
-/// A server that was not there when the database went back has only the row of the one before to go by.
+/// A server started after a point-in-time recovery can detect it only from the previous server's last-seen time.
 #[test]
 fn a_server_that_is_started_after_a_recovery_goes_by_when_one_was_there_last() {
     let cases = [("-61 seconds", false, false), ("-61 seconds", true, true), ("1 hour", false, true)];
@@ -49,7 +49,7 @@ fn a_server_that_is_started_after_a_recovery_goes_by_when_one_was_there_last() {
     }
 }
 
-/// A send that is under way on a connection that died without a word is told of in bounded time.
+/// A send in flight on a silently dead connection fails within a bounded time.
 #[test]
 fn a_commit_on_a_connection_that_died_silently_is_told_of_within_a_minute() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
@@ -72,8 +72,8 @@ fn a_commit_on_a_connection_that_died_silently_is_told_of_within_a_minute() {
     assert_eq!(take(&mut client, 60).event["data"], "before");
 }
 
-/// Files of a cluster that are copied and started elsewhere: the same system on the same timeline, which nothing tells from a
-/// restart. Each server acts on its own database, and neither on the other's.
+/// A copy of a cluster's files has the same system identifier and timeline, so it is indistinguishable from a
+/// restart. Each server affects only its own database.
 #[test]
 fn a_copy_that_is_started_elsewhere_has_a_life_of_its_own() {
     let world = World::new();
@@ -82,7 +82,7 @@ fn a_copy_that_is_started_elsewhere_has_a_life_of_its_own() {
     client.create_queue(QUEUE, json!({})).expect("the queue is made");
     let held = present(&mut client);
     let twin = World::on(world.cluster.twin().expect("it runs"));
-    // Its row of the first one is renewed by nobody there.
+    // Nothing renews the first server's row in the copy.
     let second = twin.launch.start();
     let mut other = second.client();
     let both = Counts { leased: 1, ready: 1, ..Counts::default() };
@@ -112,7 +112,7 @@ fn a_server_whose_packets_vanish_tells_nothing_of_what_another_has_changed() {
     take_over(&first, &launch, &near, &near, &|is_cut| relay.vanish(is_cut));
 }
 
-/// A cable that is pulled: the kernel itself does not know.
+/// Simulates an unplugged cable, which even the kernel does not notice.
 #[test]
 fn a_server_in_a_network_that_is_cut_tells_nothing_of_what_another_has_changed() {
     let [servers, databases] = [(); 2].map(|()| Apart::with_network().expect("this is root").into());

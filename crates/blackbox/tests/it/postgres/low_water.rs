@@ -1,18 +1,19 @@
-//! A transaction that is open keeps what is gone from being removed. A server that starts beside one does not walk over it.
+//! An open transaction keeps deleted rows from being vacuumed. A server that starts meanwhile does not scan them.
 
 use millpond_test_wait::eventually;
 use serde_json::json;
 
 use super::{QUEUE, World, event, number};
 
-/// Messages that come and go before the restart.
+/// Messages that are sent and acked before the restart.
 const PASSED: u64 = 6_000;
-/// Those that stay.
+/// Messages that remain in the queue.
 const LEFT: u64 = 10;
-/// Index entries that the orders of a queue may cost a server that starts: the pace at which marks are raised (a tenth of a window of
-/// 10,000), for each of two orders, and as much again for all else.
+/// The maximum index entries that a starting server may read. Low-water marks advance in steps of 1,000 (a
+/// tenth of a window of 10,000). This allows one step for each of two indexes, and as much again for
+/// everything else.
 const READ_MAX: i64 = 4_000;
-/// Without marks each of two orders would begin with all that has passed.
+/// Without low-water marks, each of the two index scans would read every deleted row.
 const READ_WITHOUT: i64 = 2 * PASSED.cast_signed();
 
 #[test]
@@ -43,7 +44,7 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_is_gone() {
     let found = client.lease(QUEUE, LEFT, 0).expect("they are there");
     assert_eq!(found.len() as u64, LEFT - LEFT / 2, "the others are held");
     server.stop();
-    // What a session has read is counted at its end. The first server knew both orders without reading.
+    // A session's reads are counted when it ends. The first server had both indexes cached and read neither.
     let mut session = world.session();
     let orders = "from pg_stat_user_indexes where indexrelname in ('delivery_ready', 'delivery_due')";
     eventually("the scans are counted", || {
@@ -55,7 +56,7 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_is_gone() {
     old.batch_execute("rollback").expect("it was open all the time");
 }
 
-/// Messages by SQL that come and go.
+/// Messages that are sent from SQL and consumed before the restart.
 const SENT: i64 = 6_000;
 /// The stored mark lags by fewer than 1,000 sends. The watcher and the first read each scan from it once.
 const INTAKE_READ_MAX: i64 = 2_000;
@@ -94,7 +95,7 @@ fn a_start_beside_an_old_transaction_walks_over_little_of_what_sql_sent_before()
     old.batch_execute("rollback").expect("it was open all the time");
 }
 
-/// A count of the database once no session of a server is left that could add to it.
+/// Reads a database statistic once no server session remains that could add to it.
 fn settled(session: &mut postgres::Client, count: &str) -> i64 {
     let others = "select count(*) from pg_stat_activity where application_name like 'millpond%'";
     eventually("the server has disconnected", || number(session, others) == 0);

@@ -1,4 +1,5 @@
-//! A notification that never arrives costs a moment, and nothing for who asks: what SQL sends is noticed without.
+//! A lost notification only delays an SQL send until the next poll, and does not affect read-your-writes
+//! consistency.
 
 use millpond_test_postgres::{Cluster, Loss, Relay};
 use serde_json::json;
@@ -7,7 +8,7 @@ use super::{LONG, QUEUE, World, look_up, number, take, until};
 
 const ROUNDS: u64 = 20;
 
-/// A database whose notifications reach no server.
+/// Starts a database behind a relay that drops all notifications.
 fn without_notifications() -> (Relay, World) {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let relay = Relay::to(cluster.port()).expect("a port is free");
@@ -16,7 +17,7 @@ fn without_notifications() -> (Relay, World) {
     (relay, world)
 }
 
-/// While the server is awake it looks all the time, and nobody notifies it.
+/// Waits until the server is idle. While it is active it polls continuously, and senders do not notify it.
 pub(super) fn until_asleep(session: &mut postgres::Client) {
     until(&1, || Ok(number(session, "select count(*) from millpond.watcher where asleep")));
 }

@@ -1,4 +1,5 @@
-//! What ends a lease, and the transaction that completes it, in both orders: exactly one of them counts, and nobody waits.
+//! Each way of ending a lease races with a completing transaction. In either order, exactly one takes effect
+//! and neither blocks.
 
 use millpond_blackbox::client::{Client, Counts, Delivery};
 use serde_json::json;
@@ -10,10 +11,10 @@ use super::{LONG, PATIENCE, QUEUE, World, complete, event, number, send, state, 
 const ONCE: &str = "once";
 const EFFECTS: &str = "select count(*) from effect";
 
-/// Something that ends the lease of a delivery, for good by the time at which it returns.
+/// An action that has durably ended a lease by the time it returns.
 type Ending = fn(&World, &mut Client, &Delivery);
 
-/// What it is called, for how many seconds the lease is taken, and how it ends.
+/// Each case's name, lease duration in seconds, and action.
 const ENDINGS: [(&str, u64, Ending); 5] = [
     ("acked", LONG, |_, client, held| {
         assert!(client.ack(QUEUE, std::slice::from_ref(&held.lease)).expect("an answer").is_empty());
@@ -86,7 +87,7 @@ fn a_message_out_of_attempts_is_not_dead_while_a_transaction_completes_it() {
         let mut session = world.session();
         let mut open = session.transaction().expect("it begins");
         complete(&mut open, &held).expect("it is held");
-        // Over by the server's clock, and looked at again by the server, more than once.
+        // Lets the lease pass its deadline, and the server recheck it more than once.
         client.pass(4);
         assert!(client.lease_one(ONCE, LONG, 0).is_none());
         let leases = std::slice::from_ref(&held.lease);
@@ -102,7 +103,8 @@ fn a_message_out_of_attempts_is_not_dead_while_a_transaction_completes_it() {
     }
 }
 
-/// The handler's writes count although its message went with the queue: who deletes a queue waits for no handler, and undoes none.
+/// The handler's writes commit although its message was deleted with the queue. Deleting a queue neither
+/// waits for handlers nor rolls them back.
 #[test]
 fn a_queue_is_deleted_beside_a_transaction_that_completes_a_message_of_it() {
     for is_committed in [true, false] {

@@ -1,5 +1,5 @@
-//! The database is gone for a while under a running server: calls fail so that who calls may try again, and what was
-//! answered is there afterwards, without a restart of the server.
+//! During a database outage, requests fail with retryable errors. Afterwards every acknowledged write is
+//! present, without a server restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,15 +15,16 @@ use super::notifications::until_asleep;
 use super::{LONG, PATIENCE, QUEUE, World, number, send, take};
 
 const SENDERS: u64 = 3;
-/// Answered calls between two outages.
+/// Successful requests between two outages.
 const BETWEEN: u64 = 60;
-/// Databases that are crashed until the numbers of one have gone back, and how often each is: whether they do is chance, mostly at the first.
+/// The maximum number of databases to try, each with `CRASHES` crashes, until a sequence goes backwards. That
+/// is nondeterministic, and most likely at the first crash.
 const DATABASES_MOST: u64 = 20;
 const CRASHES: u64 = 3;
-/// Numbers that are drawn and undone, and drawn after that.
+/// Sequence numbers allocated by a transaction that rolls back. `MORE` are allocated after the crash.
 const UNDONE: usize = 100;
 const MORE: usize = UNDONE + 20;
-/// Longer than a database takes to be gone; each part of the server tries again several times a second.
+/// An outage that outlasts the database's shutdown. Each server component retries several times per second.
 const AWAY: Duration = Duration::from_secs(3);
 const OUTAGES: [fn(&mut Cluster) -> anyhow::Result<()>; 4] =
     [Cluster::stop, Cluster::kill, Cluster::kill, Cluster::stop];
@@ -45,7 +46,7 @@ fn what_was_answered_is_there_after_restarts_and_crashes_of_the_database() {
         for end in OUTAGES {
             pulse.wait_for(BETWEEN);
             end(&mut world.cluster).expect("it runs");
-            // Nothing is there to answer from.
+            // The database is down.
             let refused = client.send(QUEUE, &[event("x", "gone")], None).expect_err("the database is gone");
             assert_will_pass(&refused);
             assert!(!refused.code().is_empty(), "the server answers: {refused:?}");
@@ -67,18 +68,18 @@ fn what_was_answered_is_there_after_restarts_and_crashes_of_the_database() {
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts::default());
 }
 
-/// Numbers that only transactions drew which were undone may be drawn again after a crash: that the server knew of them
-/// must not hide who has them then.
+/// After a crash, PostgreSQL may reuse sequence numbers that only rolled-back transactions allocated. The
+/// server must not skip the new commands because it has seen their numbers before.
 #[test]
 fn what_sql_committed_comes_after_a_crash_although_numbers_went_back() {
     let went_back = (0..DATABASES_MOST).any(went_back_and_all_came);
     assert!(went_back, "no number went back");
 }
 
-/// Whether they did in any of the crashes. All that is committed comes in any case. On PostgreSQL 14 none did in 120 crashes: there it is
-/// not asked for.
+/// Asserts that every committed send is delivered, and returns whether any crash moved the sequence
+/// backwards. Always returns true on PostgreSQL 14, where that never happened in 120 crashes.
 fn went_back_and_all_came(database: u64) -> bool {
-    // What was not committed stays where a crash loses it.
+    // Keeps uncommitted WAL in memory, where a crash loses it.
     let mut world =
         World::on(Cluster::start_with(&[("wal_writer_delay", "10s")]).expect("PostgreSQL is installed"));
     let server = world.launch.start();
@@ -92,10 +93,10 @@ fn went_back_and_all_came(database: u64) -> bool {
         let send = format!("select millpond.send('{QUEUE}', '{round}')");
         session.batch_execute(&send).expect("it is sent");
         receive(&mut client, round, 1);
-        // It looks at each number now, and it has looked often enough once it sleeps.
         // A crash loses only the last WAL page, and a sequence is logged once in 33 values. With a fixed count, the
         // size of the schema would decide whether that record is ever on that page.
         let count = UNDONE - ((database * CRASHES + round) * 7 % 33) as usize;
+        // The server checks each of these numbers, and has finished with them once it is idle.
         let undone = format!("begin; {} rollback", format!("{send};").repeat(count));
         session.batch_execute(&undone).expect("it is undone");
         let before = number(&mut session, drawn);
@@ -104,7 +105,7 @@ fn went_back_and_all_came(database: u64) -> bool {
         world.cluster.run().expect("it can be started again");
         let mut session = world.session();
         went_back |= number(&mut session, drawn) < before;
-        // All of them again, and more, before the server looks; the first is committed long after the others.
+        // Reuses all of those numbers, and more, before the server polls. The first commits long after the others.
         let mut late = world.session();
         let mut late = late.transaction().expect("it begins");
         late.batch_execute(&send).expect("it is sent");
@@ -116,7 +117,7 @@ fn went_back_and_all_came(database: u64) -> bool {
     went_back
 }
 
-/// Takes and acks so many messages with this data.
+/// Leases and acks `count` messages with this payload.
 fn receive(client: &mut Client, data: u64, count: usize) {
     let mut left = count;
     while left > 0 {
@@ -129,7 +130,7 @@ fn receive(client: &mut Client, data: u64, count: usize) {
     }
 }
 
-/// Tags that were answered. What failed is left alone: it may be there.
+/// Returns the tags of acknowledged sends. A failed send is not retried, and may have been stored.
 pub(super) fn send_until(
     client: &mut Client,
     sender: u64,
@@ -153,7 +154,7 @@ pub(super) fn send_until(
     sent
 }
 
-/// Makes a call until there is an answer that is no error which will pass.
+/// Retries a request while it fails with a transient error.
 pub(super) fn until_answered<T>(mut call: impl FnMut() -> Result<T, CallError>) -> T {
     loop {
         match call() {
@@ -163,7 +164,7 @@ pub(super) fn until_answered<T>(mut call: impl FnMut() -> Result<T, CallError>) 
     }
 }
 
-/// Takes and acks all; how often each came.
+/// Leases and acks every message, and returns how often each was delivered.
 pub(super) fn drain(client: &mut Client) -> BTreeMap<String, u64> {
     let mut came = BTreeMap::new();
     loop {
@@ -187,7 +188,7 @@ fn an_outage_is_told_when_it_begins_and_when_it_is_over_and_not_with_each_attemp
     let mut client = server.client();
     client.create_queue(QUEUE, json!({})).expect("the queue is made");
     world.cluster.kill().expect("it runs");
-    // Calls, too, make it try.
+    // Requests also trigger reconnection attempts.
     let begun = Instant::now();
     while begun.elapsed() < AWAY {
         client.send(QUEUE, &[event("x", "gone")], None).expect_err("the database is gone");

@@ -50,7 +50,7 @@ fn a_role_sends_and_completes_and_touches_nothing_else() {
     }
     assert!(tried > 60, "{tried}: the tables are there");
 
-    // Functions that were not granted by name: all but those.
+    // The role can execute only the functions that were granted by name.
     let others = "select p.oid::regprocedure::text from pg_proc p join pg_namespace n on n.oid = p.pronamespace \
                   where n.nspname = $1 and not has_function_privilege('app', p.oid, 'execute') order by 1";
     let others: Vec<String> =

@@ -1,4 +1,5 @@
-//! What SQL sends comes if it was committed, and never otherwise; what cannot come is found, with the reason.
+//! An SQL send is delivered if and only if it commits. One that cannot be applied can be looked up, with the
+//! reason.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,7 +14,7 @@ use super::{PATIENCE, QUEUE, World, look_up, number, take};
 const CONNECTIONS: u64 = 8;
 const TRANSACTIONS: u64 = 10_000;
 
-/// Every second transaction is rolled back. Of the others one in three undoes a part of itself.
+/// Every second transaction rolls back. One in three of the others rolls back to a savepoint.
 #[test]
 fn committed_messages_come_once_and_no_others() {
     let world = World::new();
@@ -50,7 +51,7 @@ fn committed_messages_come_once_and_no_others() {
     assert_eq!(server.client().counts(QUEUE).expect("counts"), Counts::default());
 }
 
-/// Tags of what was committed.
+/// Returns the tags of the committed sends.
 fn send_all(world: &World, connection: u64) -> Vec<String> {
     let mut session = world.session();
     let mut committed = Vec::new();
@@ -72,7 +73,7 @@ fn send_all(world: &World, connection: u64) -> Vec<String> {
     committed
 }
 
-/// Takes and acks all until nothing comes any more; tags in their order.
+/// Leases and acks until no more messages arrive, and returns their tags in order.
 fn work(client: &mut Client, are_sent: &AtomicBool) -> Vec<String> {
     let mut came = Vec::new();
     loop {
@@ -90,7 +91,7 @@ fn work(client: &mut Client, are_sent: &AtomicBool) -> Vec<String> {
     }
 }
 
-/// Many pages of the intake, and no more than comes at once.
+/// A transaction size that spans many intake pages but is still applied atomically.
 const TOGETHER: i64 = 4_000;
 const ROUNDS: i64 = 5;
 
@@ -112,7 +113,7 @@ fn what_one_transaction_sends_is_seen_at_once() {
         });
         let (mut session, mut other) = (world.session(), world.session());
         for _ in 0..ROUNDS {
-            // Numbers of another transaction between its own.
+            // Interleaves the command numbers of two transactions.
             let mut large = session.transaction().expect("it begins");
             large.batch_execute(&half).expect("they are sent");
             other.batch_execute(&beside).expect("they are sent");
@@ -140,7 +141,7 @@ fn what_cannot_be_sent_any_more_is_found_as_cancelled_with_the_reason() {
     let again = sent(&mut late, QUEUE, r#"{"idempotency_key": "k"}"#);
     client.call("DELETE", "/v1/queues/gone", &[], None).expect("it is deleted");
     late.commit().expect("it commits");
-    // All of the transaction is taken in at once.
+    // The whole transaction is applied atomically.
     let came = take(&mut client, PATIENCE);
     assert_eq!(came.lease.message_id, first);
     for (queue, message, reason) in [("gone", &to_nowhere, "queue_deleted"), (QUEUE, &again, "deduplicated")]
@@ -159,7 +160,7 @@ fn what_cannot_be_sent_any_more_is_found_as_cancelled_with_the_reason() {
         let line = format!("millpond_external_refused_total{{reason=\"{reason}\"}} {count}");
         assert!(metrics(&server).lines().any(|shown| shown == line), "{line}");
     }
-    // Nor does it become a message when the server begins anew.
+    // A restart does not turn it into a message either.
     drop(server);
     let server = world.launch.start();
     let mut client = server.client();

@@ -1,4 +1,4 @@
-//! A lease whose end is part of an open transaction: nobody takes it away, and nobody waits for it.
+//! A lease that an open transaction has settled cannot be revoked, and blocks no request.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,10 +12,10 @@ use serde_json::json;
 use super::{LATEST, LONG, QUEUE, World, complete, event, look_up, number, send, state, take, until};
 
 pub(super) const LEASED: Counts = Counts { ready: 0, leased: 1, delayed: 0, dead: 0 };
-/// Leases that one transaction ends, and of how many messages a call speaks.
+/// The number of leases that one transaction settles. `PART` is the number of messages per request.
 const MANY: u64 = 1_000;
 const PART: u64 = 100;
-/// Half of the lock timeouts, 20 ms for each held lease, that another queue must not wait out.
+/// Half of the total lock timeout, at 20 ms per held lease. Another queue must wait less than this.
 const OTHERS_WAIT: Duration = Duration::from_millis(20 * MANY / 2);
 
 #[test]
@@ -29,7 +29,7 @@ fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
         let held = take(&mut client, 2);
         complete(&mut open, &held).expect("it is held");
 
-        // Over by the server's clock, and looked at again by the server, more than once.
+        // Lets the lease pass its deadline, and the server recheck it more than once.
         client.pass(4);
         assert!(client.lease_one(QUEUE, LONG, 0).is_none(), "it is not handed out");
         assert_eq!(client.counts(QUEUE).expect("counts"), LEASED);
@@ -47,7 +47,7 @@ fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
 
         if is_committed {
             open.commit().expect("it commits");
-            // What is sent behind it comes behind it.
+            // Commands apply in order, so this message arrives after the completion.
             session.execute(&format!("select millpond.send('{QUEUE}', '1')"), &[]).expect("it is sent");
             let behind = take(&mut client, LONG);
             assert_ne!(behind.lease.message_id, held.lease.message_id);
@@ -70,7 +70,7 @@ fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
     }
 }
 
-/// Who holds a lease may end it in both ways; the message is done once.
+/// A lease holder may both ack over HTTP and complete in SQL. The message completes once.
 #[test]
 fn an_ack_beside_the_transaction_that_completes_is_an_ack() {
     for is_committed in [true, false] {
@@ -87,12 +87,12 @@ fn an_ack_beside_the_transaction_that_completes_is_an_ack() {
             true => open.commit().expect("it commits"),
             false => open.rollback().expect("it is undone"),
         }
-        // What is sent behind it comes behind it.
+        // Commands apply in order, so this message arrives after any completion.
         session.execute(&format!("select millpond.send('{QUEUE}', '1')"), &[]).expect("it is sent");
         let behind = take(&mut client, LONG);
         assert_eq!(behind.event["data"], 1);
         assert!(client.ack(QUEUE, &[behind.lease]).expect("an answer").is_empty());
-        // With what showed that the queue was allowed.
+        // Includes the marker message of `World::allow`.
         assert_eq!(number(&mut session, "select total_acked from millpond.stats"), 3);
     }
 }
@@ -110,7 +110,7 @@ fn a_snapshot_that_is_older_than_the_lease_is_told_so() {
         let refused = session.batch_execute(&sql).expect_err("it does not see the lease");
         assert_eq!(state(&refused), "MP011", "{refused:?}");
         session.batch_execute("rollback").expect("it is over");
-        // Begun anew it does.
+        // A new transaction sees the lease.
         session.batch_execute(&format!("{begin}; {sql}; commit")).expect("it is held");
         let mut other = world.session();
         other.batch_execute(&format!("select millpond.send('{QUEUE}', '1')")).expect("it is sent");
@@ -119,7 +119,7 @@ fn a_snapshot_that_is_older_than_the_lease_is_told_so() {
     }
 }
 
-/// Takes all of them, each once.
+/// Leases all `MANY` messages, once each.
 fn take_many(client: &mut Client, lease_seconds: u64) -> Vec<Delivery> {
     let begun = Instant::now();
     let mut taken = BTreeMap::new();
@@ -154,7 +154,7 @@ fn a_transaction_that_ends_very_many_leases_keeps_no_other_queue_waiting() {
         let all = "select millpond.complete(id, generation) from unnest($1::text[], $2::bigint[]) lease(id, generation)";
         open.execute(all, &[&ids, &generations]).expect("the leases are held");
 
-        // Over by the server's clock, and looked at again by the server, more than once.
+        // Lets the leases pass their deadlines, and the server recheck them more than once.
         let mut longest = Duration::ZERO;
         for second in 0..10 {
             client.pass(1);
@@ -206,7 +206,7 @@ fn a_purge_beside_an_open_transaction_leaves_what_that_ends() {
         } else {
             open.rollback().expect("it is undone");
         }
-        // What was leased leaves with its lease.
+        // A message that was leased during the purge is removed when its lease ends.
         until(&Counts::default(), || client.counts(QUEUE));
     }
 }

@@ -116,7 +116,7 @@ fn a_frozen_server_is_replaced_despite_its_locks_and_then_rejoins() {
     assert_eq!(exchange(&first, &put).status, 200);
     assert_eq!(get(&second, "/v1/cache/k", &[]).status, 200);
 
-    // Stands for a commit that the server was frozen in: a connection with its mark, which never times out.
+    // Simulates a commit in which the server froze: a connection with its mark that never times out.
     let mut stalled = world.session();
     let mark = format!(
         "select pg_advisory_lock_shared(x'6d6c7064'::int, hashtext(id::text)) from millpond.server where url = '{}'",

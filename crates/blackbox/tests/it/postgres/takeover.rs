@@ -1,4 +1,4 @@
-//! A server that was stopped while another took its place tells nothing from memory.
+//! A server that was frozen while another took over serves nothing from memory.
 
 use std::thread::JoinHandle;
 
@@ -18,7 +18,7 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     send(&mut client, "held");
     send(&mut client, "ready");
     let held = take(&mut client, LONG);
-    // A lease call that waits in the first server, and one that it will find when it goes on.
+    // One long poll is already waiting in the first server, and another will be there when it resumes.
     client.create_queue("empty", json!({})).expect("the queue is made");
     let waiting = wait_on(&first, "empty");
     first.signal(Signal::STOP);
@@ -39,11 +39,11 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     assert_refused(&waiting.join().expect("it ends"));
     let ways = tell_nothing(&mut client, &held.lease);
     assert_eq!(ways, 7);
-    // It stays so for as long as the other one is there.
+    // It keeps failing requests while the other server is the owner.
     assert_eq!(tell_nothing(&mut client, &held.lease), ways);
     assert_eq!(other.counts(QUEUE).expect("counts"), Counts { ready: 1, ..Counts::default() });
 
-    // With the place it has what the other one left, and nothing of what it remembered.
+    // After regaining the ownership lease it serves the other server's state, not its own cache.
     second.stop();
     let left = Counts { ready: 1, ..Counts::default() };
     until(&(), || client.counts(QUEUE).map(|counts| assert_eq!(counts, left)));
@@ -53,13 +53,13 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts { leased: 1, ..Counts::default() });
 }
 
-/// Starts a server to which `first` cannot forward, so that any answer from `first` would come from its memory. Of two
-/// servers with one URL, the one that joined earlier owns everything.
+/// Starts a server to which `first` cannot forward, so that any response from `first` would come from its
+/// memory. Of two servers with one URL, the one that joined earlier owns everything.
 pub(super) fn start_unreachable(launch: &Launch, first: &Server) -> Server {
     launch.clone().argument(&format!("--advertise=http://{}", first.address())).start()
 }
 
-/// A lease call that waits; the status that it gets.
+/// Starts a long poll in a thread that returns the response status.
 fn wait_on(server: &Server, queue: &str) -> JoinHandle<std::io::Result<u16>> {
     let mut connection = Connection::open(server.address()).expect("it listens");
     let target = format!("/v1/queues/{queue}:lease");
@@ -78,7 +78,7 @@ fn assert_refused(status: &std::io::Result<u16>) {
     assert!(matches!(status, Ok(503) | Err(_)), "it told something: {status:?}");
 }
 
-/// Every kind of call, none of which may be answered; how many there are.
+/// Asserts that every kind of request fails, and returns the number tried.
 pub(super) fn tell_nothing(client: &mut Client, held: &Lease) -> usize {
     let leases = std::slice::from_ref(held);
     let target = format!("/v1/queues/{QUEUE}/messages/{}", held.message_id);

@@ -1,5 +1,5 @@
-//! The database goes back in time under a server that lives on, in every way in which that happens: the
-//! server notices by itself, takes what it finds for a restored copy, and works on without a restart.
+//! The database is rewound under a running server, in each possible way. The server detects this, treats the
+//! data as a restored copy and continues without a restart.
 
 use millpond_blackbox::client::{Client, Counts, Delivery, Lease};
 use millpond_blackbox::server::Server;
@@ -9,7 +9,7 @@ use serde_json::json;
 use super::outages::until_answered;
 use super::{LONG, QUEUE, World, send, take, until};
 
-/// What a server says of a copy.
+/// The log message for a restored copy.
 pub(super) const HEALED: &str = "opened a restored copy";
 
 #[test]
@@ -68,7 +68,7 @@ fn a_standby_that_lags_behind_is_an_older_database_when_it_is_promoted() {
     drop(primary);
 }
 
-/// A server with a queue.
+/// Starts a server with a queue.
 fn on(cluster: Cluster) -> (World, Server) {
     let world = World::on(cluster);
     let server = world.launch.start();
@@ -76,7 +76,7 @@ fn on(cluster: Cluster) -> (World, Server) {
     (world, server)
 }
 
-/// What is there at the moment to which the database goes back: one message that is held and one that is ready.
+/// Creates the state at the restore point: one leased message and one ready message.
 pub(super) fn present(client: &mut Client) -> Delivery {
     send(client, "held");
     let held = take(client, LONG);
@@ -84,7 +84,7 @@ pub(super) fn present(client: &mut Client) -> Delivery {
     held
 }
 
-/// What is lost after that moment; all leases that there ever were.
+/// Makes the changes that the restore will lose, and returns every lease granted so far.
 fn future(client: &mut Client, held: Delivery) -> Vec<Delivery> {
     let done = take(client, LONG);
     assert!(client.ack(QUEUE, std::slice::from_ref(&done.lease)).expect("an answer").is_empty());
@@ -98,7 +98,8 @@ fn future(client: &mut Client, held: Delivery) -> Vec<Delivery> {
     leases
 }
 
-/// The server noticed, without any call that changes something; what was done is to be done again, and no lease of before is good.
+/// Asserts that the server detects the restore without a write request, redelivers the messages and rejects
+/// all earlier leases.
 fn assert_went_back(world: &World, server: Server, leases: &[Delivery]) {
     let mut client = server.client();
     until(&Counts { ready: 2, ..Counts::default() }, || client.counts(QUEUE));
@@ -119,7 +120,7 @@ fn assert_went_back(world: &World, server: Server, leases: &[Delivery]) {
     let next: Vec<Lease> = again.into_iter().map(|next| next.lease).collect();
     assert!(client.ack(QUEUE, &next).expect("an answer").is_empty());
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts::default());
-    // And so does what SQL sends.
+    // SQL sends work too.
     let mut session = world.session();
     session.batch_execute(&format!("select millpond.send('{QUEUE}', '\"new\"')")).expect("it is sent");
     let new = take(&mut client, LONG);

@@ -1,10 +1,10 @@
-//! S10, S11 and S14: where messages go that are out of attempts, how they come back, and the verbs that Sylphx has not.
+//! S10, S11 and S14: dead-lettering, replay, and the operations that Sylphx lacks.
 
 use serde_json::{Value, json};
 
 use super::{Bed, Q, event, event_ids};
 
-/// More than one page of the loop behind replay.
+/// More than one page of a replay.
 const MANY: usize = 1_100;
 
 #[test]
@@ -50,7 +50,7 @@ fn s10_the_other_queue_exists_in_the_same_environment_and_is_part_of_no_circle()
     // A chain is allowed.
     bed.post("/v1/queues?queue_id=a", with("q"));
     bed.post("/v1/queues?queue_id=b", with("a"));
-    // A circle is not.
+    // A cycle is not.
     for target in ["a", "b"] {
         let problem = bed.refused("PATCH", Q, Some(&with(target)), 400, "invalid_field");
         assert_eq!(problem["field"], "spec.dead_letter_queue", "{target}");

@@ -1,11 +1,11 @@
-//! S25: every error is a problem of RFC 9457 with a code of one closed set.
+//! S25: every error is an RFC 9457 problem with a code from a closed set.
 
 use millpond_blackbox::server::Launch;
 use serde_json::{Value, json};
 
 use super::{Bed, Q, problem};
 
-/// What every problem holds.
+/// The fields of every problem.
 const MEMBERS: [&str; 8] = ["type", "title", "status", "detail", "instance", "code", "retryable", "effect"];
 
 #[test]
@@ -66,7 +66,7 @@ fn s25_a_quota_has_a_code_of_its_own_and_says_whether_to_come_back() {
     bed.send(&["1"]);
     let events = json!({ "events": [super::event("2")] });
     let message = bed.post_refused(&format!("{Q}:send"), events, 429, "message_limit");
-    // Queues stay until somebody deletes one; messages leave by themselves.
+    // The message quota frees up as messages are consumed. The queue quota needs an explicit deletion.
     for (problem, retryable) in [(queue, false), (message, true)] {
         assert_eq!((&problem["limit"], &problem["retryable"]), (&json!("1"), &json!(retryable)), "{problem}");
     }

@@ -1,4 +1,4 @@
-//! S6 and S7: who gets a message, for how long, and how long a call waits for one.
+//! S6 and S7: lease exclusivity, visibility timeouts and long polling.
 
 use millpond_blackbox::client::deliveries;
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ fn s06_a_lease_lasts_as_the_queue_says_or_as_the_call_says() {
     bed.send(&["1", "2"]);
     let by_queue = bed.lease("q", json!({}));
     let by_call = bed.lease("q", json!({ "visibility_timeout": "3600s" }));
-    // The shorter one is waited for; the longer one stays hidden meanwhile and after it.
+    // Waits for the shorter lease to expire. The other message stays hidden throughout.
     let again = bed.take(3_600);
     assert_eq!(again["message_id"], by_queue[0]["message_id"]);
     assert_eq!(again["delivery_count"], 2);
@@ -102,7 +102,7 @@ fn s07_a_message_whose_delay_ends_wakes_a_waiting_call() {
 fn s07_a_client_that_hangs_up_leaves_nothing_leased() {
     let mut bed = Bed::new(json!({}));
     let poll = bed.poll(&json!({ "wait": "20s" }));
-    // The server has noticed when it closes its side too.
+    // The server closes its side once it has noticed the disconnect.
     assert!(poll.hang_up().is_none(), "there was nothing to answer");
     bed.send(&["1"]);
     let message: Value = bed.take(60);

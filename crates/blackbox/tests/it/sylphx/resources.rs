@@ -1,4 +1,4 @@
-//! S15, S16, S19 and S20: how long messages live, what queues are called, what is counted, and calls made twice.
+//! S15, S16, S19 and S20: retention, queue names, counts and idempotency keys.
 
 use millpond_blackbox::http::{Connection, Request};
 use serde_json::{Value, json};
@@ -117,7 +117,7 @@ fn s19_counts_follow_every_answer_and_add_up() {
     check(&mut bed, [0, 0, 0, 0]);
 }
 
-/// A call with a key; whether its answer is a remembered one, and the answer.
+/// Sends a request with an idempotency key. Returns whether the response was replayed, and its body.
 fn keyed(bed: &mut Bed, key: &str, (method, path): (&str, &str), body: &str) -> (bool, Value) {
     let response = bed.raw(method, path, &[JSON, ("idempotency-key", key)], body.as_bytes());
     let replayed = response.header(REPLAYED);
@@ -190,7 +190,7 @@ fn s20_a_refused_call_leaves_its_key_unused() {
     assert!(!keyed(&mut bed, "k", call, "{}").0);
 }
 
-/// Sylphx refuses the second call while the first is under way; here it waits for it.
+/// Sylphx rejects the second request while the first is in flight. Millpond makes it wait.
 #[test]
 fn s20_calls_under_one_key_at_the_same_time_are_one() {
     let mut bed = Bed::new(json!({}));

@@ -1,4 +1,4 @@
-//! S1 to S5: what is sent, in which forms, and how much of it.
+//! S1 to S5: the contents, formats and limits of a send.
 
 use millpond_blackbox::http::Request;
 use serde_json::{Value, json};
@@ -7,7 +7,7 @@ use super::{Bed, JSON, Q, answered, event, event_ids, problem, strings};
 
 const EVENT_BYTES_MAX: usize = 256 << 10;
 const CALL_BYTES_MAX: usize = 1 << 20;
-/// What CloudEvents wants everybody to carry.
+/// The event size that CloudEvents requires every intermediary to support.
 const EVENT_BYTES_FLOOR: usize = 64 << 10;
 const STRUCTURED: &str = "application/cloudevents+json";
 const BATCH: &str = "application/cloudevents-batch+json";
@@ -113,7 +113,7 @@ fn s03_ids_come_in_request_order_sort_by_send_and_stay() {
     }
 }
 
-/// An event of exactly so many bytes of JSON.
+/// Builds an event whose JSON is exactly `bytes` long.
 fn event_of(bytes: usize) -> Value {
     let mut padded = event("1");
     padded["data"] = json!("");
@@ -135,7 +135,7 @@ fn s04_an_event_has_256_kib_of_json_and_a_call_1_mib() {
     call.resize(CALL_BYTES_MAX, b' ');
     answered(&bed.raw("POST", &send_path(), &[JSON], &call));
     call.push(b' ');
-    // The server need not read what it refuses, and then it closes the connection.
+    // The server may reject the request without reading it, and then closes the connection.
     let request = Request { method: "POST", target: &send_path(), headers: &[JSON], body: &call };
     let response = bed.server.client().exchange(&request).expect("an answer");
     let problem_of_call = problem(&response, 413, "payload_too_large");

@@ -1,4 +1,4 @@
-//! S8, S9, S12 and S13: how a lease ends, what counts, and that only its holder can end it.
+//! S8, S9, S12 and S13: settlement, delivery limits, fencing and lease extension.
 
 use serde_json::{Value, json};
 
@@ -144,7 +144,7 @@ fn s12_generations_rise_through_replay_and_moves() {
     let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
     bed.create("other", json!({}));
     bed.create("source", json!({ "max_deliveries": 1, "dead_letter_queue": "other" }));
-    // Leases the one message of a queue and nacks it; answers the generation.
+    // Leases the queue's only message, nacks it and returns the generation.
     let fail = |bed: &mut Bed, queue: &str| {
         let held = bed.lease(queue, json!({}));
         assert_eq!(bed.settle(queue, "nack", &held), json!([]));

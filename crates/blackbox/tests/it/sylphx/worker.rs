@@ -1,4 +1,4 @@
-//! S23 and S24: at least once, in the order in which messages became visible, to a loop of plain HTTP calls.
+//! S23 and S24: at-least-once delivery, in order of visibility, to a worker that uses plain HTTP.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ fn s24_a_worker_is_a_loop_of_plain_calls() {
         if messages.is_empty() {
             break;
         }
-        // The first time the work on every tenth fails.
+        // Every tenth message fails on its first attempt.
         let fails = |message: &Value| {
             let number = message["event"]["id"].as_str().and_then(|id| id.parse::<usize>().ok());
             number.is_some_and(|number| number % 10 == 0) && message["delivery_count"] == 1

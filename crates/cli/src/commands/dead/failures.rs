@@ -10,7 +10,7 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Table, ago, count_of, fields, safe, when};
 use crate::{progress, value};
 
-/// The most failures that the server examines in one request.
+/// The maximum number of failures that the server examines in one request.
 const EXAMINED_MAX: u32 = 10_000;
 const NO_ERROR: &str = "(no error was recorded)";
 
@@ -80,7 +80,7 @@ fn summarize(found: &Failures) -> String {
     text
 }
 
-/// Says how much of the dead letters the listing covers.
+/// Describes how many of the dead letters the listing covers.
 fn coverage(found: &Failures) -> String {
     let examined = count_of(found.examined_count, "message");
     match found.complete {

@@ -7,14 +7,14 @@ use http::Uri;
 use super::vercel_json::Service;
 use crate::exit::{Failure, Outcome};
 
-/// An address, and which service has it.
+/// A base URL and the service that it belongs to.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct App {
     service: Option<String>,
     url: String,
 }
 
-/// Reads `URL` or `SERVICE=URL`.
+/// Parses `URL` or `SERVICE=URL`.
 pub(super) fn app(text: &str) -> Result<App, String> {
     let is_url = |text: &str| text.starts_with("http://") || text.starts_with("https://");
     let (service, url) = match text.split_once('=') {
@@ -32,7 +32,7 @@ pub(super) fn app(text: &str) -> Result<App, String> {
     }
 }
 
-/// Reads the path of an address.
+/// Parses a URL path.
 pub(super) fn path(text: &str) -> Result<String, String> {
     let is_path = text.starts_with('/') && !text.contains(['#', '?']) && text.parse::<Uri>().is_ok();
     if is_path {
@@ -42,7 +42,7 @@ pub(super) fn path(text: &str) -> Result<String, String> {
     }
 }
 
-/// The addresses that were given.
+/// The base URLs given with `--app`.
 #[derive(Debug)]
 pub(super) struct Apps {
     plain: Option<String>,
@@ -50,7 +50,7 @@ pub(super) struct Apps {
 }
 
 impl Apps {
-    /// Each service has one address at most, and is one of the project's.
+    /// Checks that each named service exists in the project and has at most one URL.
     pub(super) fn of(apps: &[App], services: &[Service]) -> Outcome<Self> {
         let mut known = Self { plain: None, named: BTreeMap::new() };
         for App { service, url } in apps {
@@ -77,7 +77,7 @@ impl Apps {
         Ok(known)
     }
 
-    /// Where a path of the app, or of one of its services, is called.
+    /// Returns the URL of a path in the app or in one of its services.
     pub(super) fn target(&self, service: Option<&str>, path: &str) -> Outcome<String> {
         let own = service.and_then(|name| self.named.get(name));
         match own.or(self.plain.as_ref()) {

@@ -6,13 +6,13 @@ use walkdir::{DirEntry, WalkDir};
 
 use super::route::{self, UrlStyle};
 
-/// Entries of a project that are looked at for one that a glob matches.
+/// The maximum number of directory entries that are searched for a glob match.
 const ENTRIES_MAX: usize = 100_000;
-/// Files that are listed where there are too many.
+/// The number of files that are listed when too many match.
 const LISTED: usize = 10;
-/// Folders of others' code.
+/// Directories of third-party or generated code.
 const FOREIGN: [&str; 3] = ["__pycache__", "node_modules", "venv"];
-/// Folders that frameworks also find below `src/`, under keys without it.
+/// Directories that frameworks also find below `src/`, although their keys omit that prefix.
 const MOVABLE: [&str; 3] = ["app/", "pages/", "server/"];
 /// Directories whose subdirectories are the apps of a monorepo.
 pub(super) const WORKSPACES: [&str; 3] = ["apps", "packages", "services"];
@@ -21,14 +21,14 @@ const MANIFESTS: [&str; 3] = ["package.json", "pyproject.toml", "go.mod"];
 /// The maximum depth of an app in a monorepo.
 const APP_DEPTH_MAX: usize = 3;
 
-/// Why there is no one file, and what was found instead.
+/// The reason that a key does not resolve to exactly one file, and the candidates.
 #[derive(Debug, PartialEq)]
 pub(super) struct NoFile {
     pub(super) why: String,
     pub(super) found: Vec<String>,
 }
 
-/// The path of the file, from the directory on, with slashes.
+/// Returns the file's path relative to `directory`, with forward slashes.
 pub(super) fn find(directory: &Path, key: &str) -> Result<String, NoFile> {
     let failed = |why: String| Err(NoFile { why, found: Vec::new() });
     let plain = key.trim_start_matches("./");
@@ -101,7 +101,7 @@ fn is_auxiliary(file: &str) -> bool {
     is_python_test || has_infix || name.ends_with("_test.go") || name.ends_with(".d.ts")
 }
 
-/// Files that a glob matches, sorted.
+/// Returns the files that a glob matches, sorted.
 fn matching(directory: &Path, glob: &str) -> Result<Vec<String>, NoFile> {
     let mut found = Vec::new();
     let walk = WalkDir::new(directory).min_depth(1).sort_by_file_name();
@@ -127,7 +127,7 @@ fn matching(directory: &Path, glob: &str) -> Result<Vec<String>, NoFile> {
     Ok(found)
 }
 
-/// Whether something belongs to the project itself.
+/// Returns whether an entry is the project's own: neither hidden nor third-party.
 fn is_of_project(entry: &DirEntry) -> bool {
     let name = entry.file_name().to_string_lossy();
     !name.starts_with('.') && !FOREIGN.contains(&&*name)

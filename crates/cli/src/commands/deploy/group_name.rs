@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-/// The group of a function by its key in `vercel.json` as it is written there, within a service `SERVICE~KEY`.
+/// Returns a function's group from its key exactly as written in `vercel.json`, or `SERVICE~KEY` within a service.
 pub(super) fn group_name(key: &str) -> String {
     let mut name = String::with_capacity(key.len() * 2);
     for character in key.chars() {
@@ -26,7 +26,7 @@ pub(super) fn group_name(key: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Each answer is that of `filePathToConsumerGroup` in `@vercel/queue` 0.6.0.
+    /// The expected values come from `filePathToConsumerGroup` in `@vercel/queue` 0.6.0.
     #[test]
     fn groups_are_named_as_vercels_clients_name_them() {
         for (key, group) in [

@@ -9,7 +9,7 @@ use super::policy::Policy;
 use super::topic::overlap;
 use crate::exit::{Failure, Outcome};
 
-/// A trigger as the server knows it.
+/// A trigger in the server's terms.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Trigger {
     pub(super) topic: String,
@@ -17,18 +17,18 @@ pub(super) struct Trigger {
     pub(super) target: String,
     pub(super) policy: Policy,
     pub(super) dead_letter_queue: Option<String>,
-    /// How long a push holds its message.
+    /// The lease duration of each push.
     pub(super) lease: Duration,
 }
 
-/// A trigger, and where in the project it comes from.
+/// A trigger and its origin in the project.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Planned {
     pub(super) trigger: Trigger,
     pub(super) source: String,
 }
 
-/// The triggers of a deployment, by group and topic.
+/// The triggers of a deployment, sorted by group and topic.
 #[derive(Debug, PartialEq)]
 pub(super) struct Plan {
     pub(super) deployment: String,
@@ -36,7 +36,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// What comes twice is registered once; what would make two triggers answer for one message is refused.
+    /// Builds the plan. Duplicates are merged, and different triggers that could push the same message are
+    /// rejected.
     pub(super) fn of(deployment: &str, found: Vec<Planned>) -> Outcome<Self> {
         let mut planned: Vec<Planned> = Vec::new();
         for one in found {
@@ -52,14 +53,14 @@ impl Plan {
         Ok(Self { deployment: deployment.to_owned(), planned })
     }
 
-    /// The body of the call that registers it.
+    /// Returns the body of the request that registers the plan.
     pub(super) fn request(&self) -> Value {
         json!({ "triggers": self.planned.iter().map(|one| one.trigger.to_json()).collect::<Vec<_>>() })
     }
 }
 
 impl Trigger {
-    /// One that the server has.
+    /// Converts a registered trigger.
     pub(super) fn of(known: &millpond_client::Trigger) -> Self {
         Self {
             topic: known.topic.clone(),
@@ -88,7 +89,7 @@ impl Trigger {
         }
     }
 
-    /// The trigger as it is shown to programs.
+    /// Returns the trigger as `--json` prints it.
     pub(super) fn to_json(&self) -> Value {
         let mut fields = Map::from_iter([
             ("topic".to_owned(), json!(self.topic)),
@@ -108,12 +109,12 @@ impl Trigger {
     }
 }
 
-/// The id in a queue's whole name, or the id itself.
+/// Returns the ID of a queue that is given by full name or by ID.
 fn queue_id(name: &str) -> &str {
     name.rsplit('/').next().unwrap_or(name)
 }
 
-/// A duration as the API has it.
+/// Formats a duration as the API does.
 pub(super) fn seconds(duration: Duration) -> String {
     format!("{}s", duration.as_secs_f64())
 }
@@ -130,7 +131,7 @@ fn ambiguous(one: &Planned, other: &Planned) -> Failure {
 pub(super) mod tests {
     use super::*;
 
-    /// A trigger with nothing said beside its names.
+    /// Returns a trigger with default policies.
     pub(in super::super) fn planned(group: &str, topic: &str) -> Planned {
         let trigger = Trigger {
             topic: topic.to_owned(),

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-/// How long a message that failed waits unless told.
+/// The default delay before a failed push is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-/// The longest time, as on the server.
+/// The server's limit on a delay.
 const SECONDS_MAX: f64 = 86_400.0;
-/// The highest number of deliveries, as on the server.
+/// The server's limit on the number of deliveries.
 const DELIVERIES_MAX: u32 = 1_000_000;
-/// What the fields can be.
+/// The valid range of each field, as error messages state it.
 const RETRY_AFTER_RANGE: &str = "a number of seconds from 0.001 to 86400, with at most three decimals";
 const INITIAL_DELAY_RANGE: &str = "a number of seconds from 0 to 86400, with at most three decimals";
 const DELIVERIES_RANGE: &str = "a whole number from 1 to 1000000";
 const CONCURRENCY_RANGE: &str = "a whole number from 1 to 4294967295";
 
-/// Times and counts of a trigger.
+/// A trigger's delays and limits.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Policy {
     pub(super) retry_after: Duration,
@@ -33,7 +33,7 @@ impl Default for Policy {
     }
 }
 
-/// What the fields are called.
+/// The names of the fields in one configuration format.
 pub(super) struct Names {
     pub(super) retry_after: &'static str,
     pub(super) initial_delay: &'static str,
@@ -41,7 +41,7 @@ pub(super) struct Names {
     pub(super) max_concurrency: &'static str,
 }
 
-/// A field that has a wrong value, and what is wrong.
+/// An invalid field and the reason.
 #[derive(Debug, PartialEq)]
 pub(super) struct WrongField {
     pub(super) name: &'static str,
@@ -49,7 +49,7 @@ pub(super) struct WrongField {
 }
 
 impl Policy {
-    /// Reads the fields that are there; the others have their defaults.
+    /// Reads the policy, with defaults for absent fields.
     pub(super) fn read(fields: &Map<String, Value>, names: &Names) -> Result<Self, WrongField> {
         let retry_after =
             optional(fields, names.retry_after, RETRY_AFTER_RANGE, |value| seconds(value, 0.001))?;
@@ -80,14 +80,14 @@ fn optional<T>(
     read(value).map(Some).ok_or_else(wrong)
 }
 
-/// Seconds, to the millisecond.
+/// Parses a number of seconds with millisecond precision.
 fn seconds(value: &Value, least: f64) -> Option<Duration> {
     let number = value.as_f64().filter(|number| (least..=SECONDS_MAX).contains(number))?;
     let duration = Duration::try_from_secs_f64(number).ok()?;
     duration.subsec_nanos().is_multiple_of(1_000_000).then_some(duration)
 }
 
-/// A whole number, which JavaScript writes as `5.0` too.
+/// Parses an integer, which may also be written as `5.0`.
 fn count(value: &Value, most: u32) -> Option<u32> {
     let number = value.as_f64().filter(|number| number.fract() == 0.0)?;
     (1.0..=f64::from(most)).contains(&number).then_some(number as u32)

@@ -16,7 +16,7 @@ use super::vercel_json::{Declared, Document, Function, Service};
 use super::{pyproject, unsupported, vercel_json};
 use crate::exit::{Failure, Outcome};
 
-/// What is looked at, and what holds for every trigger of it.
+/// The project to read, and the settings that apply to all its triggers.
 #[derive(Debug)]
 pub(super) struct Project<'a> {
     pub(super) directory: &'a Path,
@@ -35,14 +35,14 @@ pub(super) struct Project<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) planned: Vec<Planned>,
-    /// What is passed over or may surprise, in sentences for people.
+    /// Human-readable notes on skipped entries and surprising results.
     pub(super) notes: Vec<String>,
     /// Warnings about queue consumers that are not deployed.
     pub(super) unsupported: Vec<String>,
 }
 
 impl Project<'_> {
-    /// Finds the triggers; none at all is an error.
+    /// Discovers the triggers. Finding none is an error.
     pub(super) async fn read(&self) -> Outcome<Found> {
         if !self.directory.is_dir() {
             let why = format!("{} is not a directory", self.directory.display());
@@ -96,7 +96,7 @@ impl Project<'_> {
         folders.extend(app.map(|app| (None, app)));
         for service in services {
             let folder = base.join(&service.root);
-            // A service that is the whole project has the project's file.
+            // A service at the project's root shares the project's file.
             match folders.iter_mut().find(|(_, other)| is_one(other, &folder)) {
                 Some((name, _)) if name.is_none() => *name = Some(&service.name),
                 Some(_) => {}
@@ -132,7 +132,7 @@ impl Project<'_> {
         Ok(())
     }
 
-    /// Adds what the Python code of a folder subscribes to, and answers whether the folder has a `pyproject.toml`.
+    /// Adds the subscriptions of a folder's Python code, and returns whether the folder has a `pyproject.toml`.
     async fn subscribers(
         &self,
         apps: &Apps,
@@ -193,7 +193,7 @@ impl Project<'_> {
     }
 }
 
-/// Whether both are one folder.
+/// Returns whether two paths refer to the same directory.
 fn is_one(one: &Path, other: &Path) -> bool {
     let full = |path: &Path| path.canonicalize().ok();
     full(one).is_some_and(|one| full(other) == Some(one))

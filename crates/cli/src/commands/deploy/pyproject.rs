@@ -11,11 +11,11 @@ use crate::exit::Outcome;
 
 const FILE: &str = "pyproject.toml";
 const KEYS: [&str; 2] = ["entrypoint", "topics"];
-/// Keys that an older SDK had here.
+/// Keys that only an older SDK accepted here.
 const OLD_KEYS: [&str; 4] =
     ["initial_delay_seconds", "max_concurrency", "max_deliveries", "retry_after_seconds"];
 
-/// What turns the queues of a framework into subscriptions.
+/// An adapter that turns a framework's queues into subscriptions.
 #[derive(Debug, PartialEq)]
 pub(super) struct Adapter {
     /// The framework.
@@ -25,7 +25,7 @@ pub(super) struct Adapter {
     pub(super) installer: &'static str,
 }
 
-/// Those that Vercel's build activates, after the import of the subscriber.
+/// The adapters that Vercel's build activates after importing the subscriber.
 const ADAPTERS: [Adapter; 2] = [
     Adapter {
         dependency: "celery",
@@ -41,7 +41,7 @@ const ADAPTERS: [Adapter; 2] = [
     },
 ];
 
-/// What the file says.
+/// The parsed file.
 #[derive(Debug, PartialEq)]
 pub(super) struct Project {
     pub(super) subscribers: Vec<Subscriber>,
@@ -56,9 +56,9 @@ pub(super) struct Subscriber {
     /// `MODULE` or `MODULE:OBJECT`, as it is written.
     pub(super) entrypoint: String,
     pub(super) module: String,
-    /// Which of its topics count; all of them unless told.
+    /// The topic filter. Default: all of its topics.
     pub(super) topics: Option<Vec<String>>,
-    /// Where it stands in the file.
+    /// Its location in the file.
     pub(super) place: String,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn source(directory: &Path) -> Source {
     Source::new(directory, FILE)
 }
 
-/// Reads the file, unless it is not there.
+/// Reads the file, if it exists.
 pub(super) fn read(source: &Source) -> Outcome<Option<Project>> {
     let Some(value) = source.value()? else { return Ok(None) };
     let mut subscribers: Vec<Subscriber> = Vec::new();
@@ -124,7 +124,7 @@ fn patterns(source: &Source, place: &str, value: &Value) -> Outcome<Vec<String>>
     list.iter().enumerate().map(pattern).collect()
 }
 
-/// The module of an entrypoint. `worker.py` is taken for the name of a file.
+/// Returns the module of an entrypoint. `worker.py` is rejected as a file name.
 fn module(entrypoint: &str) -> Option<&str> {
     let (module, object) = match entrypoint.split_once(':') {
         Some((module, object)) => (module, Some(object)),
@@ -140,14 +140,14 @@ fn is_identifier(text: &str) -> bool {
     text.chars().all(allowed) && text.starts_with(|first: char| first == '_' || first.is_alphabetic())
 }
 
-/// The adapters of what the project itself depends on.
+/// Returns the adapters for the project's direct dependencies.
 fn adapters(dependencies: Option<&Value>) -> Vec<&'static Adapter> {
     let dependencies = dependencies.and_then(Value::as_array).into_iter().flatten();
     let names: Vec<String> = dependencies.filter_map(Value::as_str).map(package_name).collect();
     ADAPTERS.iter().filter(|adapter| names.iter().any(|name| name == adapter.dependency)).collect()
 }
 
-/// The name in a requirement like `Celery[redis]>=5; python_version > "3.9"`, as packages are compared.
+/// Returns the normalized package name in a requirement such as `Celery[redis]>=5; python_version > "3.9"`.
 fn package_name(requirement: &str) -> String {
     let is_part = |character: char| character.is_ascii_alphanumeric() || "-_.".contains(character);
     let requirement = requirement.trim_start();

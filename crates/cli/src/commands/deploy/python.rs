@@ -17,9 +17,9 @@ use super::unsupported;
 use crate::exit::{Failure, Outcome};
 
 const SCRIPT: &str = include_str!("subscriptions.py");
-/// How long a module may take to be imported.
+/// The timeout for importing a module.
 const IMPORT_MAX: Duration = Duration::from_secs(120);
-/// The region unless the environment names one; clients want some.
+/// The default region. Vercel's clients require one.
 const REGION: &str = "iad1";
 const NAMES: Names = Names {
     retry_after: "retry_after_seconds",
@@ -28,7 +28,7 @@ const NAMES: Names = Names {
     max_concurrency: "max_concurrency",
 };
 
-/// An interpreter, and what it is run with.
+/// An interpreter and the settings with which it runs.
 #[derive(Debug)]
 pub(super) struct Python {
     program: PathBuf,
@@ -36,7 +36,7 @@ pub(super) struct Python {
     deployment: String,
 }
 
-/// What a module subscribes to.
+/// One subscription of a module.
 #[derive(Debug, PartialEq)]
 pub(super) struct Subscription {
     pub(super) topic: String,
@@ -44,7 +44,7 @@ pub(super) struct Subscription {
     pub(super) policy: Policy,
 }
 
-/// What the script answers.
+/// The output of the discovery script.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Answer {
@@ -54,27 +54,28 @@ enum Answer {
     Scheduler(Vec<Map<String, Value>>),
 }
 
-/// What went wrong in Python.
+/// A Python exception.
 #[derive(Debug, Deserialize)]
 struct Failed {
     /// The module that was imported or activated.
     step: String,
-    /// The module that is not there, if that is the fault.
+    /// The missing module, if that is the cause.
     missing: Option<String>,
     /// The end of the traceback.
     lines: Vec<String>,
 }
 
 impl Python {
-    /// The interpreter that was given, else that of the environment in one of the folders, else the one that is found
-    /// by its name. Modules are looked for in the first folder.
+    /// Selects the given interpreter, else the `.venv` in one of the folders, else `python3` on `PATH`.
+    /// Modules are imported from the first folder.
     pub(super) fn of(given: Option<&Path>, folders: &[&Path], deployment: &str) -> Outcome<Self> {
         let full = |path: &Path| {
             let failed = |error: io::Error| Failure::usage("cannot run Python", error.to_string());
             absolute(path).map_err(failed)
         };
         let own = || folders.iter().map(|folder| folder.join(".venv/bin/python")).find(|path| path.is_file());
-        // A path counts from here, not from the folder that it is run in; a name is looked up.
+        // A path is relative to the current directory, not the one that Python runs in. A bare name is looked
+        // up on `PATH`.
         let program = match given.map(Path::to_owned).or_else(own) {
             Some(path) if path.components().count() > 1 => full(&path)?,
             Some(name) => name,
@@ -183,7 +184,7 @@ impl Python {
     }
 }
 
-/// The package of a module of Vercel's that is not there.
+/// Returns the package that provides a missing Vercel module.
 fn package_of(step: &str, missing: &str, adapters: &[&Adapter]) -> Option<String> {
     let is_vercel = missing == "vercel" || missing.starts_with("vercel.");
     let adapter = adapters.iter().find(|adapter| adapter.module == step || adapter.module == missing);
@@ -196,7 +197,7 @@ fn package_of(step: &str, missing: &str, adapters: &[&Adapter]) -> Option<String
     }
 }
 
-/// Reads what the script found. A value that is out of its range comes from the code, so that is what the failure names.
+/// Parses the script's results. A value that is out of range comes from the Python code, so the error names that.
 fn read(
     source: &Source,
     subscriber: &Subscriber,
@@ -224,7 +225,7 @@ fn read(
     chosen(source, subscriber, subscriptions)
 }
 
-/// Those that the filter lets through; each of its topics must let one.
+/// Returns the subscriptions that pass the topic filter. Each of its patterns must match at least one.
 fn chosen(source: &Source, subscriber: &Subscriber, all: Vec<Subscription>) -> Outcome<Vec<Subscription>> {
     let Some(topics) = &subscriber.topics else { return Ok(all) };
     let fits = |pattern: &String| all.iter().any(|one| super::topic::overlap(pattern, &one.topic));

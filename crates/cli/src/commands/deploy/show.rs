@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::plan::{Plan, Trigger, seconds};
 use crate::output::{Table, count_of};
 
-/// The plan in a table, and in a sentence what holds for all of it.
+/// Renders the plan as a table, with a sentence on the settings that all triggers share.
 pub(super) fn table(plan: &Plan, current: Option<&[Trigger]>) -> String {
     let mut header = vec!["GROUP", "TOPIC", "TARGET", "RETRY", "LIMITS"];
     header.extend(current.map(|_| "CHANGE"));
@@ -36,7 +36,7 @@ pub(super) fn table(plan: &Plan, current: Option<&[Trigger]>) -> String {
     )
 }
 
-/// The plan as one object: what is sent, where each trigger comes from, and what that changes.
+/// Renders the plan as one JSON object: the request, each trigger's origin, and the changes.
 pub(super) fn object(plan: &Plan, current: Option<&[Trigger]>, registered: bool) -> Value {
     let mut object = plan.request();
     for (number, planned) in plan.planned.iter().enumerate() {
@@ -55,13 +55,13 @@ pub(super) fn object(plan: &Plan, current: Option<&[Trigger]>, registered: bool)
     object
 }
 
-/// Triggers of the deployment that the plan leaves out.
+/// Returns the deployment's current triggers that the plan omits.
 fn removed<'a>(plan: &Plan, current: Option<&'a [Trigger]>) -> impl Iterator<Item = &'a Trigger> {
     let stays = |old: &&Trigger| plan.planned.iter().any(|planned| is_same(old, &planned.trigger));
     current.unwrap_or_default().iter().filter(move |old| !stays(old))
 }
 
-/// Whether one takes the place of the other.
+/// Returns whether `new` replaces `old`.
 fn is_same(old: &Trigger, new: &Trigger) -> bool {
     (&old.group, &old.topic) == (&new.group, &new.topic)
 }
@@ -122,7 +122,8 @@ mod tests {
         );
     }
 
-    /// What the server has: the first as it is, the second with other times and counts, and one more.
+    /// Returns the registered triggers: the first unchanged, the second with other delays and limits, and an
+    /// extra one.
     fn current() -> Vec<Trigger> {
         let mut current: Vec<Trigger> = plan().planned.into_iter().map(|one| one.trigger).collect();
         current[1].policy.max_concurrency = None;

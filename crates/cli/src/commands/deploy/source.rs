@@ -6,10 +6,10 @@ use serde_json::{Map, Value};
 
 use crate::exit::{Failure, Outcome};
 
-/// The most that is read of a file of settings.
+/// The maximum size of a configuration file.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// A file of settings.
+/// A configuration file.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     path: PathBuf,
@@ -47,7 +47,7 @@ impl Source {
         parsed.map(Some).map_err(|why| self.unreadable(&why))
     }
 
-    /// What it holds, unless it is not there.
+    /// Returns the file's contents, if it exists.
     pub(super) fn text(&self) -> Outcome<Option<String>> {
         if !self.path.try_exists().map_err(|error| self.unreadable(&error.to_string()))? {
             return Ok(None);
@@ -69,28 +69,28 @@ impl Source {
         Ok(Some(text))
     }
 
-    /// What is wrong with the file as a whole.
+    /// Returns an error about the file as a whole.
     fn unreadable(&self, why: &str) -> Failure {
         Failure::usage(format!("cannot read {}", self.path.display()), why)
     }
 
-    /// What is wrong at a place in the file. `why` completes a sentence about it.
+    /// Returns an error about a location in the file. `why` completes a sentence about it.
     pub(super) fn refuse(&self, place: &str, why: impl AsRef<str>) -> Failure {
         let why = format!("{place} {}", why.as_ref());
         Failure::usage(format!("cannot use {}", self.path.display()), why)
     }
 
-    /// The object at a place.
+    /// Returns the value at `place` as an object.
     pub(super) fn object<'a>(&self, place: &str, value: &'a Value) -> Outcome<&'a Map<String, Value>> {
         value.as_object().ok_or_else(|| self.wrong_kind(place, value, "an object"))
     }
 
-    /// The list at a place.
+    /// Returns the value at `place` as an array.
     pub(super) fn list<'a>(&self, place: &str, value: &'a Value) -> Outcome<&'a [Value]> {
         value.as_array().map(Vec::as_slice).ok_or_else(|| self.wrong_kind(place, value, "a list"))
     }
 
-    /// The text of a field, which must be there and hold something.
+    /// Returns a required, non-empty string field.
     pub(super) fn text_of<'a>(
         &self,
         place: &str,
@@ -104,7 +104,7 @@ impl Source {
         }
     }
 
-    /// Refuses fields that nobody knows.
+    /// Rejects unknown fields.
     pub(super) fn only(&self, place: &str, fields: &Map<String, Value>, known: &[&str]) -> Outcome<()> {
         match fields.keys().find(|name| !known.contains(&name.as_str())) {
             None => Ok(()),

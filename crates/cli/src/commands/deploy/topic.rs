@@ -1,22 +1,22 @@
 //! Topic patterns of triggers: an exact name, or a prefix followed by `*`.
 
-/// Bytes that a name can have.
+/// The maximum length of a name in bytes.
 const NAME_BYTES_MAX: usize = 255;
-/// What a name has to be.
+/// The rule for names, as error messages state it.
 pub(super) const NAME: &str = "1 to 255 of A-Z, a-z, 0-9, _ and -";
 
-/// Whether this is a name of a topic, group or deployment.
+/// Returns whether this is a valid topic, group or deployment name.
 pub(super) fn is_name(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-';
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed)
 }
 
-/// Whether this is a name of a topic, or the beginning of names with `*` behind it.
+/// Returns whether this is a topic name, or a prefix followed by `*`.
 pub(super) fn is_pattern(text: &str) -> bool {
     text == "*" || is_name(text.strip_suffix('*').unwrap_or(text))
 }
 
-/// Whether there can be a topic that both stand for.
+/// Returns whether some topic could match both patterns.
 pub(super) fn overlap(one: &str, other: &str) -> bool {
     match (one.strip_suffix('*'), other.strip_suffix('*')) {
         (None, None) => one == other,

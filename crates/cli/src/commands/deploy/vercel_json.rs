@@ -15,9 +15,9 @@ use crate::exit::{Failure, Outcome};
 /// The key of the first service format, in which `root` is optional.
 const LEGACY_SERVICES: &str = "experimentalServices";
 const SERVICE_KEYS: [&str; 3] = ["services", "experimentalServicesV2", LEGACY_SERVICES];
-/// Triggers whose group follows from the function.
+/// The trigger type whose group is derived from the function.
 const V2: &str = "queue/v2beta";
-/// Triggers that name their group.
+/// The trigger type that names its group.
 const V1: &str = "queue/v1beta";
 const NAMES: Names = Names {
     retry_after: "retryAfterSeconds",
@@ -25,7 +25,7 @@ const NAMES: Names = Names {
     max_deliveries: "maxDeliveries",
     max_concurrency: "maxConcurrency",
 };
-/// Keys of a trigger; the first is for those that name their group.
+/// The keys of a trigger. The first applies only to the type that names its group.
 const KEYS: [&str; 7] = [
     "consumer",
     "initialDelaySeconds",
@@ -36,22 +36,22 @@ const KEYS: [&str; 7] = [
     "type",
 ];
 
-/// What the file says.
+/// The parsed file.
 #[derive(Debug, Default)]
 pub(super) struct Document {
     pub(super) functions: Vec<Function>,
     pub(super) services: Vec<Service>,
-    /// What is passed over, in sentences for people.
+    /// Human-readable notes on entries that are skipped.
     pub(super) notes: Vec<String>,
     /// Warnings about queue consumers that are not deployed.
     pub(super) unsupported: Vec<String>,
 }
 
-/// A part of the project with a folder and an address of its own.
+/// A part of the project with its own directory and URL.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Service {
     pub(super) name: String,
-    /// Its folder, from the project's on.
+    /// Its directory, relative to the project's.
     pub(super) root: PathBuf,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct Service {
 pub(super) struct Function {
     pub(super) service: Option<Service>,
     pub(super) key: String,
-    /// Where it stands in the file.
+    /// Its location in the file.
     pub(super) place: String,
     pub(super) triggers: Vec<Declared>,
     pub(super) style: UrlStyle,
@@ -77,13 +77,13 @@ impl Function {
 /// A trigger as it is declared.
 #[derive(Debug, PartialEq)]
 pub(super) struct Declared {
-    /// The group, where the trigger names it.
+    /// The group, if the trigger names it.
     pub(super) consumer: Option<String>,
     pub(super) topic: String,
     pub(super) policy: Policy,
 }
 
-/// Reads the file, unless it is not there.
+/// Reads the file, if it exists.
 pub(super) fn read(source: &Source) -> Outcome<Option<Document>> {
     let Some(value) = source.value()? else { return Ok(None) };
     let top = source.object("it", &value)?;

@@ -10,7 +10,7 @@ use crate::exit::{Failure, Outcome};
 use crate::output::tell;
 use crate::records::{Layout, Records, without_position};
 
-/// The most input that a command reads. It is validated in memory before anything is sent.
+/// The maximum size of a command's input. It is validated in memory before anything is sent.
 const INPUT_MIB_MAX: u64 = 256;
 
 #[derive(Debug, Args)]

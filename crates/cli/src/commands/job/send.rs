@@ -13,11 +13,11 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{Format, count_of, tell};
 use crate::records::{Layout, suggest_split};
 
-/// The most jobs in a request.
+/// The maximum number of jobs in a request.
 const BATCH_JOBS: usize = 1_000;
-/// The most payload bytes in a request. The rest of its 16 MiB is left for the other fields.
+/// The maximum payload bytes in a request. The rest of its 16 MiB is left for the other fields.
 const BATCH_BYTES: usize = 4 << 20;
-/// The most refusals that an error lists.
+/// The maximum number of refusals that an error lists.
 const REFUSALS_SHOWN: usize = 10;
 
 #[derive(Debug, Args)]

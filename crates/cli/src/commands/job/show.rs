@@ -10,7 +10,7 @@ use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
 use crate::output::{Table, abbreviated, fields, members, print, print_bytes, print_json, tell, when};
 
-/// The most jobs in a page.
+/// The maximum number of jobs in a page.
 const PAGE: u32 = 1_000;
 
 #[derive(Debug, Args)]

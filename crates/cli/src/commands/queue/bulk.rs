@@ -47,7 +47,7 @@ impl Delete {
                     let held = count_of(status.unfinished_count() + status.dead_letter_count, "message");
                     self.confirm.ask(&what, &format!("Delete queue {} with {held}?", self.queue)).await?;
                 }
-                // Nothing is lost, so there is nothing to ask.
+                // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.flags.allow_missing && error.code() == Some(&ErrorCode::QueueNotFound) => {
                     return self.tell();
                 }
@@ -135,7 +135,8 @@ impl Redrive {
         let reader = Reader::Queue(self.queue.clone());
         let question = |counts: Counts| {
             let to = self.to.as_deref().unwrap_or("their source queues");
-            // A queue that takes others' dead letters holds them as ordinary messages, which no count tells apart.
+            // A dead-letter queue holds other queues' dead letters as ordinary messages, which have no
+            // separate count.
             let which = match (counts.dead, self.which.has_ids()) {
                 (0, false) => "dead letters".to_owned(),
                 _ => self.which.describe(counts),

@@ -1,4 +1,4 @@
-//! What to do about each reason that the server reports, and about lost and failing work.
+//! Advice for each reason that the server reports, and for lost and failing work.
 
 use millpond_client::Why as Reason;
 use millpond_client::diagnosis::{Diagnosis, LossKind, MessageDiagnosis, MessageReason};
@@ -11,7 +11,7 @@ const FAILING_IN_A_ROW: u64 = 3;
 /// The job queue in which work pools record their failed tasks.
 const FAILURE_RECORDS: &str = "workpool~failures";
 
-/// What is the matter and what to do, in one sentence.
+/// Returns the reason and the advice in one sentence.
 pub(crate) fn sentence(reader: &Reader, why: &Reason) -> String {
     compose(&reader.called(), why, &advice(reader, why))
 }
@@ -28,7 +28,7 @@ pub(super) fn compose(called: &str, why: &Reason, advice: &str) -> String {
     }
 }
 
-/// What to do; empty for a reason that is newer than this program.
+/// Returns the advice; empty for a reason that is newer than this program.
 pub(super) fn advice(reader: &Reader, why: &Reason) -> String {
     match reader {
         Reader::Group { topic, .. } => advice_on_group(reader, topic, why),
@@ -228,7 +228,7 @@ pub(super) fn on_message(reader: &Reader, found: &MessageDiagnosis, can_replay: 
 mod tests {
     use super::*;
 
-    /// The reasons in the table of a page.
+    /// Returns the reasons in the table of a documentation page.
     fn reasons(page: &str) -> Vec<&str> {
         let table = page.split("| reason |").nth(1).expect("the table of reasons");
         let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));

@@ -16,26 +16,26 @@ use tokio::process::{Child, Command};
 use super::stderr::{self, Tail};
 use crate::commands::reader::Reader;
 
-/// How long a command that is told to end may take over it.
+/// The grace period between SIGTERM and SIGKILL.
 const END_MAX: Duration = Duration::from_secs(5);
-/// How often it is looked meanwhile whether anything is left of it.
+/// How often the process group is checked for remaining processes during that period.
 const LOOK: Duration = Duration::from_millis(20);
-/// The wait before data that the server could not give is asked for again.
+/// The delay before a failed payload download is retried.
 const DATA_AGAIN: Duration = Duration::from_secs(1);
 
-/// Variables that say what a message was taken from; which of them there are depends on that.
+/// The variables that name a message's source. Which of them are set depends on the source.
 const OF_READER: [&str; 4] = ["MILLPOND_QUEUE", "MILLPOND_TOPIC", "MILLPOND_GROUP", "MILLPOND_DELIVERY"];
 
 pub(crate) const LEASE_LOST: &str = "its lease was lost";
 pub(crate) const TOLD_TO_STOP: &str = "the worker was stopped";
 
-/// Runs the command.
+/// The command and the settings with which it runs.
 pub(super) struct Runner {
     pub(super) command: String,
     pub(super) reader: Reader,
-    /// Variables by which a command that is itself `millpond` finds the same server.
+    /// The connection settings for nested `millpond` commands.
     pub(super) environment: Vec<(&'static str, String)>,
-    /// Its stdout goes to stderr, as stdout holds JSON.
+    /// Whether the command's stdout is redirected to stderr, because the worker's stdout carries JSON.
     pub(super) keep_stdout: bool,
     pub(super) kill: CancellationToken,
     pub(super) client: Client,
@@ -46,9 +46,9 @@ pub(super) struct Runner {
 pub(crate) struct Ended {
     /// Its exit code, if it had one.
     pub(crate) code: Option<i32>,
-    /// Done, or why not.
+    /// Success, or the reason for the failure.
     pub(crate) result: Result<(), String>,
-    /// It is not the message's fault: this machine could not run any command.
+    /// Whether the failure is local and would affect every message.
     pub(crate) is_fault: bool,
     /// The signal that killed it, unless the worker sent that.
     signal: Option<i32>,
@@ -139,7 +139,7 @@ impl Runner {
         Ok(command)
     }
 
-    /// The data, wherever it is. A server that is away is waited for.
+    /// Returns the payload, downloading it if it is not inline. Retries while the server is unavailable.
     async fn data_of(&self, message: &LeasedMessage) -> Result<Vec<u8>, Ended> {
         let Some(data) = &message.event.data else { return Ok(Vec::new()) };
         if let Some(bytes) = data.bytes() {
@@ -189,11 +189,11 @@ pub(super) async fn supervise(
     let mut stdin = child.stdin.take();
     let feed = async {
         if let Some(stdin) = &mut stdin {
-            // A command that does not read all of its data may have its reasons.
+            // A command need not read its whole payload.
             let _: std::io::Result<()> = stdin.write_all(data).await;
         }
         drop(stdin.take());
-        // Only the end of the command counts: what it leaves behind may keep its stdin open.
+        // Wait only for the command's exit, because a background process may keep its stdin open.
         std::future::pending::<Infallible>().await
     };
     let status = tokio::select! {
@@ -238,13 +238,13 @@ impl Drop for Group {
     }
 }
 
-/// Ends the command and all that it has started: kindly, then not.
+/// Terminates the command's process group with SIGTERM, and with SIGKILL after the grace period.
 async fn ended(mut child: Child, group: Group, reason: &str) -> Ended {
     group.signal(Signal::TERM);
     let over = async {
         let status = child.wait().await;
-        // The shell may be gone long before what it has started. Its id is given to nobody else as long as anything is left
-        // of its group, so what is looked for is still the same.
+        // The shell may exit long before its children. Its ID is not reused while its group has members, so
+        // this still checks the same group.
         while group.is_left() {
             tokio::time::sleep(LOOK).await;
         }
@@ -265,8 +265,8 @@ async fn ended(mut child: Child, group: Group, reason: &str) -> Ended {
     }
 }
 
-/// Whether a command could not be run because of what its message holds: attributes that are too long for an environment, or
-/// have a NUL.
+/// Returns whether a spawn failed because of the message: its attributes are too long for the environment or
+/// contain a NUL.
 fn is_of_message(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::ArgumentListTooLong | ErrorKind::InvalidInput)
 }
@@ -286,13 +286,13 @@ const REQUIRED: [&str; 6] = [
 const OPTIONAL: [&str; 4] =
     ["MILLPOND_SUBJECT", "MILLPOND_TIME", "MILLPOND_CONTENT_TYPE", "MILLPOND_DATA_SCHEMA"];
 
-/// Whether a variable describes one message or job and may be absent for another.
+/// Returns whether a variable describes one message or job and may be absent for another.
 fn is_of_one_message(name: &OsStr) -> bool {
     let own = |name: &str| OF_READER.contains(&name) || REQUIRED.contains(&name) || OPTIONAL.contains(&name);
     name.to_str().is_some_and(|name| name.starts_with(EXTENSION) || name.starts_with(JOB) || own(name))
 }
 
-/// What a command learns from its environment.
+/// Returns the environment variables that describe a message to its command.
 fn variables(reader: &Reader, message: &LeasedMessage) -> Vec<(OsString, OsString)> {
     let event = &message.event;
     let expires = humantime::format_rfc3339_millis(message.lease_expire_time).to_string();

@@ -18,10 +18,10 @@ use crate::exit::{Exit, Failure, Outcome};
 use crate::output::{print_json, tell};
 use crate::progress;
 
-/// So many things can be told ahead of whoever reads.
+/// The number of items that are buffered for a slow reader.
 const AHEAD: usize = 1_000;
 
-/// What a worker processes.
+/// The kind of item that a worker processes.
 #[derive(Clone, Copy)]
 pub(crate) enum Subject {
     Job,
@@ -47,17 +47,17 @@ struct Line {
     reason: Option<String>,
 }
 
-/// What the thread is given.
+/// An item for the writer thread.
 enum Item {
-    /// So many messages are to be done.
+    /// The expected number of messages.
     Expect(u64),
-    /// A message is settled.
+    /// A message was settled.
     Settled {
         line: Line,
         said: Option<String>,
     },
     Said(String),
-    /// It is all told when this is answered.
+    /// The last item. The writer replies once everything has been written.
     End(Option<String>, oneshot::Sender<()>),
 }
 
@@ -65,7 +65,7 @@ pub(crate) struct Report {
     reader: Reader,
     subject: Subject,
     items: mpsc::Sender<Item>,
-    /// Ends the work.
+    /// Stops the worker.
     stop: CancellationToken,
     state: Mutex<State>,
     failure: Arc<Mutex<Option<Failure>>>,
@@ -75,12 +75,12 @@ pub(crate) struct Report {
 struct State {
     /// The exit codes and failure reasons of commands whose messages are being settled.
     endings: HashMap<String, (Option<i32>, Option<String>)>,
-    /// The room kept for what will be told of messages.
+    /// The buffer slots that are reserved for results, by message ID.
     rooms: HashMap<String, OwnedPermit<Item>>,
 }
 
 impl Report {
-    /// At most `concurrency` messages are worked on at once.
+    /// Creates a report for a worker that processes at most `concurrency` messages at once.
     pub(super) fn new(
         reader: &Reader,
         subject: Subject,
@@ -92,30 +92,30 @@ impl Report {
         let failure = Arc::default();
         let writer =
             Writer { json, bar: None, is_read: true, stop: stop.clone(), failure: Arc::clone(&failure) };
-        // It ends with the process if what it writes is never read.
+        // The thread is detached, so it ends with the process if its output is never read.
         let started = std::thread::Builder::new().spawn(move || writer.write(received));
         started.map_err(|error| Failure::new(Exit::Refused, "cannot start", error.to_string()))?;
         Ok(Self { reader: reader.clone(), subject, items, stop, state: Mutex::default(), failure })
     }
 
-    /// So many messages are to be done.
+    /// Sets the expected number of messages.
     pub(crate) fn expect(&self, total: u64) {
         self.tell(Item::Expect(total));
     }
 
-    /// Waits until there is room for what will be told of a message.
+    /// Waits for a buffer slot and reserves it for a message's result.
     pub(crate) async fn room(&self, message_id: &str) {
         if let Ok(room) = self.items.clone().reserve_owned().await {
             self.state().rooms.insert(message_id.to_owned(), room);
         }
     }
 
-    /// A command has ended.
+    /// Records how a command ended.
     pub(crate) fn ended(&self, message_id: &str, ended: &Ended) {
         self.state().endings.insert(message_id.to_owned(), (ended.code, ended.result.clone().err()));
     }
 
-    /// This machine can't work on messages: nothing more is taken.
+    /// Reports a local fault that prevents any command from running, and stops leasing.
     pub(crate) fn fault(&self, reason: &str) {
         let what = format!("cannot work on {}", self.reader.called());
         let advice =
@@ -145,26 +145,26 @@ impl Report {
         }
     }
 
-    /// Tells people something.
+    /// Prints a notice on stderr.
     pub(crate) fn say(&self, text: &str) {
         self.tell(Item::Said(text.to_owned()));
     }
 
-    /// Waits until all is written, and this last.
+    /// Writes `last` after all pending output, and waits until it has been written.
     pub(super) async fn finish(&self, last: Option<String>) {
         let (written, all) = oneshot::channel();
-        // The thread ends only after this.
+        // The thread runs until it receives this item.
         if self.items.send(Item::End(last, written)).await.is_ok() {
             let _: Result<(), _> = all.await;
         }
     }
 
-    /// What ended the work.
+    /// Returns the failure that stopped the worker, if any.
     pub(super) fn failure(&self) -> Outcome<()> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
     }
 
-    /// Reports what became of a message or job.
+    /// Reports the outcome of a message or job.
     pub(crate) fn settled(&self, message_id: &str, outcome: &'static str, reason: Option<&str>) {
         let mut state = self.state();
         let exit_code = state.endings.remove(message_id).and_then(|(code, _)| code);
@@ -184,7 +184,7 @@ impl Report {
         }
     }
 
-    /// What there is no room for is not told: nobody reads, and nothing must wait for that.
+    /// Queues an item, or drops it if the buffer is full, so that a stalled reader blocks nothing.
     fn tell(&self, item: Item) {
         let _: Result<(), _> = self.items.try_send(item);
     }
@@ -194,16 +194,16 @@ impl Report {
     }
 }
 
-/// The first failure counts.
+/// Records a failure, unless there is an earlier one.
 fn fail(place: &Mutex<Option<Failure>>, failure: Failure) {
     place.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(failure);
 }
 
-/// Writes what it is given, on its own thread.
+/// The writer of the output, which runs on its own thread.
 struct Writer {
     json: bool,
     bar: Option<ProgressBar>,
-    /// Somebody reads the lines. The work goes on without.
+    /// Whether stdout is still open. The worker continues if it is not.
     is_read: bool,
     stop: CancellationToken,
     failure: Arc<Mutex<Option<Failure>>>,
@@ -228,7 +228,7 @@ impl Writer {
                     if let Some(text) = last {
                         self.say(&text);
                     }
-                    // Nobody may wait for it any more.
+                    // The receiver may have stopped waiting.
                     let _: Result<(), ()> = written.send(());
                     return;
                 }

@@ -12,17 +12,17 @@ use super::report::{Report, Subject};
 use crate::commands::reader::Reader;
 use crate::exit::{Exit, Failure, Outcome};
 
-/// After the third signal, how long what was told so far may take to be written.
+/// How long pending output may take to be written after the third signal.
 const LAST_WORDS: Duration = Duration::from_millis(200);
 
-/// What signals asked for.
+/// The shutdown stages that successive signals trigger.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stops {
-    /// Take nothing more.
+    /// Stops leasing.
     pub(crate) drain: CancellationToken,
-    /// End what runs.
+    /// Terminates the running commands.
     pub(crate) kill: CancellationToken,
-    /// Wait for nothing.
+    /// Exits without waiting.
     pub(crate) abandon: CancellationToken,
 }
 
@@ -66,7 +66,8 @@ impl Session {
     }
 }
 
-/// Waits for SIGHUP, SIGINT and SIGTERM: the first drains, the second ends what runs, the third waits for nothing.
+/// Waits for SIGHUP, SIGINT and SIGTERM. The first signal drains, the second terminates the commands, and the
+/// third exits without waiting.
 fn watch_signals(stops: Stops, report: Arc<Report>) -> Outcome<impl Future<Output = ()>> {
     let mut caught = vec![SignalKind::interrupt(), SignalKind::terminate()];
     if !is_hangup_ignored() {
@@ -93,7 +94,7 @@ fn watch_signals(stops: Stops, report: Arc<Report>) -> Outcome<impl Future<Outpu
     })
 }
 
-/// Under `nohup` a hangup means nothing. Where it can't be told it does.
+/// Returns whether SIGHUP is ignored, as under `nohup`; `false` if that cannot be determined.
 fn is_hangup_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

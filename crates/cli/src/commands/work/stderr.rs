@@ -146,7 +146,7 @@ impl Tail {
         String::from_utf8_lossy(&self.0).trim_end().to_owned()
     }
 
-    /// Returns an attempt's error: `cause` and the most telling line, then as much of the end as fits.
+    /// Returns an attempt's error: `cause` and the most informative line, then as much of the end as fits.
     pub(crate) fn error(&self, cause: &str) -> String {
         let text = plain(&self.text());
         let text = text.trim_start_matches('\n').trim_end();

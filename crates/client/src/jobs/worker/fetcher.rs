@@ -22,13 +22,13 @@ const JOBS_MAX: usize = 1_000;
 const EMPTY_WAIT: Duration = Duration::from_millis(500);
 /// The delay before a failed fetch is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The same for abandoning a fetch, whose leases are running out.
+/// The delay before a failed abandon request is retried. It is shorter because the fetch's leases are expiring.
 const ABANDON_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The bounds of a fetch's timeout while the server responds quickly. A lost response must be noticed before the
 /// leases in it expire.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
-/// The least time that a lease outlasts `expire_in`, so that the worker can store a timeout's error.
+/// The minimum time by which a lease outlasts `expire_in`, so that the worker can store a timeout's error.
 const GRACE_MIN: Duration = Duration::from_secs(10);
 /// After this many wakes in a row without a job, the worker pauses before each wait, to rule out a busy loop.
 const EMPTY_WAKES_MAX: u32 = 3;
@@ -174,7 +174,7 @@ impl<'a> Fetcher<'a> {
         self.outstanding = Some(numbered.fetch_number);
         let result = worker.jobs.fetch_once(&worker.queue, options, Some(numbered), timeout).await;
         self.latency = sent_at.elapsed();
-        // Abandoning is a write, which a server that refuses the fetch for lack of space must be spared.
+        // Abandoning is a write, so it is skipped if the server rejected the fetch for lack of space.
         let is_unknown = |error: &Error| {
             let is_full = error.code() == Some(&ErrorCode::StorageFull);
             error.may_have_happened() || !is_full && error.status().is_some_and(|status| status >= 500)
@@ -241,10 +241,10 @@ impl<'a> Fetcher<'a> {
     }
 }
 
-/// Tries once to abandon a fetch. An error means that another try may succeed.
+/// Tries once to abandon a fetch. An error means that a retry may succeed.
 async fn abandon(registration: &Registration, number: u64) -> Result<(), Error> {
     match registration.abandon(number, TIMEOUT_MAX).await {
-        // An older server has rejected the fetch, and one that rejects the key has too.
+        // A server that is too old, or that rejects the key, has also rejected the fetch.
         Err(error) if !is_outage(&error) => Ok(()),
         result => result,
     }

@@ -20,7 +20,7 @@ use crate::jobs::{Job, JobState, JobTarget};
 
 /// The longest time between heartbeats. They also detect cancellation, so every job gets them.
 const HEARTBEAT_MAX: Duration = Duration::from_secs(10);
-/// The longest time between the tries of a heartbeat or settlement.
+/// The maximum delay between the attempts of a heartbeat or settlement.
 const RETRY_MAX: Duration = Duration::from_secs(1);
 /// The timeout of a request with a small body: half of the time that the server allows after an outage.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -89,7 +89,8 @@ impl Lease {
                     Err(error) => self.run.report(JobWorkerEvent::Trouble { error: &error }),
                 },
                 () = sleep_until(due) => {
-                    // One request waits for a slow server. Short ones beside it get past a dead connection.
+                    // One request waits for a slow server. Concurrent ones with short timeouts get past a
+                    // dead connection.
                     let timeout = if touches.is_empty() { ANSWER_MAX } else { self.retry_interval() };
                     let (sent_at, touch) = (Instant::now(), self.touch(timeout));
                     touches.spawn(async move { (sent_at, touch.await) });

@@ -30,7 +30,7 @@ use crate::wire;
 pub(super) const WATCH_WAIT: Duration = Duration::from_secs(20);
 /// The server shows a worker as missing 5 s after its watch has ended, so a dead connection is replaced before that.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(24);
-/// The least time between watches that no waiting worker needs at once.
+/// The minimum interval between watches, unless a waiting worker needs one at once.
 const RENEWAL_DELAY: Duration = Duration::from_millis(250);
 /// The delay before a failed watch is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -181,7 +181,7 @@ impl Presence {
         }
     }
 
-    /// Has the waiting workers fetch instead, which shows them any lasting error.
+    /// Wakes the waiting workers to fetch instead, which surfaces any persistent error.
     fn not_watched(&self, error: &Error) {
         let is_too_old = error.code() == Some(&ErrorCode::NotFound);
         let mut state = lock(&self.state);
@@ -304,7 +304,7 @@ impl Registration {
         Numbered { worker: &self.presence.identity, fetch_number: self.state().next_number() }
     }
 
-    /// Has the server release the jobs of a fetch, and refuse the fetch if it has yet to arrive.
+    /// Asks the server to release the jobs of a fetch, and to reject the fetch if it has yet to arrive.
     pub(super) async fn abandon(&self, fetch_number: u64, timeout: Duration) -> Result<(), Error> {
         let body = json!({ "worker_id": self.presence.identity.id, "fetch_numbers": [fetch_number] });
         let call = Call::harmless(&format!("{}:abandon", self.presence.path)).json(&body).within(timeout);

@@ -1,5 +1,5 @@
-//! What to store for an attempt. An output that cannot be stored never changes whether the job completes or fails,
-//! and never displaces an error's name, message and stack.
+//! The result to store for an attempt. An output that cannot be stored never changes whether the job
+//! completes or fails, and never displaces an error's name, message and stack.
 
 use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
@@ -11,7 +11,7 @@ use crate::error_text::ERROR_BYTES_MAX;
 
 /// The largest output that the server stores.
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// The most that is kept of one field of an error that is too large.
+/// The maximum size of one field of an error that is too large.
 const FIELD_BYTES_MAX: usize = 32 << 10;
 /// The fields from which the server builds an attempt's error.
 const ESSENTIAL_FIELDS: [&str; 3] = ["name", "message", "stack"];

@@ -1,4 +1,4 @@
-//! Stores alerts and times the attempts to deliver them. Delivery is at least once.
+//! Stores alerts and schedules their delivery attempts. Delivery is at least once.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -173,7 +173,7 @@ impl Core {
                 self.put_queue(row.number, row);
             }
         }
-        // Hosts that wait with the old version learn of the new one.
+        // Notify the hosts that are long-polling with the old version.
         let waited_on: Vec<_> = self.app.declared.iter().filter_map(|name| self.number_of(name)).collect();
         self.batch.stirred.extend(waited_on);
         self.app.row.current = number;

@@ -98,7 +98,8 @@ impl Core {
         self.app.open_batches(queue).count() >= consumer.max_concurrency as usize
     }
 
-    /// Returns whether a host can lease a batch now. If only the batch timeout is missing, stirs the queue when it ends.
+    /// Returns whether a host can lease a batch now. If only the batch timeout is pending, schedules a
+    /// wake-up for it.
     pub(in crate::apply) fn is_batch_due(
         &mut self,
         number: QueueNumber,

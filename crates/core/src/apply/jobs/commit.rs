@@ -47,7 +47,8 @@ impl Core {
         }
     }
 
-    /// A store copies only messages that an earlier commit wrote, so a copy of a newer one takes its origin.
+    /// Resolves a copy of a message written in this batch to its origin, because a store copies only
+    /// committed messages.
     fn storable(&self, payload: Payload) -> Payload {
         let Payload::CopyOf(from) = payload else { return payload };
         if self.rows.get(from).is_some_and(|resident| resident.stored) {

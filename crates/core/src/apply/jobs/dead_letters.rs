@@ -14,11 +14,11 @@ use crate::time::Timestamp;
 /// The IDs of the dead letters that a queue received in one millisecond, by the queue and ID of their source.
 pub(super) type Arrivals = BTreeMap<(Box<str>, JobId), JobId>;
 
-/// What has become of the job of which another is the dead letter.
+/// The current state of the job that a dead letter was copied from.
 pub(super) enum Origin {
     /// It has been deleted, or the other job is not a dead letter.
     Absent,
-    /// It is still in that failure.
+    /// It is still failed, from the failure that created the dead letter.
     Failed(Box<Job>),
     /// It has been retried since.
     Retried,

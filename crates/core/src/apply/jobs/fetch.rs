@@ -49,7 +49,8 @@ impl Transaction<'_> {
         walks.extend(fetch.ignore_start.then(|| Walk::new(queue, "deferred", fetch)));
         let (mut leased, mut why, mut bytes, mut seen) = (Vec::new(), None, 0, 0);
         while leased.len() < most && bytes < PAGE_BYTES {
-            // Reading further the more has been skipped keeps a long skip from taking quadratic time.
+            // The read-ahead grows with the number of jobs skipped, so that a long skip does not take
+            // quadratic time.
             let ahead = PREFETCH.max(most).max(seen);
             let Some(candidate) = self.next_candidate(&mut walks, ahead)? else { break };
             seen += 1;
@@ -68,8 +69,8 @@ impl Transaction<'_> {
         Ok((self.each(leased, |own, job| own.view(job, fetch.outputs))?, why))
     }
 
-    /// Advances the walk whose next job comes first. It looks again each time, because leasing the head of a lane
-    /// makes the next one ready.
+    /// Advances the walk whose next job comes first. It rereads the index each time, because leasing the head
+    /// of a lane makes the next job ready.
     fn next_candidate(&mut self, walks: &mut [Walk], ahead: usize) -> Step<Option<JobRef>> {
         let heads = self.each(walks, |own, walk| Ok(walk.peek(own, ahead)?.map(|head| (walk, head))))?;
         let first =

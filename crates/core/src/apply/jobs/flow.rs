@@ -125,7 +125,7 @@ impl Transaction<'_> {
         Ok(self.each(edges, load)?.into_iter().flatten().collect())
     }
 
-    /// Removes one side of a job's dependencies, or gives it to `heir`.
+    /// Removes one side of a job's dependencies, or transfers it to `heir`.
     fn relink(&mut self, job: &Job, relation: Relation, heir: Option<&Job>) -> Step<()> {
         for other in self.edges(job.node(), relation)? {
             let heir = heir.filter(|_| self.core.jobs.is_job_queue(other.0)).map(|heir| (heir.node(), true));

@@ -22,7 +22,7 @@ const EXAMINED_MAX: usize = 50_000;
 const GROUPS_COST_MAX: usize = 420_000;
 /// The number of samples in a trend.
 const TREND_SAMPLES: usize = 30;
-/// The number of consecutive failures from which a queue is failing.
+/// The number of consecutive failures at which a queue counts as failing.
 const FAILING_FROM: u64 = 3;
 
 impl Core {

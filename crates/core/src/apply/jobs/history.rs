@@ -46,7 +46,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Gives the history of `job` to a new delivery of it, along with a failure count that shows that it has one.
+    /// Copies the history of `job` to a new delivery of it, along with a failure count that marks it as
+    /// having a history.
     pub(super) fn copy_history(&mut self, job: &Job, copy: &mut Job) -> Step<()> {
         let attempts = self.history(&job.delivery)?;
         if !attempts.is_empty() {

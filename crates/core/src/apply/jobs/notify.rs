@@ -16,7 +16,8 @@ impl Transaction<'_> {
         self.each(copies, |own, (name, state)| own.copy_ended(name, job, state, output)).map(drop)
     }
 
-    /// Does nothing if the queue no longer exists. A copy that its policy refuses is stored as cancelled.
+    /// Copies an ended job to a queue, if that still exists. A copy that the queue's policy rejects is stored
+    /// as cancelled.
     fn copy_ended(
         &mut self,
         name: &str,

@@ -245,7 +245,7 @@ impl Transaction<'_> {
         Ok(Status { blocked: blocked?, last_sample: last_sample?, ..status })
     }
 
-    /// Names a blocked FIFO key that has jobs waiting, or else says whether every due job waits for its key.
+    /// Returns a blocked FIFO key that has jobs waiting, or else whether every due job waits for its key.
     fn why_keys_wait(&mut self, queue: QueueNumber) -> Step<Option<JobWhy>> {
         let (failed, fetchable) = (
             self.keys_of_class(queue, "failed", None, 100),

@@ -52,7 +52,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// `failed` is the job of which `job` is the dead letter, if that still exists.
+    /// Redrives the dead letter `job`. `failed` is the job that it was copied from, if that still exists.
     fn redrive_one(
         &mut self,
         job: &Job,

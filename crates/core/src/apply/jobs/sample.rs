@@ -63,7 +63,7 @@ impl Core {
             || queues.iter().any(|queue| self.has_due_jobs(*queue, since))
     }
 
-    /// Samples the queues that have changed, a share per batch.
+    /// Samples the queues that have changed, a bounded number per batch.
     pub(super) fn sample_changed(&mut self, stamp: &Stamp) -> Result<(), Unfinished> {
         if self.jobs.statistics.sampling.is_empty() {
             self.jobs.statistics.due_at = None;
@@ -125,7 +125,7 @@ impl Transaction<'_> {
         JobKey::sample(queue, Timestamp::from_millis(self.now.as_millis() - retention))
     }
 
-    /// Returns whether it wrote one. It does not for a deleted queue, or twice in one millisecond.
+    /// Writes a sample, unless the queue is deleted or was sampled in this millisecond. Returns whether it did.
     fn write_sample(&mut self, number: QueueNumber) -> Step<bool> {
         let core = self.core;
         let Some(queue) = core.queues.get(&number).filter(|queue| !queue.row.deleted) else {

@@ -23,7 +23,7 @@ impl Job {
         let blocked = row.pending_parents > 0 && !planted!(ChildNotBlocked);
         let is_due = !blocked && row.start_at <= now;
         delivery.state = if is_due { DeliveryState::Ready } else { DeliveryState::Delayed };
-        // A blocked job is next looked at when its retention ends.
+        // A blocked job is next checked when its retention ends.
         delivery.due_at = if blocked { row.keep_until } else { row.start_at.max(delivery.sent_at) };
         delivery.order_at = delivery.sent_at;
         delivery.expires_at = row.keep_until;
@@ -48,7 +48,7 @@ impl Transaction<'_> {
         }
     }
 
-    /// As [`Job::start_from`], with a retention that a pending jump of the clock does not shorten.
+    /// As [`Job::start_from`], with a retention that a pending clock jump does not shorten.
     pub(super) fn start(&self, job: &mut Job, start_at: Timestamp) {
         job.start_from(start_at, self.now);
         let (retention, jump) = (job.row.settings.retention.duration(), self.core.jump);
@@ -188,7 +188,7 @@ impl Transaction<'_> {
         self.admit(&later, payload)
     }
 
-    /// Cancels a job that its sender cannot be told was refused, with the reason as its output.
+    /// Cancels a rejected job whose sender cannot receive an error, with the reason as its output.
     pub(super) fn mark_refused(&mut self, job: &mut Job, refusal: Refusal) {
         let (reason, existing) = (refusal.reason.word(), refusal.existing);
         let message = format!("refused because it conflicts with job {existing}");

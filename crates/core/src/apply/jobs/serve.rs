@@ -56,7 +56,7 @@ impl Core {
 
     pub(super) fn serve_fetches(&mut self, number: QueueNumber, stamp: &Stamp) -> Result<(), Unfinished> {
         let waiting: Vec<_> = self.jobs.fetches_on(number).collect();
-        // A fetch that equals one that found nothing finds nothing either.
+        // Skip a fetch that is identical to one that just found nothing.
         let mut unserved: Option<Arc<JobCommand>> = None;
         for (id, deadline) in waiting {
             let Some((command, asked_at)) = self.jobs.calls.get(&id).cloned() else {
@@ -107,7 +107,7 @@ impl Core {
             || queue.cancel_before.is_some()
     }
 
-    /// Remembers why a fetch skipped jobs, for the queue's `why`.
+    /// Records why a fetch skipped jobs, for the queue's `why`.
     pub(super) fn note_held_back(
         &mut self,
         queue: QueueNumber,
@@ -125,7 +125,8 @@ impl Core {
         self.jobs.answer(id, outcome);
     }
 
-    /// Returns whether timed work that is already due may still change the queue. Finishing it stirs the queue.
+    /// Returns whether timed work that is already due may still change the queue. Finishing it wakes the
+    /// queue's waiters.
     pub(in crate::apply) fn has_due_jobs(&mut self, number: QueueNumber, now: Timestamp) -> bool {
         self.refill_due(number);
         let Some(queue) = self.queues.get(&number) else { return false };

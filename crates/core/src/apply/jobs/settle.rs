@@ -194,7 +194,7 @@ impl Transaction<'_> {
         next
     }
 
-    /// With backoff: delay × growth^retries × a random factor, and then the cap.
+    /// Returns the delay before a retry. With backoff it is delay × growth^retries × jitter, capped at the maximum.
     fn retry_delay(&self, job: &Job) -> Duration {
         let settings = &job.row.settings;
         let random = mix(self.stamp.entropy ^ mix(job.delivery.sequence.0));

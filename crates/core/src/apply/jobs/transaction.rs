@@ -107,9 +107,9 @@ pub(super) enum Tally {
     Expired(MessageId),
     /// An attempt was unsuccessful.
     Failed(MessageId, Box<Attempt>),
-    /// A job completed or failed. It holds the new delivery and the job's start time.
+    /// A job completed or failed. Contains the new delivery and the job's start time.
     Finished(Box<DeliveryRow>, Timestamp),
-    /// A transaction holds this lease beyond its end.
+    /// A SQL transaction holds this lease past its deadline.
     Prolonged(LeaseKey, Timestamp),
     Sent,
     Undone,
@@ -309,7 +309,7 @@ impl<'a> Transaction<'a> {
         Ok(self.delivery(row.delivery)?.map(|delivery| Job { queue: Arc::clone(queue), row, delivery }))
     }
 
-    /// Returns the job with an ID, even if it only waits to be deleted.
+    /// Returns the job with an ID, even if it has expired and awaits deletion.
     pub(super) fn load_stored(&mut self, queue: &Arc<JobQueueRow>, id: JobId) -> Step<Option<Job>> {
         self.find_id(queue.queue, id)?.map_or(Ok(None), |found| self.load(queue, found))
     }
@@ -329,7 +329,8 @@ impl<'a> Transaction<'a> {
         }))
     }
 
-    /// Returns whether a job only waits to be deleted. Whether a blocked one is deleted depends on its parents.
+    /// Returns whether a job has expired and awaits deletion. Whether a blocked one is deleted depends on its
+    /// parents.
     pub(super) fn has_expired(&self, job: &Job) -> bool {
         job.state() != JobState::Active && !job.is_blocked() && job.delivery.expires_at <= self.now
     }

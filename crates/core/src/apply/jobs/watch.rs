@@ -92,7 +92,7 @@ impl Core {
 
     pub(super) fn wake_workers(&mut self, number: QueueNumber, stamp: &Stamp) -> Result<(), Unfinished> {
         let mut reserved = self.jobs.reserved_in(number);
-        // An entry that equals one that found nothing finds nothing either.
+        // Skip an entry that is identical to one that just found nothing.
         let mut unserved: Option<(Arc<JobCommand>, usize)> = None;
         for (waiting @ (_, call, index), worker) in self.jobs.roster.waiting_on(number).collect::<Vec<_>>() {
             let Some((command, asked_at)) = self.jobs.calls.get(&call).cloned() else { continue };

@@ -104,7 +104,7 @@ impl Core {
         })
     }
 
-    /// Returns the reason that a queue's workers give for its jobs not being done, if they give one.
+    /// Returns why a queue's jobs are not being processed, if the state of its workers explains it.
     pub(super) fn workers_why(&self, queue: &QueueView, now: Timestamp) -> Option<JobWhy> {
         let number = queue.queue.number;
         match queue.why {
@@ -136,7 +136,7 @@ impl Core {
         (workers > 0).then_some(JobWhy::WorkersBusy(workers, slots))
     }
 
-    /// Names the missing worker that holds the most jobs, or else the one that was seen last.
+    /// Returns the missing worker that holds the most jobs, or else the one that was seen last.
     fn missing_worker(
         &self,
         workers: impl Iterator<Item = (WorkerId, u64)>,
@@ -154,7 +154,7 @@ impl Core {
 }
 
 impl Transaction<'_> {
-    /// Returns a job whose lease never reached its worker to its queue.
+    /// Requeues a job whose lease never reached its worker.
     fn release_undelivered(&mut self, delivery: Sequence) -> Step<bool> {
         let Some(job) = self.delivery(delivery)?.map_or(Ok(None), |row| self.job_of(row))? else {
             return Ok(false);

@@ -82,7 +82,7 @@ impl Details {
 struct Budget(usize);
 
 impl Budget {
-    /// Pays for an item, or returns `None` if the step has to end before it.
+    /// Deducts an item's cost, or returns `None` if the step has to end before it.
     fn spend(&mut self, cost: usize) -> Option<()> {
         (self.0 > 0).then(|| self.0 = self.0.saturating_sub(cost))
     }

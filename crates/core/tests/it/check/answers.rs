@@ -1,4 +1,4 @@
-//! From outcomes to words, with the names that senders and consumers gave.
+//! Formats outcomes as transcript text, using the names that the transcript gave to messages and requests.
 
 use millpond_core::Outcome;
 use millpond_core::command::LeaseRef;
@@ -11,7 +11,7 @@ use super::triggers;
 use super::words::{Words, refusal, show, why};
 use super::world::World;
 
-/// Counts that are not zero.
+/// Formats the nonzero counts.
 fn show_counts(counts: &[(&str, u64)]) -> String {
     let counts = counts.iter().filter(|(_, count)| *count > 0);
     counts.map(|(name, count)| format!("{name}={count} ")).collect()
@@ -217,7 +217,7 @@ impl World {
     }
 
     fn show_grant(&mut self, queue: &str, grant: &Grant) -> String {
-        // A dead letter of a group has an id of its own.
+        // A group's dead letter is a copy with a new ID.
         let copies = self.names.values().filter(|name| name.starts_with("copy")).count();
         let name = self.names.entry(grant.message).or_insert_with(|| format!("copy{}", copies + 1)).clone();
         self.messages.insert(name.clone(), grant.message);

@@ -1,6 +1,7 @@
-//! What is written beside the owner, from words: `beside send a b`, `beside complete a#1`, `beside fail a#1 delay=5`, `beside extend
-//! a#1 by=60`, `beside cancel a`, `beside allow`; `take_in` takes in what was written since. `hold a#1` and `let_go a#1` are an open
-//! transaction's, `claims` shows whose keys are stored.
+//! Transcript verbs that simulate SQL. `beside send a b`, `beside complete a#1`, `beside fail a#1 delay=5`,
+//! `beside extend a#1 by=60`, `beside cancel a` and `beside allow` write external commands, and `take_in`
+//! applies the pending ones. `hold a#1` and `let_go a#1` take and release a claim as an open transaction
+//! would, and `claims` lists the stored claims.
 
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use super::words::{Words, time};
 use super::world::World;
 
 impl World {
-    /// What is no command of a client's; `None`: it is one.
+    /// Runs a SQL-related verb. Returns `None` if the line is a client command instead.
     pub(super) fn happen_beside(&mut self, words: &Words<'_>) -> Option<Vec<String>> {
         match words.verb {
             "beside" => self.write_beside(words),

@@ -1,4 +1,4 @@
-//! A line's words as the command that they ask for.
+//! Parses a transcript line into a command.
 
 use std::sync::Arc;
 
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// The etag that a queue had at a revision.
+    /// Returns the etag that a queue had at a revision.
     fn etag(&self, queue: &str, revision: &str) -> Box<str> {
         let identity = self.identities.get(queue).map_or("0", String::as_str);
         format!("{identity}-{revision}").into()
@@ -246,7 +246,7 @@ impl World {
     }
 }
 
-/// How a group is read.
+/// Parses the options for reading a group.
 fn reading(words: &Words<'_>) -> Reading {
     Reading {
         partition: words.get("partition").map(Into::into),
@@ -257,7 +257,7 @@ fn reading(words: &Words<'_>) -> Reading {
     }
 }
 
-/// What a list shows: `topics`, `groups` or `partitions` of topic `t`, or queues.
+/// Parses what to list: `topics`, the `groups` or `partitions` of topic `t`, or queues.
 fn listed(words: &Words<'_>) -> Listed {
     let topic = words.get("of").unwrap_or("topics/t").into();
     match words.bare.first() {

@@ -1,4 +1,4 @@
-//! The smallest store that a core can live on: rows in maps, scans by sorting.
+//! A minimal in-memory store for the core. It keeps rows in maps and sorts them for each scan.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub(crate) struct Store {
     counters: BTreeMap<QueueNumber, CountersRow>,
     pub(crate) deliveries: BTreeMap<Sequence, DeliveryRow>,
     dedup: BTreeMap<DedupKey, DedupRow>,
-    /// Lengths.
+    /// The length of each chunk.
     pub(crate) chunks: BTreeMap<(Sequence, u32), usize>,
     pub(crate) uploads: BTreeMap<Sequence, u32>,
     segments: BTreeMap<(QueueNumber, u64), SegmentRow>,
@@ -27,9 +27,9 @@ pub(crate) struct Store {
     triggers: BTreeMap<Box<str>, TriggerRow>,
     secret: SecretRow,
     low_water: BTreeMap<StoredOrder, ReadyKey>,
-    /// Keys of leases that are not the owner's.
+    /// The claims on leases that SQL transactions hold or have settled.
     pub(crate) claims: BTreeMap<LeaseKey, Claim>,
-    /// What was ever written, as a measure of work.
+    /// The number of rows written, as a measure of work.
     pub(crate) rows_written: usize,
 }
 
@@ -105,7 +105,7 @@ impl Store {
         self.check_chunks();
     }
 
-    /// Every chunk is a message's or an upload's, and none of theirs is missing.
+    /// Asserts that every chunk belongs to a message or an upload, and that none of their chunks is missing.
     fn check_chunks(&self) {
         let owned = self.deliveries.values().filter(|row| !row.is_progress());
         let owned = owned.map(|row| (row.sequence, row.chunks));

@@ -1,4 +1,4 @@
-//! Triggers and secrets, from words and to words.
+//! Parses and formats triggers and secrets.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,8 @@ use millpond_core::spec::TriggerSpec;
 
 use super::words::{Words, show as show_time, time};
 
-/// `trigger x topic=t group=g` makes one; `deploy d x:t:g y:t:h` those of a deployment.
+/// Parses a trigger command. `trigger x topic=t group=g` creates one trigger, and `deploy d x:t:g y:t:h` a
+/// deployment's.
 pub(super) fn command(words: &Words<'_>, uids: &BTreeMap<Box<str>, Uid>) -> Option<Command> {
     Some(match words.verb {
         "trigger" => {
@@ -71,7 +72,7 @@ fn new(words: &Words<'_>, id: &str, topic: &str, group: &str) -> NewTrigger {
     }
 }
 
-/// What there is, in order.
+/// Formats triggers in order.
 pub(super) fn show(views: &[TriggerView]) -> String {
     let one = |view: &TriggerView| {
         let row = &view.trigger;

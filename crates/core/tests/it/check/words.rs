@@ -1,4 +1,4 @@
-//! From words to commands, and from outcomes to words.
+//! Parses and formats the values in a transcript.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use millpond_core::row::DeliveryState;
 use millpond_core::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
 use millpond_core::time::Timestamp;
 
-/// Where the clocks begin.
+/// The initial time of every test.
 pub(crate) const START_MILLIS: i64 = 1_700_000_000_000;
 
-/// A line in words: bare ones and pairs.
+/// A parsed line: its verb, positional arguments and `key=value` pairs.
 pub(crate) struct Words<'a> {
     pub(crate) verb: &'a str,
     pub(crate) bare: Vec<&'a str>,
@@ -50,7 +50,7 @@ impl<'a> Words<'a> {
     }
 }
 
-/// `10`, `1.5` or `2h`: seconds, or hours.
+/// Parses a duration in seconds (`10`, `1.5`) or hours (`2h`).
 pub(crate) fn duration(text: &str) -> Duration {
     let (number, unit) = match text.strip_suffix('h') {
         Some(hours) => (hours, 3600.0),
@@ -60,18 +60,18 @@ pub(crate) fn duration(text: &str) -> Duration {
     Duration::from_secs_f64(number * unit)
 }
 
-/// Seconds since the beginning.
+/// Formats a time as seconds since the start.
 pub(crate) fn show(time: Timestamp) -> String {
     let millis = time.as_millis() - START_MILLIS;
     if millis % 1_000 == 0 { format!("{}", millis / 1_000) } else { format!("{:.3}", millis as f64 / 1e3) }
 }
 
-/// A time in seconds since the beginning.
+/// Parses a time given in seconds since the start.
 pub(crate) fn time(text: &str) -> Timestamp {
     Timestamp::from_millis(START_MILLIS).plus(duration(text))
 }
 
-/// A state of a delivery.
+/// Parses a delivery state.
 pub(crate) fn state(name: &str) -> DeliveryState {
     match name {
         "delayed" => DeliveryState::Delayed,
@@ -83,7 +83,7 @@ pub(crate) fn state(name: &str) -> DeliveryState {
     }
 }
 
-/// The attempt policies of the supported systems.
+/// Returns the attempt policies of a supported system.
 fn policy(name: &str) -> QueueSpec {
     let counts = |spends_attempt, in_a_row_max| LostLease { backs_off: true, in_a_row_max, spends_attempt };
     let deliveries = |max| Some(AttemptLimit { max, counts: Counted::Deliveries });
@@ -129,7 +129,7 @@ fn policy(name: &str) -> QueueSpec {
     }
 }
 
-/// The policies that a `create` or an `update` names.
+/// Parses the policies of a `create` or an `update`.
 pub(crate) fn spec(words: &Words<'_>) -> QueueSpec {
     let is_topic = words.bare.first().is_some_and(|name| name.contains('/'));
     let mut spec = policy(words.get("policy").unwrap_or(if is_topic { "topic" } else { "sylphx" }));
@@ -168,7 +168,7 @@ fn at_limit(value: &str) -> AtLimit {
     }
 }
 
-/// Why nothing is handed out, in words.
+/// Formats a queue's delivery status.
 pub(crate) fn why(why: Why) -> String {
     let until = |until: Option<Timestamp>| until.map_or_else(|| "unknown".to_owned(), show);
     match why {
@@ -196,7 +196,7 @@ pub(crate) fn why(why: Why) -> String {
     }
 }
 
-/// A refusal in words.
+/// Formats a rejection.
 pub(crate) fn refusal(rejection: &Rejection) -> String {
     match rejection {
         Rejection::OutOfRange { field, .. } => format!("refused: out_of_range {field}"),

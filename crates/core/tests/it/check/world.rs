@@ -1,4 +1,4 @@
-//! A core with a store and a clock, driven by lines of text. Every command is a batch, durable at once.
+//! A core with a store and a clock, driven by transcript lines. Each command is one batch, durable immediately.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,25 +23,25 @@ pub(crate) struct World {
     pub(super) names: BTreeMap<MessageId, String>,
     /// Leases of a message, in order, with the queue that granted them.
     pub(super) leases: BTreeMap<String, Vec<(LeaseRef, String)>>,
-    /// Name and queue of a lease call, or name and upload of one that waits to begin.
+    /// The name of each waiter, with its queue or upload.
     pub(super) waiters: Vec<(String, String)>,
     /// Uploads by name, with the chunks and bytes that were appended.
     pub(super) uploads: BTreeMap<String, (UploadId, u32, u64)>,
     pub(super) pins: BTreeMap<String, PinId>,
-    /// Identities of triggers, as they were first seen.
+    /// The UID that each trigger had when it was first seen.
     pub(super) triggers: BTreeMap<Box<str>, Uid>,
-    /// Names of queues, also of those that are gone.
+    /// The names of queues, including deleted ones.
     pub(super) queues: BTreeMap<QueueNumber, String>,
-    /// Where the last page that was shown ends.
+    /// The cursor after the last browsed page.
     pub(super) next: Option<Cursor>,
-    /// Pages that were read and are still on their way.
+    /// Pages that were read from the store but have not reached the core.
     slow: Vec<(ScanTicket, Page)>,
-    /// The part of each queue's etags that stays the same, as last seen.
+    /// The constant part of each queue's etag, as last seen.
     pub(super) identities: BTreeMap<String, String>,
-    /// What was written beside the owner and not taken in.
+    /// External commands that are still in the intake.
     pub(super) written: Vec<External>,
     pub(super) last_written: u64,
-    /// How many claims on leases that ran out were asked for, by call, since that was shown.
+    /// The number of claims on expired leases in each store call since the last `asked` line.
     pub(super) asked: Vec<usize>,
 }
 
@@ -96,7 +96,7 @@ impl World {
         }
     }
 
-    /// Carries out one line.
+    /// Runs one line and returns its responses.
     pub(crate) fn run(&mut self, line: &str) -> Vec<String> {
         let words = Words::of(line);
         if let Some(answers) = self.happen(&words) {
@@ -124,7 +124,7 @@ impl World {
         answers
     }
 
-    /// What is no command: time, openings, and looks at what is stored.
+    /// Runs a verb that controls the clock, reopens the core or inspects state. Returns `None` for a command.
     fn happen(&mut self, words: &Words<'_>) -> Option<Vec<String>> {
         Some(match words.verb {
             "after" => {
@@ -133,7 +133,7 @@ impl World {
                 self.check();
                 answers
             }
-            // Time passes, and nothing is worked off.
+            // Advances the clock without processing due work.
             "later" => {
                 self.now = self.now.plus(duration(words.bare[0]));
                 Vec::new()
@@ -145,7 +145,7 @@ impl World {
                 self.come_to_rest()
             }
             "reopen" | "restore" => {
-                // A restore opens with a clock that stands after all that was lost.
+                // After a restore, the clock is later than all the lost commits.
                 self.now = self.now.plus(Duration::from_secs(1));
                 let state = self.store.open_state(words.verb == "restore", self.now);
                 self.core = Core::open(self.settings, state);
@@ -176,7 +176,7 @@ impl World {
                 let (rows, most) = (self.core.resident_rows(), words.number("max").expect("a bound"));
                 vec![if rows <= most { "within".to_owned() } else { format!("{rows} rows") }]
             }
-            // One batch, and nothing after it.
+            // Runs exactly one batch.
             "batch" => {
                 self.apply(&Command::Tick);
                 self.commit();
@@ -187,7 +187,7 @@ impl World {
         })
     }
 
-    /// Calls under as many keys, all of which are refused: nothing is committed.
+    /// Makes `keys` calls with distinct idempotency keys. All are rejected, so nothing is committed.
     fn look_up(&mut self, keys: u32) {
         for number in 0..keys {
             let idempotency = Idempotency { key: format!("key {number}").into(), digest: 0 };
@@ -212,7 +212,7 @@ impl World {
         panic!("{command:?} needs ever more rows");
     }
 
-    /// Commits and reads until nothing is left to do now.
+    /// Commits and reads until no work is due.
     fn come_to_rest(&mut self) -> Vec<String> {
         let mut answers = Vec::new();
         for _ in 0..10_000 {
@@ -254,11 +254,11 @@ impl World {
         self.core.check_uploads(&self.store.upload_rows()).expect("somebody will remove all that is loose");
     }
 
-    /// Chunks by their owner, those that belong to nobody in brackets.
+    /// Formats the chunk count of each message. Chunks that belong to no message are in parentheses.
     fn stored(&self) -> String {
         let name = |sequence: &Sequence| {
             let message = self.names.iter().find(|(id, _)| id.sequence == *sequence).map(|(_, name)| name);
-            // A sequence of which nothing was stored is drawn again.
+            // A sequence is reused if nothing was stored under it.
             let upload = self.uploads.iter().rfind(|(_, (id, ..))| id.sequence == *sequence);
             message.or(upload.map(|(name, _)| name)).cloned().unwrap_or_else(|| "unknown".to_owned())
         };
@@ -294,14 +294,14 @@ impl World {
         let number: usize = number.parse().expect("a number");
         let known = self.leases.get(message).and_then(|leases| leases.get(number - 1));
         known.cloned().unwrap_or_else(|| {
-            // A lease that never was.
+            // Make up a lease that was never granted.
             let message = self.message(message);
             let lease = LeaseRef { delivery: message.sequence, message, generation: LeaseGeneration(1) };
             (lease, "jobs".to_owned())
         })
     }
 
-    /// A message that was sent, or one that never was.
+    /// Returns the ID of a sent message, or a nonexistent ID for an unknown name.
     pub(super) fn message(&self, name: &str) -> MessageId {
         let unknown = MessageId { sent_at: self.now, sequence: Sequence(1_000_000), nonce: 1 };
         self.messages.get(name).copied().unwrap_or(unknown)

@@ -9,14 +9,14 @@ fn home() -> EnvironmentName {
     EnvironmentName::new("acme", "shop", "prod").expect("valid")
 }
 
-/// What a body and a mask make of a spec.
+/// Applies a body and a mask to a spec.
 fn update(base: &QueueSpec, body: &str, mask: Option<&str>) -> Result<QueueSpec, ApiError> {
     let update =
         QueueUpdate::parse(Kind::Queue, body.as_bytes(), mask).unwrap_or_else(|error| panic!("{error}"));
     merge(base, &QueueSpec::default(), &update.body.spec, &update.mask, &home())
 }
 
-/// Unlike the default in every field.
+/// Returns a spec that differs from the default in every field.
 fn other() -> QueueSpec {
     QueueSpec {
         at_limit: AtLimit::MoveTo { queue: "dead".into(), otherwise: Gone::Drop },
@@ -77,7 +77,7 @@ fn each_setting_is_changed_alone_and_put_back_alone() {
         let changed = update(&QueueSpec::default(), &body, None).expect(&name);
         assert_ne!(changed, QueueSpec::default(), "{name}");
         let masked = update(&QueueSpec::default(), &as_body(&other()), Some(&mask)).expect(&name);
-        // A backoff is made by defaults either way; the rest has one value only.
+        // A new backoff is filled from the defaults either way, and every other setting is a single value.
         assert_eq!(masked, changed, "{name}");
         let null = json!({ "spec": { &name: null } }).to_string();
         for (body, mask) in [(null.as_str(), None), ("", Some(mask.as_str()))] {

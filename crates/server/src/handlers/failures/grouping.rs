@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use crate::convert::job::{Object, at};
 
 const GROUPS_MAX: usize = 100;
-/// The messages that a group lists, among others and alone.
+/// The number of messages listed per group: when all groups are returned, and when only one is.
 const LISTED: usize = 5;
 const LISTED_ALONE: usize = 100;
 /// The endings of words after which a short number names the kind of error.

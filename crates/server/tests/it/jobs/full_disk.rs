@@ -1,4 +1,4 @@
-//! Exhausted storage: nothing adds data, everything else works, and no job is the worse for it.
+//! Exhausted storage: requests that add data fail, everything else works, and no job is harmed.
 
 use std::sync::Arc;
 use std::time::Duration;

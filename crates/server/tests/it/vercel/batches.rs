@@ -11,7 +11,7 @@ const CONTENT_TYPE: (&str, &str) = ("content-type", "multipart/mixed; boundary=v
 /// Headers and payload.
 type Part<'a> = (&'a [(&'a str, &'a str)], &'a [u8]);
 
-/// A body as the real client writes it.
+/// Encodes a body as the real client does.
 fn body(parts: &[Part<'_>]) -> Vec<u8> {
     let mut body = Vec::new();
     for (headers, payload) in parts {

@@ -1,4 +1,4 @@
-//! Receiving the message of an id.
+//! Receiving a message by ID.
 
 use axum::body::Body;
 use millpond_core::{Command, Outcome};

@@ -1,4 +1,4 @@
-//! Messages of a deployment, and who sees them.
+//! Messages pinned to a deployment, and which consumers receive them.
 
 use axum::body::Body;
 use axum::http::Method;

@@ -1,4 +1,4 @@
-//! Payloads that are larger than a chunk, on their way in and out.
+//! Sending and receiving payloads that are larger than a chunk.
 
 use axum::body::Body;
 use axum::http::Method;

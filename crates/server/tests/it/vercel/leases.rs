@@ -1,4 +1,4 @@
-//! Acknowledging, extending and giving back.
+//! Acknowledging, extending and releasing leases.
 
 use axum::body::Body;
 use axum::http::Method;
@@ -24,7 +24,7 @@ async fn an_ack_ends_a_message_for_its_group_and_can_be_repeated() {
     timed.pass(61);
     assert_eq!(timed.receive(GROUP, &[]).await, []);
     assert_eq!(timed.receive(&format!("{TOPIC}/consumer/other"), &[]).await.len(), 1);
-    // It is not remembered for ever.
+    // The record of the ack expires.
     timed.pass(600);
     timed.send(&[], "y").await;
     let other = timed.receive_one(&[]).await;

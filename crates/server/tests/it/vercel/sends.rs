@@ -36,7 +36,7 @@ async fn a_message_is_kept_as_it_came_whatever_it_is() {
     }
 }
 
-/// The attributes of the first message that a group of this topic has.
+/// Returns the attributes of the first message that a group of this topic receives.
 async fn attributes(timed: &Timed) -> String {
     let engine = &timed.server.engine;
     let group: Box<str> = "topics/orders/groups/looking".into();
@@ -137,7 +137,7 @@ async fn a_delay_hides_and_a_retention_ends() {
     assert_eq!(timed.receive_one(&[("vqs-visibility-timeout-seconds", "0")]).await.count, 2);
     timed.pass(1);
     assert_eq!(timed.receive(GROUP, &[]).await, []);
-    // What is delayed for as long as it lives is never seen.
+    // A message whose delay equals its retention is never delivered.
     timed.send(&[("vqs-delay-seconds", "60"), ("vqs-retention-seconds", "60")], "never").await;
     timed.pass(60);
     assert_eq!(timed.receive(GROUP, &[]).await, []);

@@ -5,7 +5,7 @@ use super::*;
 
 const SUBSCRIBER: &str = "[[tool.vercel.subscribers]]\nentrypoint = \"jobs.worker:app\"\n";
 
-/// The subscriber of a document.
+/// Creates and parses a project whose `pyproject.toml` contains `text`.
 fn project(text: &str) -> (tempfile::TempDir, Source, pyproject::Project) {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("pyproject.toml"), text).expect("written");

@@ -12,7 +12,7 @@ fn read_text(text: &str) -> Outcome<Document> {
     read(&Source::new(directory.path(), "vercel.json")).map(|document| document.expect("it is there"))
 }
 
-/// What is said about a document that is refused, without the name of the file.
+/// Returns the error for an invalid document, without the file name.
 #[track_caller]
 fn refused(document: &Value) -> String {
     let told = read_text(&document.to_string()).expect_err("it is refused").text();
@@ -21,7 +21,7 @@ fn refused(document: &Value) -> String {
     rest.trim_end().replace("\n  what to do: ", " | ")
 }
 
-/// A document with one trigger.
+/// Returns a document with one trigger.
 fn with(trigger: Value) -> Value {
     json!({"functions": {"api/x.ts": {"experimentalTriggers": [trigger]}}})
 }

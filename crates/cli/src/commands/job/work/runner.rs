@@ -1,4 +1,4 @@
-//! Runs the command for one job, and reports what became of the job.
+//! Runs the command for one job, and reports the job's outcome.
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
@@ -18,7 +18,7 @@ use crate::commands::work::session::Session;
 
 /// Errors less than this far apart belong to one outage, in which each is printed once.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
-/// The most errors that are printed for one outage.
+/// The maximum number of errors printed for one outage.
 const OUTAGE_ERRORS_MAX: usize = 10;
 
 const TIMED_OUT: &str = "the job timed out";

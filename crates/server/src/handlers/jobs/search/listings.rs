@@ -26,7 +26,7 @@ const KEPT_MAX: usize = 128;
 /// A listing is read only if the queue has this many times as many jobs.
 const SPARSENESS_MIN: u64 = 4;
 
-/// The orders of some jobs, ascending.
+/// The sequence numbers of some jobs, ascending.
 pub(super) type Listing = Arc<[Sequence]>;
 
 /// The environment, queue and states of a listing, and the random ID that page tokens carry.
