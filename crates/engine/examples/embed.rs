@@ -1,12 +1,12 @@
-//! Embeds Millpond in a process, without HTTP: creates a queue, then sends, leases and acks messages.
+//! Millpond within a process of one's own, without HTTP: makes a queue, sends, leases, acks.
 //!
 //! ```sh
 //! cargo run -p millpond-engine --example embed            # in memory
 //! cargo run -p millpond-engine --example embed -- ./pond  # in SQLite files below ./pond
 //! ```
 //!
-//! Durability and queue rules are the same as over HTTP. Only one factory at a time can lock a directory, so a
-//! second engine on it in the same process must use the same factory.
+//! What is answered is as durable as it is over HTTP, and the same rules hold: they are the core's. One factory at a time
+//! holds a directory; to start a second engine on it in the same process, give it the same factory.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Sends and processes the texts, and returns them in processing order.
+/// Sends these texts and works on them; returns them in the order in which they were worked on.
 pub(crate) async fn deliver(
     factory: Arc<dyn StoreFactory>,
     texts: &[&str],
@@ -50,7 +50,7 @@ pub(crate) async fn deliver(
     while done.len() < texts.len() {
         done.extend(work(&engine).await?);
     }
-    // Finishes accepted commands and closes the store.
+    // Finishes what was taken and closes the store.
     engine.shut_down().await;
     Ok(done)
 }
@@ -66,7 +66,7 @@ async fn create(engine: &Engine) -> Result<(), Box<dyn Error>> {
     };
     match submit(engine, Command::CreateQueue(create)).await?.outcome {
         Outcome::Queue(_) => Ok(()),
-        // A rejection is an ordinary outcome; an `Err` means that the store failed.
+        // A refusal is an answer like any other; an error is a store that failed.
         other => Err(format!("the queue was not made: {other:?}").into()),
     }
 }
@@ -83,7 +83,7 @@ async fn send(engine: &Engine, texts: &[&str]) -> Result<(), Box<dyn Error>> {
         time_to_live: None,
     };
     let messages = texts.iter().map(message).collect();
-    // An idempotency key would make this send safe to retry.
+    // With an idempotency key the same send could be made again without doing it twice.
     match submit(engine, Command::Send(Send { queue: QUEUE.into(), messages, idempotency: None }))
         .await?
         .outcome
@@ -93,7 +93,7 @@ async fn send(engine: &Engine, texts: &[&str]) -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Leases, processes and acks the ready messages.
+/// Takes what is there, works on it, and acks it.
 async fn work(engine: &Engine) -> Result<Vec<String>, Box<dyn Error>> {
     let lease = Lease {
         queue: QUEUE.into(),
@@ -102,7 +102,7 @@ async fn work(engine: &Engine) -> Result<Vec<String>, Box<dyn Error>> {
         visibility_timeout: None,
         wait: Duration::from_secs(20),
         max_wait: None,
-        // The engine assigns the waiter ID.
+        // The engine names the call.
         waiter: WaiterId(0),
         reading: Default::default(),
     };
@@ -110,7 +110,7 @@ async fn work(engine: &Engine) -> Result<Vec<String>, Box<dyn Error>> {
     let Outcome::Leased(grants) = answer.outcome else {
         return Err(format!("nothing was leased: {:?}", answer.outcome).into());
     };
-    // Dropping the receipt without this confirmation would revoke the leases.
+    // Grants count as delivered only when this is said; a caller that is dropped before gives them back.
     if let Some(receipt) = answer.receipt.take() {
         receipt.delivered();
     }
@@ -127,7 +127,7 @@ async fn work(engine: &Engine) -> Result<Vec<String>, Box<dyn Error>> {
     };
     let settle = Settle {
         settlements: grants.iter().map(|grant| settlement(grant.lease())).collect(),
-        // Messages sent here commit atomically with the acks.
+        // What is sent here commits together with the acks, or not at all.
         sends: Vec::new(),
         require: Require::Fresh,
     };

@@ -1,4 +1,4 @@
-//! Each client method against a real server.
+//! Each call against the server that it is for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

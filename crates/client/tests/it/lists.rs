@@ -1,4 +1,4 @@
-//! Lists, updates, dead letters and single messages, against a real server.
+//! Lists, changes, dead letters and single messages, against the server that they are for.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +28,7 @@ async fn take(client: &Client, queue: &str) -> Vec<Lease> {
     messages.into_iter().map(|message| message.lease).collect()
 }
 
-/// Sends messages, dead-letters them and returns their IDs.
+/// Sends messages and lets them die; their ids.
 async fn kill(client: &Client, count: u64) -> Vec<String> {
     let ids = send(client, "q", count).await;
     let leases = take(client, "q").await;

@@ -1,4 +1,4 @@
-//! Topics and groups: management, sending and consuming.
+//! Topics and groups: as resources, and as what is sent to and worked on.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
