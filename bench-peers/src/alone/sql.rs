@@ -14,7 +14,7 @@ use crate::peers::postgresql::{Database, OnDatabase};
 
 const QUEUE: &str = "sent";
 /// The interval for polling whether the intake is empty.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Args)]
 pub(crate) struct SqlOptions {
@@ -82,13 +82,13 @@ async fn measure(
     let mut figures = closed_loop(&sender, work, load, Some(processes), progress).await?;
     if serves && insert == Insert::Send {
         let database = server.database().context("it is in one")?;
-        figures.further.extend(take_in(database, processes).await?);
+        figures.further.extend(drain_intake(database, processes).await?);
     }
     Ok(figures)
 }
 
 /// Measures the intake backlog at the last commit, and the time until the server has applied it.
-async fn take_in(database: &Database, processes: Processes) -> anyhow::Result<[(&'static str, f64); 3]> {
+async fn drain_intake(database: &Database, processes: Processes) -> anyhow::Result<[(&'static str, f64); 3]> {
     let left = || -> anyhow::Result<f64> {
         let rows = database.cluster().sql("postgres", "select count(*) from millpond.intake")?;
         Ok(rows.into_iter().flatten().next().flatten().context("a count")?.parse()?)
@@ -96,7 +96,7 @@ async fn take_in(database: &Database, processes: Processes) -> anyhow::Result<[(
     let cpu = || processes.server().map_or(0, Processes::cpu_micros);
     let (begun, before, first) = (Instant::now(), cpu(), left()?);
     while left()? > 0.0 {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let each = cpu().saturating_sub(before) as f64 / first.max(1.0);
     Ok([

@@ -116,11 +116,11 @@ impl Caller for Connected {
 
     async fn send(&mut self, count: usize, stamp: Stamp) -> anyhow::Result<()> {
         let data = Bytes::from(self.payload.bytes(stamp));
-        let mut answers = Vec::with_capacity(count);
+        let mut results = Vec::with_capacity(count);
         for _ in 0..count {
-            answers.push(self.context.publish(self.subject.clone(), data.clone()).await?.into_future());
+            results.push(self.context.publish(self.subject.clone(), data.clone()).await?.into_future());
         }
-        try_join_all(answers).await?;
+        try_join_all(results).await?;
         Ok(())
     }
 

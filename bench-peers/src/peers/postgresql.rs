@@ -95,7 +95,7 @@ impl Server for OnDatabase {
     }
 
     fn processes(&self) -> Processes {
-        Processes::Beside(self.server.id(), self.database.postmaster)
+        Processes::WithDatabase(self.server.id(), self.database.postmaster)
     }
 
     async fn queue(&self, name: &str, _: u64) -> anyhow::Result<Millpond> {

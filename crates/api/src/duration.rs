@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_includes_its_ends_and_names_the_end_it_broke() {
+    fn a_range_is_inclusive_and_errors_name_the_violated_bound() {
         let range = || Duration::from_secs(1)..=Duration::from_secs(43_200);
         assert!(parse_within("1s", range()).is_ok());
         assert!(parse_within("43200s", range()).is_ok());
@@ -140,13 +140,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(milliseconds in 0u64..=315_576_000_000_000) {
+        fn values_round_trip(milliseconds in 0u64..=315_576_000_000_000) {
             let duration = Duration::from_millis(milliseconds);
             prop_assert_eq!(parse(&render(duration)), Ok(duration));
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in ".{0,40}") {
+        fn parsing_any_text_never_panics(text in ".{0,40}") {
             let _ = parse(&text);
         }
     }

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn only_errors_that_pass_by_themselves_are_retryable() {
+    fn only_transient_errors_are_retryable() {
         let retryable: Vec<_> =
             ErrorCode::all().iter().filter(|code| code.retryable()).map(|c| c.as_str()).collect();
         let expected = [

@@ -73,11 +73,11 @@ impl QueueFilter {
 
     /// Returns whether the filter matches this queue.
     pub fn takes(&self, name: &ResourceName, labels: &BTreeMap<String, String>, paused: bool) -> bool {
-        self.is_empty() || self.takes_named(&name.to_string(), labels, paused)
+        self.is_empty() || self.matches_named(&name.to_string(), labels, paused)
     }
 
     /// Returns whether the filter matches any kind of resource, given its full name.
-    pub fn takes_named(&self, name: &str, labels: &BTreeMap<String, String>, paused: bool) -> bool {
+    pub fn matches_named(&self, name: &str, labels: &BTreeMap<String, String>, paused: bool) -> bool {
         let id = name.rsplit('/').next().unwrap_or(name);
         self.terms.iter().all(|term| match term {
             Term::HasLabel(key) => labels.contains_key(key),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused_with_its_place() {
+    fn a_syntax_error_reports_its_position() {
         for (filter, expected) in [
             ("size = 1", "name, paused or labels.KEY at character 1"),
             ("=", "name, paused or labels.KEY at character 1"),
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_has_a_length_and_a_number_of_terms() {
+    fn filter_length_and_term_count_are_limited() {
         let long = |bytes: usize| format!("name = {}", "x".repeat(bytes - 7));
         assert!(QueueFilter::parse(&long(FILTER_BYTES_MAX)).is_ok());
         let error = QueueFilter::parse(&long(FILTER_BYTES_MAX + 1)).expect_err("too long");
@@ -346,12 +346,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_answered(text in ".{0,60}", likely in r#"(name|paused|labels\.a|=|!=|:|\*|"|\\|AND|true| |x){0,12}"#) {
+        fn parsing_any_text_never_panics(text in ".{0,60}", likely in r#"(name|paused|labels\.a|=|!=|:|\*|"|\\|AND|true| |x){0,12}"#) {
             let _ = (QueueFilter::parse(&text), QueueFilter::parse(&likely));
         }
 
         #[test]
-        fn any_label_can_be_asked_for(value in ".{0,20}") {
+        fn any_label_can_be_filtered_on(value in ".{0,20}") {
             let quoted = value.replace('\\', "\\\\").replace('"', "\\\"");
             let filter = QueueFilter::parse(&format!("labels.k = \"{quoted}\"")).expect("quoted");
             let labels = BTreeMap::from([("k".to_owned(), value)]);

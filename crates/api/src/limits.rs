@@ -61,7 +61,7 @@ pub const LABELS_MAX: usize = 64;
 pub const LEASED_MAX: u32 = 1_000_000;
 /// Bytes of content in a lease response with more than one message. Messages that do not fit stay in the
 /// queue. A payload over 256 KiB is replaced by `data_url`.
-pub const LEASE_ANSWER_BYTES_MAX: usize = 8 << 20;
+pub const LEASE_RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// Messages in one lease request.
 pub const LEASE_MESSAGES_MAX: u32 = 100;
 /// Leases in one ack, nack or extend request. For a settle request, the total of all three.

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_and_written_alike() {
+    fn names_round_trip() {
         let text = "orgs/acme/projects/shop/envs/prod/queues/emails";
         let name = QueueName::parse("name", text).expect("valid");
         assert_eq!(name.to_string(), text);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_are_no_names() {
+    fn invalid_names_are_rejected() {
         for text in [
             "",
             "emails",
@@ -310,7 +310,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_accepted_is_written_back_unchanged(text in "(orgs/[a-z-]{0,3}/|projects/[a-z]/|envs/[a-z]/|queues/|.){0,6}") {
+        fn accepted_names_render_unchanged(text in "(orgs/[a-z-]{0,3}/|projects/[a-z]/|envs/[a-z]/|queues/|.){0,6}") {
             if let Ok(name) = QueueName::parse("name", &text) {
                 prop_assert_eq!(name.to_string(), text);
             }

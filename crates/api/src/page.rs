@@ -130,13 +130,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(scope in proptest::collection::vec(".{0,8}", 0..4), position in ".{0,40}") {
+        fn values_round_trip(scope in proptest::collection::vec(".{0,8}", 0..4), position in ".{0,40}") {
             let scope: Vec<_> = scope.iter().map(String::as_str).collect();
             prop_assert_eq!(read_token(&scope, &token(&scope, &position)), Ok(position));
         }
 
         #[test]
-        fn one_character_changed_is_another_token(position in "[a-z]{1,20}", at in any::<proptest::sample::Index>(), letter in "[A-Za-z0-9_-]") {
+        fn changing_one_character_invalidates_a_token(position in "[a-z]{1,20}", at in any::<proptest::sample::Index>(), letter in "[A-Za-z0-9_-]") {
             let written = token(&["s"], &position);
             let mut changed = written.clone();
             let at = at.index(written.len());
@@ -145,7 +145,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_answered(text in ".{0,60}") {
+        fn parsing_any_text_never_panics(text in ".{0,60}") {
             let _ = (read_size(Some(&text), 100), read_token(&[], &text));
         }
     }

@@ -77,7 +77,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn known_moments_are_read() {
+    fn known_timestamps_are_parsed() {
         for (text, millis) in [
             ("1970-01-01T00:00:00Z", 0),
             ("2000-02-29T12:00:00Z", 951_825_600_000),
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_moment_is_refused() {
+    fn invalid_timestamps_are_rejected() {
         for text in [
             "",
             "2026-10-07",
@@ -137,19 +137,19 @@ mod tests {
     }
 
     #[test]
-    fn beyond_what_can_be_written_the_nearest_is_written() {
+    fn out_of_range_times_are_clamped() {
         assert_eq!(render(i64::MAX), "9999-12-31T23:59:59.999Z");
         assert_eq!(render(i64::MIN), "0000-01-01T00:00:00Z");
     }
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_back(millis in MILLIS_MIN..=MILLIS_MAX) {
+        fn values_round_trip(millis in MILLIS_MIN..=MILLIS_MAX) {
             prop_assert_eq!(parse(&render(millis)), Ok(millis));
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in ".{0,40}") {
+        fn parsing_any_text_never_panics(text in ".{0,40}") {
             let _ = parse(&text);
         }
     }

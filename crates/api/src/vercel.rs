@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_an_event_with_what_was_said_of_it() {
+    fn send_headers_become_event_attributes() {
         let plain = r#"{"source":"/topics/orders","type":"com.vercel.queue.v2beta"}"#;
         assert_eq!(made(&[]).as_deref(), Ok(plain));
         let headers: [(&str, &[u8]); 4] = [
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_handed_out_with_what_it_was_sent_with() {
+    fn a_message_is_delivered_with_the_headers_it_was_sent_with() {
         let event = |attributes: &str| Event::from_stored(attributes, None).expect("stored attributes");
         let typed = |text: &str| event(&format!(r#"{{"datacontenttype":"{text}"}}"#));
         for kind in [None, Some(DataKind::Binary), Some(DataKind::Json), Some(DataKind::Text)] {
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_content_type_that_no_header_could_give_back_is_refused_and_a_trace_left_out() {
+    fn an_invalid_content_type_is_rejected_and_an_invalid_trace_header_is_dropped() {
         let long: &'static [u8] = Box::leak(vec![b'a'; ATTRIBUTE_VALUE_BYTES_MAX + 1].into());
         for value in [&b""[..], b"text/\xff", "text/é".as_bytes(), b"a\tb", long] {
             let error = made(&[("content-type", value)]).expect_err("no such type");

@@ -181,7 +181,7 @@ pub(crate) async fn fill(
 
 /// The results of a closed-loop run.
 #[derive(Debug)]
-pub(crate) struct Reached {
+pub(crate) struct LoopResults {
     pub(crate) per_second: f64,
     pub(crate) cpu_micros_each: f64,
     pub(crate) operations_per_commit: f64,
@@ -196,7 +196,7 @@ pub(crate) async fn closed_loop<F, B>(
     warm_up: Duration,
     measure: Duration,
     body: B,
-) -> anyhow::Result<Reached>
+) -> anyhow::Result<LoopResults>
 where
     B: Fn(usize, u64) -> F + std::marker::Send + Sync + 'static,
     F: Future<Output = anyhow::Result<()>> + std::marker::Send,
@@ -240,7 +240,7 @@ where
     }
     latencies.sort_unstable();
     let commits = after.commits - stats.commits;
-    Ok(Reached {
+    Ok(LoopResults {
         per_second: count as f64 / elapsed.as_secs_f64(),
         cpu_micros_each: cpu as f64 / count.max(1) as f64,
         operations_per_commit: (after.commands - stats.commands) as f64 / commits.max(1) as f64,
@@ -248,7 +248,7 @@ where
     })
 }
 
-impl Reached {
+impl LoopResults {
     /// Returns a latency quantile in microseconds.
     pub(crate) fn quantile(&self, quantile: f64) -> u32 {
         let last = self.latencies.len().saturating_sub(1);

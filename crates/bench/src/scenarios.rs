@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use self::at_once::AtOnce;
 use self::topics::Stays;
 use crate::Options;
-use crate::load::{Reached, SendOptions, Target, closed_loop};
+use crate::load::{LoopResults, SendOptions, Target, closed_loop};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum Scenario {
@@ -104,7 +104,7 @@ pub(crate) fn times(options: &Options) -> (Duration, Duration) {
     (Duration::from_secs(options.warm_up), Duration::from_secs(options.seconds))
 }
 
-pub(crate) fn figures(reached: &Reached) -> Value {
+pub(crate) fn figures(reached: &LoopResults) -> Value {
     json!({
         "per_second": reached.per_second.round(),
         "cpu_micros_each": (reached.cpu_micros_each * 10.0).round() / 10.0,

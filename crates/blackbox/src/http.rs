@@ -8,7 +8,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// The response timeout, which also covers long polls.
-const ANSWER_MAX: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request; `Host` and `Content-Length` are added.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ impl Connection {
     pub fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_MAX))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         Ok(Self { stream: BufReader::new(stream), host: address.to_string() })
     }
 
@@ -126,7 +126,7 @@ impl Connection {
     }
 
     /// Returns whether any of the response has arrived, without blocking.
-    pub fn has_answer(&self) -> io::Result<bool> {
+    pub fn has_response(&self) -> io::Result<bool> {
         let stream = self.stream.get_ref();
         stream.set_nonblocking(true)?;
         let peeked = stream.peek(&mut [0]);
@@ -139,7 +139,7 @@ impl Connection {
     }
 
     /// Waits for the first byte of a response, without consuming it.
-    pub fn wait_for_answer(&self) -> io::Result<()> {
+    pub fn wait_for_response(&self) -> io::Result<()> {
         self.stream.get_ref().peek(&mut [0]).map(drop)
     }
 

@@ -174,13 +174,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_read_as_people_see_it() {
+    fn a_line_is_read_as_displayed() {
         assert_eq!(readable("$ \u{1b}[2K⠁ purging 0s\r\u{1b}[2Kremoved 1 message\r"), "removed 1 message");
         assert_eq!(readable("# $ made queue q\r"), "made queue q");
     }
 
     #[test]
-    fn what_stands_for_anything_does_and_nothing_else() {
+    fn only_an_ellipsis_is_a_wildcard() {
         for (line, pattern, alike) in [
             ("msg_1", "msg_…", true),
             ("at 1Z: wait", "at …Z: wait", true),

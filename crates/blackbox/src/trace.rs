@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whole_and_interrupted_calls_are_read() {
+    fn complete_and_interrupted_calls_are_parsed() {
         let text = concat!(
             "7  recvfrom(9<socket:[1]>, \"POST\", 8192, 0, NULL, NULL) = 4\n",
             "8  fdatasync(5</d/a.sqlite-wal> <unfinished ...>\n",

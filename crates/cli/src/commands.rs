@@ -79,7 +79,7 @@ const TRIES: u32 = 5;
 
 /// Repeats a read-modify-write update after an etag mismatch, unless the user gave the etag.
 async fn retry<T>(
-    changed: &policies::Changed,
+    changed: &policies::UpdateOptions,
     try_once: impl AsyncFn() -> Outcome<Result<T, Error>>,
 ) -> Outcome<Result<T, Error>> {
     let mut tries = 0;

@@ -20,7 +20,7 @@ use millpond_server::{RawSettings, StopSignals};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use crate::output::tell;
+use crate::output::notice;
 use crate::serve::{Listening, announce, runtime, serve_until};
 use crate::serve_arguments::LogFormat;
 use crate::{log, value};
@@ -76,12 +76,12 @@ impl Demo {
 
 /// Builds the history, announces the server and keeps working. Returns only if that fails to start.
 async fn work(server: &Listening, clock: &DemoClock) -> anyhow::Result<()> {
-    tell(&format!("Running {} minutes of sample work on a fast clock...", HISTORY.as_secs() / 60));
+    notice(&format!("Running {} minutes of sample work on a fast clock...", HISTORY.as_secs() / 60));
     let mut workload = Workload::create(server, clock).await.context("cannot set up the sample workload")?;
     workload.catch_up().await.context("the sample workload failed")?;
     announce(&server.url, &server.location)
         .context("cannot write to stdout to announce the listen address")?;
-    INSTRUCTIONS.replace("{url}", &server.url).lines().for_each(tell);
+    INSTRUCTIONS.replace("{url}", &server.url).lines().for_each(notice);
     workload.run().await;
     Ok(())
 }

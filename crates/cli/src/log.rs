@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_writer_that_fails_is_not_noticed() {
+    fn write_errors_are_ignored() {
         struct Broken;
 
         impl Write for Broken {

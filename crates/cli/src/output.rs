@@ -30,7 +30,7 @@ impl Format {
     pub(crate) fn list<T: Serialize>(self, items: &[T], table: &Table, empty: &str) -> Outcome {
         match (self.json, items) {
             (true, _) => items.iter().try_for_each(print_json)?,
-            (false, []) => tell(empty),
+            (false, []) => notice(empty),
             (false, _) => print(&table.render())?,
         }
         Ok(Exit::Done)
@@ -38,7 +38,7 @@ impl Format {
 }
 
 /// Prints a notice on stderr. Write errors are ignored.
-pub(crate) fn tell(text: &str) {
+pub(crate) fn notice(text: &str) {
     let _: io::Result<()> = writeln!(io::stderr(), "{}", safe(text));
 }
 
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn data_is_shown_on_one_line_and_does_nothing_to_the_terminal() {
+    fn a_payload_is_shown_on_one_line_and_sanitized() {
         let event = Event::new("/s", "t").text("a\nb\u{1b}[2J");
         assert_eq!(data_line(&event), "a b [2J");
         let long = Event::new("/s", "t").text("x".repeat(61));
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_wrote_does_nothing_to_the_terminal() {
+    fn untrusted_text_is_sanitized_for_the_terminal() {
         assert_eq!(fields(&[("labels", "a=\u{1b}[2J\nb".to_owned())]), "labels  a= [2J b");
         let mut table = Table::new(&["QUEUE"]);
         table.row(["\u{9b}2J".to_owned()]);
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_told_in_their_two_largest_units() {
+    fn durations_are_shown_in_their_two_largest_units() {
         assert_eq!(roughly(Duration::from_millis(90_061_500)), "1day 1h");
         assert_eq!(roughly(Duration::from_millis(400)), "0s");
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// The spinner's tick interval.
-const TURN: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which counts are polled during a long request.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const BYTES: &str = "{bar:30} {binary_bytes}/{binary_total_bytes} {msg} {eta}";
 const MESSAGES: &str = "{bar:30} {pos}/{len} {msg} {eta}";
 
@@ -39,7 +39,7 @@ pub(crate) fn of_environments(total: usize) -> ProgressBar {
 /// Creates a spinner for work of unknown length.
 pub(crate) fn spinner() -> ProgressBar {
     let bar = ProgressBar::new_spinner().with_style(style("{spinner} {msg} {elapsed}"));
-    bar.enable_steady_tick(TURN);
+    bar.enable_steady_tick(TICK_INTERVAL);
     bar
 }
 
@@ -59,7 +59,7 @@ pub(crate) async fn while_counting<T>(
                 return std::future::pending().await;
             }
             if bar.length().is_some() {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             left().await
         };

@@ -196,7 +196,7 @@ pub(crate) fn without_position(error: &serde_json::Error) -> String {
 
 /// Tells the user about `--split` after an input that was one array became one message or job.
 pub(crate) fn suggest_split(name: &str, noun: &str) {
-    crate::output::tell(&format!(
+    crate::output::notice(&format!(
         "note: {name} is one JSON array, so it became one {noun}; use --split for one {noun} per element"
     ));
 }

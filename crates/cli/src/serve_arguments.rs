@@ -167,7 +167,7 @@ pub(crate) struct LogArguments {
 
 impl LogArguments {
     pub(crate) fn filter(&self) -> Result<EnvFilter, ArgumentError> {
-        let (name, filter) = self.in_force();
+        let (name, filter) = self.effective_filter();
         let refuse =
             |error| ArgumentError(format!("{name} is {filter:?}, expected a level or a filter: {error}"));
         let parsed = EnvFilter::try_new(&filter).map_err(refuse)?;
@@ -179,7 +179,7 @@ impl LogArguments {
     }
 
     /// Returns the name of the setting that supplies the effective log filter, and that filter.
-    pub(crate) fn in_force(&self) -> (&'static str, String) {
+    pub(crate) fn effective_filter(&self) -> (&'static str, String) {
         let common = std::env::var(RUST_LOG).ok().filter(|filter| !filter.is_empty());
         match (self.log.as_ref().filter(|filter| !filter.is_empty()), common) {
             (Some(own), _) => ("log", own.clone()),

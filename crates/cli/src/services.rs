@@ -35,7 +35,7 @@ impl Prepared {
         store: Opened,
         clock: Option<Arc<dyn Clock>>,
     ) -> anyhow::Result<Self> {
-        let engine_settings = settings.quotas.lay_over(EngineSettings::default());
+        let engine_settings = settings.quotas.apply_to(EngineSettings::default());
         let engine = Engine::start_with_clock(engine_settings, store.factory, clock.unwrap_or(store.clock));
         let of_regions = settings.vercel_regions.iter().map(|(_, name)| name);
         let of_tokens = settings.access.oidc.as_ref().and_then(OidcSettings::fixed_environment);
@@ -127,7 +127,7 @@ pub(crate) fn cannot_serve(settings: &Settings, error: StoreError) -> anyhow::Er
     };
     // The store's own messages already name a remedy.
     let is_databases = settings.database.is_some() && error.source.is_some();
-    let error = told(error);
+    let error = without_kind(error);
     if is_databases { error.context(DatabaseFailed(what)) } else { error.context(what) }
 }
 
@@ -142,7 +142,7 @@ impl Display for DatabaseFailed {
 }
 
 /// Converts a store error for display. Its kind is omitted, because that is useful only to programs.
-fn told(error: StoreError) -> anyhow::Error {
+fn without_kind(error: StoreError) -> anyhow::Error {
     match error.source {
         Some(source) => anyhow!(source).context(error.context),
         None => anyhow!(error.context),

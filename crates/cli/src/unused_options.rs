@@ -5,7 +5,7 @@
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 
-use crate::output::tell;
+use crate::output::notice;
 
 /// Checks the options of the innermost subcommand.
 pub(crate) fn warn(mut matches: &ArgMatches) {
@@ -16,7 +16,7 @@ pub(crate) fn warn(mut matches: &ArgMatches) {
     }
     let options = Options(matches);
     for warning in unused(&words, &options).into_iter().chain(contradiction(&options)) {
-        tell(&format!("warning: {warning}"));
+        notice(&format!("warning: {warning}"));
     }
 }
 

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_a_time_or_so_long_ago() {
+    fn a_moment_is_a_timestamp_or_an_age() {
         let at = SystemTime::UNIX_EPOCH + Duration::from_secs(1_791_375_000);
         assert_eq!(moment("2026-10-07T12:10:00Z"), Ok(at));
         let now = SystemTime::now();
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn assignments_reach_into_objects_and_take_away() {
+    fn assignments_set_and_remove_nested_fields() {
         let mut spec = Map::new();
         for text in
             ["max_deliveries=3", "backoff.initial=1s", "backoff.factor=1.5", "order=\"sent\"", "a.b.c=true"]

@@ -165,7 +165,7 @@ pub(crate) fn open_directory(path: &Path) -> Result<SqliteFactory, StoreError> {
 }
 
 /// Opens a data directory, creating it if missing.
-pub(crate) fn make_directory(path: &Path) -> Result<SqliteFactory, StoreError> {
+pub(crate) fn open_or_create_directory(path: &Path) -> Result<SqliteFactory, StoreError> {
     SqliteFactory::open(path, SqliteSettings::default())
 }
 

@@ -25,9 +25,9 @@ const RETRY_KEY_WINDOW: Duration = Duration::from_secs(600);
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The response timeout, in addition to any long poll.
-pub(crate) const ANSWER_MAX: Duration = Duration::from_secs(30);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The response timeout of requests that process a whole queue.
-pub(crate) const BULK_ANSWER_MAX: Duration = Duration::from_secs(600);
+pub(crate) const BULK_RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An API request. All its attempts are identical, including the idempotency key.
 #[derive(Clone, Debug)]
@@ -40,7 +40,7 @@ pub(crate) struct Call {
     needs_key: bool,
     headers: Vec<(HeaderName, HeaderValue)>,
     body: Bytes,
-    answer_max: Duration,
+    response_timeout: Duration,
 }
 
 impl Call {
@@ -73,7 +73,7 @@ impl Call {
             needs_key: false,
             headers: Vec::new(),
             body: Bytes::new(),
-            answer_max: ANSWER_MAX,
+            response_timeout: RESPONSE_TIMEOUT,
         }
     }
 
@@ -149,7 +149,7 @@ impl Call {
 
     /// Sets the timeout of each attempt.
     pub(crate) fn within(mut self, most: Duration) -> Self {
-        self.answer_max = most;
+        self.response_timeout = most;
         self
     }
 
@@ -160,7 +160,7 @@ impl Call {
         retries: Retries,
     ) -> Result<T, Error> {
         let reply = self.reply(transport, retries).await?;
-        serde_json::from_slice(&reply.body).map_err(|error| transport.misunderstood(&error))
+        serde_json::from_slice(&reply.body).map_err(|error| transport.malformed_response(&error))
     }
 
     /// Sends the request, and retries it after a retryable error.
@@ -169,7 +169,7 @@ impl Call {
         loop {
             let mut request = self.request(transport)?;
             request.headers_mut().extend(key.clone().map(|key| (IDEMPOTENCY_KEY, key)));
-            let error = match transport.exchange(request, self.answer_max).await {
+            let error = match transport.exchange(request, self.response_timeout).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
@@ -181,7 +181,7 @@ impl Call {
     /// Generates a short-lived key, or an ordinary one if the retries could outlast that.
     fn generated_key(&self, retry: &RetryPolicy) -> Option<HeaderValue> {
         self.needs_key.then(|| {
-            let one_try = self.answer_max.saturating_add(RETRY_AFTER_MAX).saturating_add(retry.cap);
+            let one_try = self.response_timeout.saturating_add(RETRY_AFTER_MAX).saturating_add(retry.cap);
             let prefix =
                 if one_try.saturating_mul(retry.tries) < RETRY_KEY_WINDOW { RETRY_KEY_PREFIX } else { "" };
             HeaderValue::try_from(format!("{prefix}{}", uuid::Uuid::now_v7()))
@@ -212,14 +212,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_query_is_encoded_whatever_it_holds() {
+    fn any_query_value_is_percent_encoded() {
         let call = Call::get("/v1/queues").query("filter", "labels.a = \"ä&b\"").query_flag("x", false);
         assert_eq!(call.target, "/v1/queues?filter=labels.a%20%3D%20%22%C3%A4%26b%22");
         assert_eq!(call.query_flag("y", true).target.rsplit_once('&').map(|(_, last)| last), Some("y=true"));
     }
 
     #[test]
-    fn a_change_has_one_key_and_a_given_one_takes_its_place() {
+    fn a_mutation_has_one_idempotency_key_which_the_caller_can_replace() {
         let call = Call::change(Method::POST, "/");
         assert!(call.generated_key(&RetryPolicy::default()).is_some());
         let keyed = call.clone().key("mine").expect("a key");
@@ -238,6 +238,6 @@ mod tests {
         let (call, default) = (Call::change(Method::POST, "/"), RetryPolicy::default());
         assert!(is_short(&call, default));
         assert!(!is_short(&call, RetryPolicy { tries: u32::MAX, ..default }));
-        assert!(!is_short(&call.within(BULK_ANSWER_MAX), default));
+        assert!(!is_short(&call.within(BULK_RESPONSE_TIMEOUT), default));
     }
 }

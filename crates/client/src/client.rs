@@ -168,8 +168,8 @@ impl Client {
         &self.shared.presences
     }
 
-    pub(crate) fn misunderstood(&self, error: &serde_json::Error) -> Error {
-        self.shared.transport.misunderstood(error)
+    pub(crate) fn malformed_response(&self, error: &serde_json::Error) -> Error {
+        self.shared.transport.malformed_response(error)
     }
 
     pub(crate) fn environment_name(&self) -> Option<&str> {
@@ -261,7 +261,7 @@ impl Client {
             let mut page: Value =
                 self.fetch(first.clone().query_option("page_token", token.as_deref())).await?;
             let own = Vec::<T>::deserialize(page.get_mut(field).map(Value::take).unwrap_or_default());
-            items.extend(own.map_err(|error| self.misunderstood(&error))?);
+            items.extend(own.map_err(|error| self.malformed_response(&error))?);
             token = page["next_page_token"].as_str().filter(|token| !token.is_empty()).map(str::to_owned);
             if token.is_none() {
                 return Ok(items);
@@ -280,8 +280,8 @@ impl Client {
     }
 
     /// Returns the timeout of a request that long-polls for `wait`.
-    pub(crate) fn patience(wait: Duration) -> Duration {
-        wait + crate::call::ANSWER_MAX
+    pub(crate) fn long_poll_timeout(wait: Duration) -> Duration {
+        wait + crate::call::RESPONSE_TIMEOUT
     }
 }
 
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_are_found_by_id_in_the_environment_or_by_their_whole_name() {
+    fn queues_are_found_by_id_or_by_full_name() {
         let short = Client::new("http://localhost:1").expect("a client");
         assert_eq!(short.queue_path("mail"), "/v1/queues/mail");
         assert_eq!(short.queue_path("a:b?c"), "/v1/queues/a%3Ab%3Fc");

@@ -4,7 +4,7 @@ use hyper::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::call::{BULK_ANSWER_MAX, Call};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call};
 use crate::client::{Client, environment_path};
 use crate::error::Error;
 
@@ -31,6 +31,6 @@ impl Client {
     /// `environment_not_found`; `invalid_state` if it is the default environment, or is not empty.
     pub async fn delete_environment(&self, name: &str, force: bool) -> Result<(), Error> {
         let call = Call::unkeyed(Method::DELETE, &environment_path(name)?).query_flag("force", force);
-        self.fetch_once::<Value>(call.within(BULK_ANSWER_MAX)).await.map(drop)
+        self.fetch_once::<Value>(call.within(BULK_RESPONSE_TIMEOUT)).await.map(drop)
     }
 }

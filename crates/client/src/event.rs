@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn our_form_is_read_and_written_alike() {
+    fn the_native_format_round_trips() {
         let text = concat!(
             r#"{"id":"1","source":"/s","type":"t","subject":"u","event_time":"2026-10-07T12:30:00Z","#,
             r#""data_content_type":"application/json","data_schema":"/d","extensions":{"a":true,"b":-7,"c":"x"},"#,
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn cloudevents_own_form_is_read_wherever_specversion_stands() {
+    fn the_cloudevents_format_is_parsed_with_specversion_in_any_position() {
         let first = r#"{"specversion":"1.0","id":"1","source":"/s","type":"t","time":"2026-10-07T12:30:00Z","traceparent":"00","n":3}"#;
         let last = r#"{"traceparent":"00","n":3,"time":"2026-10-07T12:30:00Z","id":"1","source":"/s","type":"t","specversion":"1.0"}"#;
         let written = r#"{"id":"1","source":"/s","type":"t","event_time":"2026-10-07T12:30:00Z","extensions":{"n":3,"traceparent":"00"}}"#;
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn data_is_read_as_what_it_was_written_as() {
+    fn a_payload_deserializes_to_its_original_value() {
         let event = Event::new("/s", "t").json(&[1, 2]);
         assert_eq!(event.data_as::<Vec<u8>>().expect("a list"), [1, 2]);
         assert_eq!(Event::new("/s", "t").data_as::<Option<u8>>().expect("nothing"), None);

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use hyper::Method;
 use serde::{Deserialize, Serialize};
 
-use crate::call::{BULK_ANSWER_MAX, Call};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call};
 use crate::client::Client;
 use crate::error::Error;
 use crate::source::Source;
@@ -150,6 +150,8 @@ impl Client {
         which: &FailureSelection,
     ) -> Result<FailuresAffected, Error> {
         let path = format!("{}/failures:{verb}", self.source_path(of)?);
-        self.jobs().at_most_once(Call::unkeyed(Method::POST, &path).json(which).within(BULK_ANSWER_MAX)).await
+        self.jobs()
+            .at_most_once(Call::unkeyed(Method::POST, &path).json(which).within(BULK_RESPONSE_TIMEOUT))
+            .await
     }
 }

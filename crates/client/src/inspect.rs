@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use crate::call::{BULK_ANSWER_MAX, Call, encode};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::client::Client;
 use crate::diagnosis::Attempt;
 use crate::error::Error;
@@ -171,7 +171,7 @@ impl Client {
     }
 
     async fn purge_at(&self, path: &str, target: PurgeTarget) -> Result<u64, Error> {
-        let call = Call::change(Method::POST, &format!("{path}:purge")).within(BULK_ANSWER_MAX);
+        let call = Call::change(Method::POST, &format!("{path}:purge")).within(BULK_RESPONSE_TIMEOUT);
         let call = match target {
             PurgeTarget::Waiting => call,
             other => call.json(&json!({ "target": other })),
@@ -186,7 +186,7 @@ impl Client {
     /// `queue_not_found`, `group_not_found`; `invalid_state` if it has a `dead_letter_queue`.
     pub async fn replay_dead_letters(&self, of: impl Into<Source>, which: &Selection) -> Result<u64, Error> {
         let call = Call::change(Method::POST, &format!("{}:replay", self.source_path(&of.into())?));
-        let replayed = self.fetch::<Replayed>(call.json(which).within(BULK_ANSWER_MAX)).await?;
+        let replayed = self.fetch::<Replayed>(call.json(which).within(BULK_RESPONSE_TIMEOUT)).await?;
         Ok(replayed.replayed_count)
     }
 

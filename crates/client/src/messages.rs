@@ -9,7 +9,7 @@ use hyper::header::{CONTENT_TYPE, HeaderName, RANGE};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::call::{BULK_ANSWER_MAX, Call, encode};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::client::Client;
 use crate::combine::{self, Events, Sent};
 use crate::error::Error;
@@ -124,7 +124,7 @@ impl Client {
         data: Bytes,
         options: &SendOptions,
     ) -> Result<String, Error> {
-        let mut call = self.send_call(&to.into(), options)?.bytes(data).within(BULK_ANSWER_MAX);
+        let mut call = self.send_call(&to.into(), options)?.bytes(data).within(BULK_RESPONSE_TIMEOUT);
         for (name, value) in header_attributes(event) {
             let header = format!("ce-{name}");
             let refuse = |_| Error::InvalidArgument {
@@ -171,7 +171,7 @@ impl Client {
         let body = LeaseBody::of(&from, options);
         let call = Call::harmless(&format!("{}:lease", self.path_from(&from)))
             .json(&body)
-            .within(Self::patience(options.wait + options.max_wait.unwrap_or_default()));
+            .within(Self::long_poll_timeout(options.wait + options.max_wait.unwrap_or_default()));
         self.fetch::<Leased>(call).await.map(|answer| answer.messages)
     }
 
@@ -251,7 +251,7 @@ impl Client {
         range: Option<RangeInclusive<u64>>,
     ) -> Result<MessageData, Error> {
         let path = format!("{}/data", self.message_path(&of.into(), message_id));
-        let mut call = Call::get(&path).within(BULK_ANSWER_MAX);
+        let mut call = Call::get(&path).within(BULK_RESPONSE_TIMEOUT);
         if let Some(generation) = lease_generation {
             call = call.header(LEASE_GENERATION, "lease_generation", &generation.to_string())?;
         }

@@ -4,7 +4,7 @@ use hyper::Method;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::call::{BULK_ANSWER_MAX, Call, encode};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::client::Client;
 use crate::error::Error;
 use crate::queue::{Queue, QueuePage, Why};
@@ -115,7 +115,7 @@ impl Client {
         which: &Selection,
     ) -> Result<Redriven, Error> {
         let body = Redrive { destination, selection: which };
-        self.fetch(self.verb(queue, "redrive").json(&body).within(BULK_ANSWER_MAX)).await
+        self.fetch(self.verb(queue, "redrive").json(&body).within(BULK_RESPONSE_TIMEOUT)).await
     }
 
     /// Explains why a queue is or is not delivering messages.

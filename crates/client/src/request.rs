@@ -7,7 +7,7 @@ use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::call::{BULK_ANSWER_MAX, Call};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call};
 use crate::event::Event;
 use crate::message::Lease;
 use crate::queue::QueueSpec;
@@ -167,7 +167,7 @@ impl DeleteQueue {
             .query_flag("allow_missing", self.allow_missing)
             .query_flag("force", self.force)
             .query_flag("validate_only", self.validate_only)
-            .within(BULK_ANSWER_MAX)
+            .within(BULK_RESPONSE_TIMEOUT)
     }
 }
 

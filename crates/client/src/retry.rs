@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_double_up_to_the_cap_and_any_part_of_them_may_be_taken() {
+    fn backoff_doubles_up_to_the_cap_with_full_jitter() {
         let policy = RetryPolicy { tries: 100, ..RetryPolicy::default() };
         let longest = |made| policy.wait(made, &unreachable(), NEARLY).expect("a wait").as_secs_f64().round();
         assert_eq!([3, 4, 5, 6, 7, 40, 99].map(longest), [1.0, 2.0, 4.0, 8.0, 8.0, 8.0, 8.0]);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn three_tries_are_made() {
+    fn the_default_is_three_attempts() {
         let policy = RetryPolicy::default();
         let again = |made| policy.wait(made, &unreachable(), 0.5).is_some();
         assert_eq!([1, 2, 3, 4].map(again), [true, true, false, false]);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_asks_for_is_waited_and_jitter_comes_on_top() {
+    fn jitter_is_added_to_retry_after() {
         let policy = RetryPolicy::default();
         let error = refused(true, Effect::None, Some(2_000));
         assert_eq!(policy.wait(1, &error, 0.5), Some(Duration::from_millis(2_125)));
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn one_who_goes_on_trying_waits_for_what_the_server_asks_for() {
+    fn indefinite_retries_honour_retry_after() {
         let policy = RetryPolicy::default();
         let asked = Duration::from_secs(5);
         assert_eq!(policy.pause(1, asked, NEARLY), asked);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_may_pass_is_tried_again() {
+    fn only_transient_errors_are_retried() {
         assert!(!waits(&refused(false, Effect::None, None)));
         assert!(waits(&refused(true, Effect::None, None)));
         assert!(waits(&refused(true, Effect::Unknown, None)));

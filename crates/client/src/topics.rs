@@ -3,7 +3,7 @@
 use hyper::Method;
 use serde_json::{Value, json};
 
-use crate::call::{BULK_ANSWER_MAX, Call, encode};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::client::Client;
 use crate::error::Error;
 use crate::queue::Why;
@@ -153,7 +153,7 @@ impl Client {
     /// `partition_not_found`.
     pub async fn delete_partition(&self, topic: &str, partition: &str) -> Result<(), Error> {
         let path = format!("{}/partitions/{}", self.topic_path(topic), encode(partition));
-        self.fetch::<Value>(Call::change(Method::DELETE, &path).within(BULK_ANSWER_MAX)).await.map(drop)
+        self.fetch::<Value>(Call::change(Method::DELETE, &path).within(BULK_RESPONSE_TIMEOUT)).await.map(drop)
     }
 
     pub(crate) fn group_path(&self, topic: &str, group: &str) -> String {

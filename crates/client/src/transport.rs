@@ -146,7 +146,7 @@ impl Transport {
     }
 
     /// Returns the error for a successful response whose body cannot be parsed.
-    pub(crate) fn misunderstood(&self, error: &serde_json::Error) -> Error {
+    pub(crate) fn malformed_response(&self, error: &serde_json::Error) -> Error {
         let reason = error.to_string();
         Error::Unexpected { url: self.base.clone(), status: 200, reason, retry_after: None }
     }
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_given_in_seconds_or_as_a_date() {
+    fn retry_after_is_parsed_as_seconds_or_a_date() {
         assert_eq!(parse_retry_after(" 7 "), Some(Duration::from_secs(7)));
         assert_eq!(parse_retry_after("Thu, 01 Jan 1970 00:00:00 GMT"), Some(Duration::ZERO));
         let far = parse_retry_after("Fri, 31 Dec 9999 23:59:59 GMT");

@@ -26,10 +26,10 @@
 //! expires.
 
 mod holds;
-mod patience;
 mod run;
 mod settlement;
-mod standing;
+mod source_status;
+mod timeouts;
 
 use std::fmt;
 use std::sync::Arc;
@@ -109,8 +109,8 @@ impl Worker {
     /// Stops the worker with an error once the server has been unavailable for this long. Default: retry
     /// forever.
     #[must_use]
-    pub fn give_up_after(mut self, patience: Duration) -> Self {
-        self.give_up_after = Some(patience);
+    pub fn give_up_after(mut self, timeout: Duration) -> Self {
+        self.give_up_after = Some(timeout);
         self
     }
 

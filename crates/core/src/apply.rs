@@ -80,7 +80,7 @@ impl Core {
         self.set_stamp(stamp);
         let done = self.dispatch(command, stamp);
         // Even a rejected command may have processed due work.
-        self.serve_stirred(stamp);
+        self.serve_changed_queues(stamp);
         match done {
             Ok(outcome) => Ok(outcome),
             Err(Stop::Rejected(rejection)) => Ok(Outcome::Rejected(rejection)),

@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_id_survives_its_text_form_and_sorts_by_send_time() {
+    fn a_message_id_round_trips_through_text_and_sorts_by_send_time() {
         let early = MessageId {
             sent_at: Timestamp::from_millis(1_700_000_000_000),
             sequence: Sequence(7),
@@ -232,13 +232,13 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn every_message_id_survives_its_text_form(time in 0i64..1 << 44, sequence in 0u64..1 << 48, nonce in 0u64..1 << 36) {
+        fn every_message_id_round_trips_through_text(time in 0i64..1 << 44, sequence in 0u64..1 << 48, nonce in 0u64..1 << 36) {
             let id = MessageId { sent_at: Timestamp::from_millis(time), sequence: Sequence(sequence), nonce };
             proptest::prop_assert_eq!(id.to_string().parse(), Ok(id));
         }
 
         #[test]
-        fn no_text_is_taken_for_an_id_that_is_shown_differently(text in "(msg_)?[0-9A-Za-z]{25,27}") {
+        fn only_the_canonical_text_of_an_id_parses(text in "(msg_)?[0-9A-Za-z]{25,27}") {
             if let Ok(id) = text.parse::<MessageId>() {
                 proptest::prop_assert_eq!(id.to_string(), text);
             }
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_message_id_is_refused() {
+    fn invalid_message_ids_are_rejected() {
         for text in [
             "",
             "msg_",

@@ -193,7 +193,8 @@ mod faults {
         ];
 
         /// The faults that appear only in the simulation of application transactions.
-        pub const BESIDE: [Self; 3] = [Self::IntakeNotMarked, Self::LeaseEndedUnclaimed, Self::WakeLost];
+        pub const TRANSACTIONS: [Self; 3] =
+            [Self::IntakeNotMarked, Self::LeaseEndedUnclaimed, Self::WakeLost];
 
         /// The faults that appear only in the simulation of subscriptions.
         pub const EVENTS: [Self; 3] =

@@ -32,7 +32,7 @@ impl CountersRow {
 
     /// Returns the name of each counter that [`Self::count`] changes, with its value here and in `other`.
     #[must_use]
-    pub fn beside(&self, other: &Self) -> [(&'static str, u64, u64); 10] {
+    pub fn compare_with(&self, other: &Self) -> [(&'static str, u64, u64); 10] {
         [
             ("ready", self.ready, other.ready),
             ("delayed", self.delayed, other.delayed),

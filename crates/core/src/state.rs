@@ -65,8 +65,8 @@ use app::App;
 pub(crate) use app::Fate;
 use browsing::Browsing;
 pub use check::Violation;
-pub(crate) use claims::Beside;
 use claims::Claims;
+pub(crate) use claims::SqlSettlement;
 pub(crate) use cursor::RunChange;
 use fan_outs::FanOuts;
 pub(crate) use group::Named;
@@ -85,8 +85,8 @@ use subscriptions::Subscriptions;
 pub use survey::{Details, JobQueueReading, QueueReading, ScheduleReading};
 pub(crate) use totals::Totals;
 pub(crate) use triggers::Triggers;
-pub(crate) use uploads::InLine;
 use uploads::Uploads;
+pub(crate) use uploads::WaitingUpload;
 pub(crate) use waiters::Waiter;
 use window_sizes::WindowSizes;
 
@@ -157,7 +157,7 @@ pub struct Core {
     pub(crate) uploads: Uploads,
     pub(crate) claims: Claims,
     /// Whether lease expiry is suspended until the external commands from before this opening are applied.
-    pub(crate) leases_wait: bool,
+    pub(crate) defer_leases: bool,
     pub(crate) space_low: bool,
     pub(crate) space_exhausted: bool,
     pub(crate) jump: ClockJump,
@@ -165,7 +165,7 @@ pub struct Core {
     /// Whether the last batch left due rows unprocessed.
     pub(crate) more_due: bool,
     /// Queues whose waiters the last batch could not finish serving.
-    pub(crate) restir: Vec<QueueNumber>,
+    pub(crate) serve_next_batch: Vec<QueueNumber>,
     /// The last sealed commit; the batch that is being applied becomes the next.
     sealed: CommitSequence,
     pub(crate) batch: Batch,
@@ -199,7 +199,7 @@ pub(crate) struct Batch {
     pub(crate) chunks_removed: Vec<ChunkRange>,
     pub(crate) effects: Vec<Effect>,
     /// Queues whose waiters may be served.
-    pub(crate) stirred: Vec<QueueNumber>,
+    pub(crate) queues_to_serve: Vec<QueueNumber>,
     /// The scans to request from the store.
     pub(crate) scans: Vec<WantedScan>,
     /// Logs that were emptied.
@@ -274,13 +274,13 @@ impl Core {
             sweeps: Sweeps::new(),
             uploads: Uploads::new(),
             claims: Claims::default(),
-            leases_wait: false,
+            defer_leases: false,
             space_low: false,
             space_exhausted: false,
             jump: ClockJump::default(),
             busy: false,
             more_due: false,
-            restir: Vec::new(),
+            serve_next_batch: Vec::new(),
             sealed: open.commit,
             batch: Batch { environment_touched: restored, ..Batch::default() },
         };
@@ -367,7 +367,7 @@ impl Core {
     }
 
     /// Allocates a sequence.
-    pub(crate) fn draw_sequence(&mut self) -> Sequence {
+    pub(crate) fn allocate_sequence(&mut self) -> Sequence {
         let drawn = self.environment.next_sequence;
         self.environment.next_sequence = drawn.next();
         drawn
@@ -393,15 +393,15 @@ impl Core {
 
     /// Suspends or resumes lease expiry. It must stay suspended until the external commands from before this
     /// opening are applied.
-    pub fn set_leases_wait(&mut self, wait: bool) {
-        if self.leases_wait == wait {
+    pub fn set_defer_leases(&mut self, wait: bool) {
+        if self.defer_leases == wait {
             return;
         }
-        self.leases_wait = wait;
+        self.defer_leases = wait;
         let numbers: Vec<_> = self.queues.keys().copied().collect();
         for number in numbers {
             self.refresh_wake(number);
-            self.jobs.stir(number);
+            self.jobs.recheck_waiters(number);
         }
     }
 
@@ -429,7 +429,7 @@ impl Core {
         }
         // A job queue's task sets the time again when it finishes.
         if let Some(due) =
-            queue.first_due(!self.leases_wait).filter(|_| !self.jobs.tasks.has(Task::Due(number)))
+            queue.first_due(!self.defer_leases).filter(|_| !self.jobs.tasks.has(Task::Due(number)))
         {
             queue.next_wake = Some(due);
             self.wakes.insert((due, number));
@@ -442,7 +442,7 @@ impl Core {
     pub fn next_due(&self) -> Option<Timestamp> {
         let wake = self.wakes.first().map(|(due, _)| *due);
         let deadline = self.deadlines.first().map(|(due, _)| *due);
-        let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
+        let sweep = self.sweeps.next_due(self.rows.settled, !self.defer_leases);
         let left =
             (self.more_due || !self.fan_outs.is_empty() && !self.space_exhausted).then_some(Timestamp::ZERO);
         let retirement = (!self.topics.is_empty()).then_some(self.retirement.due_at);
@@ -467,8 +467,8 @@ impl Core {
     pub fn next_due_when_closed(&self) -> Option<Timestamp> {
         let wake = self.wakes.first().map(|(due, _)| *due);
         // No request drives pushes: they long-poll, which needs the environment to be open.
-        let at_once = (self.has_fed_topics() || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
-        let sweep = self.sweeps.next_due(self.rows.settled, !self.leases_wait);
+        let at_once = (self.has_triggered_topics() || !self.fan_outs.is_empty()).then_some(Timestamp::ZERO);
+        let sweep = self.sweeps.next_due(self.rows.settled, !self.defer_leases);
         [
             wake,
             at_once,
@@ -513,7 +513,7 @@ impl Core {
     pub(crate) fn insert_queue(&mut self, queue: QueueState) {
         let number = queue.number();
         if !queue.row.deleted {
-            self.enter_name(&queue.row.clone());
+            self.index_name(&queue.row.clone());
         }
         self.queues.insert(number, queue);
     }

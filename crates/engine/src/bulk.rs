@@ -67,7 +67,7 @@ enum Verb {
 
 /// The source of the messages to process.
 #[derive(Clone, Debug)]
-enum Way {
+enum Selection {
     Orders(Orders),
     Named(VecDeque<MessageId>),
 }
@@ -89,7 +89,7 @@ struct Orders {
 pub struct BulkWalk {
     queue: Box<str>,
     verb: Verb,
-    way: Way,
+    way: Selection,
     totals: Tally,
     /// Messages that were counted as skipped and may reappear.
     skipped: BTreeSet<MessageId>,
@@ -110,7 +110,7 @@ impl BulkWalk {
         let states = [DeliveryState::Dead, DeliveryState::Delayed, DeliveryState::Ready];
         let mut walk = Self::new(queue, Verb::Redrive { to: to.map(Into::into) }, which, &states);
         if walk.counts_own()
-            && let Way::Orders(orders) = &mut walk.way
+            && let Selection::Orders(orders) = &mut walk.way
         {
             orders.states.pop_front();
         }
@@ -121,9 +121,9 @@ impl BulkWalk {
         let way = match which {
             Which::Died { from, until } => {
                 let states = states.iter().copied().collect();
-                Way::Orders(Orders { from, until, states, after: None, began_at: None })
+                Selection::Orders(Orders { from, until, states, after: None, began_at: None })
             }
-            Which::Messages(messages) => Way::Named(messages.into()),
+            Which::Messages(messages) => Selection::Named(messages.into()),
         };
         Self {
             queue: queue.into(),
@@ -137,12 +137,12 @@ impl BulkWalk {
 
     /// Returns whether the queue's own dead-letter set is skipped, because its messages have no source queue.
     fn leaves_own(&self) -> bool {
-        matches!((&self.verb, &self.way), (Verb::Redrive { to: None }, Way::Orders(_)))
+        matches!((&self.verb, &self.way), (Verb::Redrive { to: None }, Selection::Orders(_)))
     }
 
     /// Returns whether that skipped set can be counted from the queue's counters, without a scan.
     fn counts_own(&self) -> bool {
-        let Way::Orders(orders) = &self.way else { return false };
+        let Selection::Orders(orders) = &self.way else { return false };
         self.leaves_own() && orders.from.is_none() && orders.until.is_none()
     }
 
@@ -170,8 +170,8 @@ impl BulkWalk {
     /// Returns the first write step. With no messages, it only validates the operation.
     fn begin_work(&mut self) -> BulkStep {
         let first = match &mut self.way {
-            Way::Orders(_) => Vec::new(),
-            Way::Named(messages) => take_chunk(messages),
+            Selection::Orders(_) => Vec::new(),
+            Selection::Named(messages) => take_chunk(messages),
         };
         BulkStep::Submit(self.act(first))
     }
@@ -198,11 +198,11 @@ impl BulkWalk {
             _ => return self.end(),
         }
         match &mut self.way {
-            Way::Orders(orders) => match orders.states.front() {
+            Selection::Orders(orders) => match orders.states.front() {
                 Some(&state) => BulkStep::Submit(orders.look(&self.queue, state)),
                 None => self.end(),
             },
-            Way::Named(messages) => {
+            Selection::Named(messages) => {
                 let chunk = take_chunk(messages);
                 if chunk.is_empty() { self.end() } else { BulkStep::Submit(self.act(chunk)) }
             }
@@ -218,7 +218,7 @@ impl BulkWalk {
 
     fn go_through(&mut self, page: &Browsed) -> BulkStep {
         let leaves_own = self.leaves_own();
-        let Way::Orders(orders) = &mut self.way else { return self.end() };
+        let Selection::Orders(orders) = &mut self.way else { return self.end() };
         let is_own = orders.states.front() == Some(&DeliveryState::Dead);
         let mut meant = orders.take_in(page);
         if leaves_own && is_own {
@@ -250,8 +250,8 @@ impl BulkWalk {
             }
         };
         let is_last = match &self.way {
-            Way::Orders(orders) => orders.states.is_empty(),
-            Way::Named(messages) => messages.is_empty(),
+            Selection::Orders(orders) => orders.states.is_empty(),
+            Selection::Named(messages) => messages.is_empty(),
         };
         match &self.idempotency {
             Some(idempotency) if is_last => {

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wall_clock_far_ahead_is_believed_after_a_minute() {
+    fn a_large_forward_jump_is_accepted_after_a_minute() {
         let mut clock = StampClock::new(Timestamp::ZERO, at(0, 10_000));
         let hour = 3_600_000;
         assert_eq!(clock.advance(at(1_000, 11_000 + hour)).as_millis(), 11_000);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_a_millisecond_add_up() {
+    fn sub_millisecond_remainders_accumulate() {
         let mut clock = StampClock::new(Timestamp::ZERO, at(0, 0));
         let mut last = Timestamp::ZERO;
         for step in 1..=10_000u64 {

@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_content_that_stays_does_not_keep_the_places_of_all_that_go() {
+    fn a_long_lived_content_does_not_retain_stale_entries() {
         let content = Arc::new(MessageContent {
             attributes: "{}".into(),
             data_kind: DataKind::None,

@@ -7,13 +7,13 @@
 //! Invariant: a response is released only after every earlier change is durable. This includes reads, which
 //! could otherwise expose a change whose commit then fails. The exception is a watch, which carries no data.
 
-mod answers;
 mod damage;
 mod failure;
 mod intake;
 mod jobs;
 mod reads;
 mod request;
+mod responses;
 mod rounds;
 mod stalls;
 
@@ -34,12 +34,12 @@ use millpond_core::{
 use millpond_store::{Lineage, Opened};
 
 use crate::contents::Contents;
-pub use answers::EnvironmentAnswer;
-use answers::Held;
 pub use failure::{Doubt, Leftovers};
 use intake::Intake;
 use reads::{ContentRead, OpenRead};
 pub(crate) use request::Request;
+pub use responses::EnvironmentAnswer;
+use responses::Held;
 
 /// Batching and memory limits for each environment.
 #[derive(Clone, Copy, Debug)]
@@ -130,14 +130,14 @@ pub(crate) struct Mail {
     /// How many times it has been deferred to read rows.
     pub(crate) rounds: u8,
     /// When it was first deferred for an intake read.
-    looks_since: Option<Timestamp>,
+    deferred_since: Option<Timestamp>,
     /// The part of a long poll's wait that was spent before that, and is not repeated.
     waited: Duration,
 }
 
 impl Mail {
     pub(crate) fn new(ticket: Option<Ticket>, request: impl Into<Request>) -> Self {
-        Self { ticket, request: request.into(), rounds: 0, looks_since: None, waited: Duration::ZERO }
+        Self { ticket, request: request.into(), rounds: 0, deferred_since: None, waited: Duration::ZERO }
     }
 
     /// Returns whether this is a waiting request of the departed caller `by`, and so can be dropped. Other
@@ -152,7 +152,7 @@ impl Mail {
     }
 
     /// Restores the command as it was submitted, for a reopened environment that does not know how long it waited.
-    fn anew(mut self) -> Self {
+    fn as_submitted(mut self) -> Self {
         if let Request::Queue(Command::Lease(lease)) = &mut self.request {
             lease.wait += self.waited;
         }
@@ -166,7 +166,7 @@ struct InFlight {
     sealed_at: Timestamp,
     /// The number of commands in its round.
     commands: usize,
-    answers: Vec<Held>,
+    responses: Vec<Held>,
     event_answers: Vec<(Ticket, EventOutcome)>,
     /// The pushes and alerts that wait for this commit.
     notices: Vec<Action>,
@@ -235,7 +235,7 @@ impl Environment {
                 now,
             },
         );
-        core.set_leases_wait(true);
+        core.set_defer_leases(true);
         Self {
             settings,
             core,
@@ -444,7 +444,7 @@ impl Environment {
         self.intake.forget_taken(commit);
         self.settle();
         self.begin_claim_reads(actions);
-        self.release(done.answers, actions);
+        self.release(done.responses, actions);
         actions.extend(done.event_answers.into_iter().map(event_answer));
         actions.extend(done.notices);
     }

@@ -114,7 +114,7 @@ impl Client {
 }
 
 #[derive(Deserialize)]
-struct LeaseAnswer<'a> {
+struct LeaseResponse<'a> {
     #[serde(borrow)]
     messages: Vec<LeasedMessage<'a>>,
 }
@@ -156,7 +156,8 @@ impl Caller for Client {
     async fn lease(&mut self, most: usize) -> anyhow::Result<Vec<Leased<Box<str>>>> {
         let body = format!(r#"{{"max_messages":{most},{LEASE}}}"#).into_bytes();
         let answer = self.connection.call(Method::POST, &self.queue.lease, body).await?;
-        let answer: LeaseAnswer<'_> = serde_json::from_slice(&answer).context("parsing a lease response")?;
+        let answer: LeaseResponse<'_> =
+            serde_json::from_slice(&answer).context("parsing a lease response")?;
         let leased = |message: LeasedMessage<'_>| {
             let stamp = Stamp::of_payload(message.event.data.as_bytes());
             let stamp = stamp.context("received a message that this benchmark did not send")?;

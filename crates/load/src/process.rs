@@ -14,7 +14,7 @@ pub enum Processes {
     /// A process and its children, including those that have exited, such as PostgreSQL's postmaster.
     Tree(u32),
     /// A server, and the postmaster of its PostgreSQL.
-    Beside(u32, u32),
+    WithDatabase(u32, u32),
 }
 
 impl Processes {
@@ -22,7 +22,7 @@ impl Processes {
     pub fn server(self) -> Option<Self> {
         match self {
             Self::Tree(_) => None,
-            Self::Beside(server, _) => Some(Self::One(server)),
+            Self::WithDatabase(server, _) => Some(Self::One(server)),
             other => Some(other),
         }
     }
@@ -30,7 +30,7 @@ impl Processes {
     /// Returns PostgreSQL alone, if it is part of the set.
     pub fn database(self) -> Option<Self> {
         match self {
-            Self::Tree(first) | Self::Beside(_, first) => Some(Self::Tree(first)),
+            Self::Tree(first) | Self::WithDatabase(_, first) => Some(Self::Tree(first)),
             _ => None,
         }
     }
@@ -38,7 +38,7 @@ impl Processes {
     /// Returns the CPU time so far, in microseconds. The kernel counts in ticks, usually of 10 ms.
     pub fn cpu_micros(self) -> u64 {
         let ended = match self {
-            Self::Tree(first) | Self::Beside(_, first) => ticks_of_ended(&first.to_string()),
+            Self::Tree(first) | Self::WithDatabase(_, first) => ticks_of_ended(&first.to_string()),
             _ => 0,
         };
         let ticks: u64 = self.ids().iter().map(|id| ticks(id)).sum::<u64>() + ended;
@@ -61,7 +61,7 @@ impl Processes {
             Self::One(id) => vec![id.to_string()],
             Self::Group(group) => those_with(GROUP, group),
             Self::Tree(first) => tree(first),
-            Self::Beside(server, first) => [vec![server.to_string()], tree(first)].concat(),
+            Self::WithDatabase(server, first) => [vec![server.to_string()], tree(first)].concat(),
         }
     }
 }

@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_has_the_middle_and_the_ends() {
+    fn a_summary_has_the_median_minimum_and_maximum() {
         let of = |rounds: &[f64]| Summary::of(rounds.to_vec()).map(|own| (own.low, own.median, own.high));
         assert_eq!(of(&[3.0, 1.0, 2.0]), Some((1.0, 2.0, 3.0)));
         assert_eq!(of(&[4.0, 1.0]), Some((1.0, 2.5, 4.0)));

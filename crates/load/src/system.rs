@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stamp_comes_back_out_of_its_payload() {
+    fn a_stamp_round_trips_through_its_payload() {
         let bytes = Payload::new(64).bytes(Stamp(1_234_567));
         assert_eq!(bytes.len(), 64);
         assert_eq!(Stamp::of_payload(&bytes), Some(Stamp(1_234_567)));

@@ -144,7 +144,7 @@ impl Checker {
     fn check_counters(&mut self) {
         let mut wrong = Vec::new();
         for queue in self.queues.values().filter(|queue| !queue.row.deleted) {
-            for (name, stored, counted) in queue.stored.beside(&queue.counted) {
+            for (name, stored, counted) in queue.stored.compare_with(&queue.counted) {
                 if stored != counted {
                     wrong.push((
                         queue.row.number,

@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn acks_go_on_together_when_enough_wait_or_time_is_up_or_the_first_is_cancelled() {
+    async fn waiting_acks_are_released_by_count_timeout_or_cancellation_of_the_first() {
         let acks = Acks::default();
         let ack = |number| Box::pin(acks.gather(lease(number)));
         let _pushes: Vec<_> = (0..12).map(|number| acks.track(lease(number))).collect();

@@ -29,9 +29,9 @@ use crate::connect::{Connector, Lookup, TcpConnector, system_lookup};
 use crate::target::{AllowList, Target};
 
 /// The default timeout for DNS resolution, TCP connect and the TLS handshake combined.
-pub const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default timeout for reading a response body after its headers have arrived.
-pub const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
+pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum bytes of a response body that are drained so that its connection can be reused.
 pub const DRAINED_BYTES_MAX: usize = 64 << 10;
 /// The maximum bytes of a response body that are kept for the log.
@@ -50,9 +50,9 @@ pub struct CallSettings {
     /// The networks that requests may be sent to.
     pub allowed: AllowList,
     /// The timeout for DNS resolution, TCP connect and the TLS handshake combined.
-    pub connect_patience: Duration,
+    pub connect_timeout: Duration,
     /// The timeout for reading a response body after its headers have arrived.
-    pub drain_patience: Duration,
+    pub drain_timeout: Duration,
     lookup: Arc<Lookup>,
     roots: RootCertStore,
 }
@@ -62,8 +62,8 @@ impl Default for CallSettings {
     fn default() -> Self {
         Self {
             allowed: AllowList::default(),
-            connect_patience: CONNECT_PATIENCE,
-            drain_patience: DRAIN_PATIENCE,
+            connect_timeout: CONNECT_TIMEOUT,
+            drain_timeout: DRAIN_TIMEOUT,
             lookup: Arc::new(system_lookup),
             roots: RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() },
         }
@@ -86,7 +86,7 @@ impl CallSettings {
     }
 
     /// Replaces the system's DNS resolver.
-    pub fn look_up_by(&mut self, lookup: Arc<Lookup>) {
+    pub fn set_resolver(&mut self, lookup: Arc<Lookup>) {
         self.lookup = lookup;
     }
 }
@@ -143,7 +143,7 @@ pub enum CallError {
 #[derive(Clone)]
 pub struct Caller {
     http: Client<Connector, Full<Bytes>>,
-    drain_patience: Duration,
+    drain_timeout: Duration,
 }
 
 impl fmt::Debug for Caller {
@@ -156,21 +156,21 @@ impl Caller {
     /// Creates a client. Its connections run on the runtime in which the requests are made.
     #[must_use]
     pub fn new(settings: CallSettings) -> Self {
-        let CallSettings { allowed, connect_patience, drain_patience, lookup, roots } = settings;
+        let CallSettings { allowed, connect_timeout, drain_timeout, lookup, roots } = settings;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let tls = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("the provider has suites for these versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let tcp = TcpConnector { allowed: Arc::new(allowed), lookup, patience: connect_patience };
-        let connector = Connector { inner: HttpsConnector::from((tcp, tls)), patience: connect_patience };
+        let tcp = TcpConnector { allowed: Arc::new(allowed), lookup, timeout: connect_timeout };
+        let connector = Connector { inner: HttpsConnector::from((tcp, tls)), timeout: connect_timeout };
         let http = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .build(connector);
-        Self { http, drain_patience }
+        Self { http, drain_timeout }
     }
 
     /// Sends a request, and never retries once the target may have received it. `connected` is signalled as
@@ -215,7 +215,7 @@ impl Caller {
         let mut start = Vec::new();
         // Only the status matters, so an endless or truncated body does not change the result.
         let drained = drain(body, &mut start);
-        let _ = tokio::time::timeout(self.drain_patience, drained).await;
+        let _ = tokio::time::timeout(self.drain_timeout, drained).await;
         let body_start = String::from_utf8_lossy(&start).into_owned();
         Reply { status: parts.status.as_u16(), retry_after, body_start }
     }
@@ -278,7 +278,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pause_is_given_in_seconds_or_as_a_date() {
+    fn retry_after_is_seconds_or_a_date() {
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(784_111_777);
         for (text, seconds) in [
             ("7", Some(7)),

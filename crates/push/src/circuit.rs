@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_target_that_is_down_is_tried_by_one_at_longer_and_longer_intervals_until_it_is_reached() {
+    fn an_open_circuit_admits_single_probes_with_backoff_until_the_target_recovers() {
         let mut circuit = Circuit::default();
         assert_eq!(circuit.admit(at(0)), Admission::Allow);
         let mut now = at(0);

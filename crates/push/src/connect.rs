@@ -23,13 +23,13 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 type Connecting<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 /// A pending DNS lookup, which yields socket addresses with the requested port.
-pub type Looking = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
+pub type LookupFuture = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + Send>>;
 
 /// A DNS resolver: the system's, or a test's stub.
-pub type Lookup = dyn Fn(String, u16) -> Looking + Send + Sync;
+pub type Lookup = dyn Fn(String, u16) -> LookupFuture + Send + Sync;
 
 /// Resolves a name with the system resolver.
-pub(crate) fn system_lookup(name: String, port: u16) -> Looking {
+pub(crate) fn system_lookup(name: String, port: u16) -> LookupFuture {
     Box::pin(async move { Ok(tokio::net::lookup_host((name, port)).await?.collect()) })
 }
 
@@ -39,7 +39,7 @@ pub(crate) struct TcpConnector {
     pub(crate) allowed: Arc<AllowList>,
     pub(crate) lookup: Arc<Lookup>,
     /// The total timeout across all of a target's addresses.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl TcpConnector {
@@ -51,7 +51,7 @@ impl TcpConnector {
         };
         let addresses = self.allowed.divide(addresses);
         // An unresponsive address must leave time for the next one.
-        let share = self.patience / u32::try_from(addresses.allowed.len().max(1)).unwrap_or(u32::MAX);
+        let share = self.timeout / u32::try_from(addresses.allowed.len().max(1)).unwrap_or(u32::MAX);
         let mut failure = None;
         for address in &addresses.allowed {
             match tokio::time::timeout(share, TcpStream::connect(address)).await {
@@ -96,7 +96,7 @@ impl Service<Uri> for TcpConnector {
 #[derive(Clone)]
 pub(crate) struct Connector {
     pub(crate) inner: HttpsConnector<TcpConnector>,
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Service<Uri> for Connector {
@@ -109,11 +109,11 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (connecting, patience) = (self.inner.call(uri), self.patience);
+        let (connecting, timeout) = (self.inner.call(uri), self.timeout);
         Box::pin(async move {
-            match tokio::time::timeout(patience, connecting).await {
+            match tokio::time::timeout(timeout, connecting).await {
                 Ok(connected) => connected,
-                Err(_) => Err(format!("no connection within {} s", patience.as_secs_f64()).into()),
+                Err(_) => Err(format!("no connection within {} s", timeout.as_secs_f64()).into()),
             }
         })
     }

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use crate::call::{CallError, CallRequest, Reply};
 use crate::feed::Feed;
 use crate::form::{Form, Mode, Push};
-use crate::lane::{Room, sleep_until};
+use crate::lane::{PushPermit, sleep_until};
 use crate::pusher::Shared;
 use crate::record::{Ended, Record};
 use crate::signature::sign;
@@ -35,17 +35,17 @@ pub(crate) struct Delivery {
 }
 
 /// The minimum applied to `Retry-After`, so that a target is never called in a tight loop.
-const RETRY_AFTER_LEAST: Duration = Duration::from_secs(1);
+const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 /// The longest interval between checks that an in-flight push's lease still exists.
-const LOOK_AT_LEAST: Duration = Duration::from_secs(30);
+const LEASE_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How long a call may outlast its last known lease after a handover.
 const UNOWNED_MAX: Duration = Duration::from_secs(15 * 60);
 /// The shortest interval between checks of a lease's deadline.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const LEASE_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// Performs a push. Dropping `receipt` before the request starts revokes the lease. `_room` is released when
 /// the push ends.
-pub(crate) async fn run(delivery: Delivery, receipt: Receipt, _room: Room) {
+pub(crate) async fn run(delivery: Delivery, receipt: Receipt, _room: PushPermit) {
     let mode = Mode::of(&delivery.content);
     if mode == Mode::Reference && !delivery.reserve().await {
         return;
@@ -90,7 +90,7 @@ impl Delivery {
         let settlement = Settlement { queue: self.group(), lease, action, holder: Holder::default() };
         let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
         let errors = error.map(|error| (lease.delivery, error.into())).into_iter().collect();
-        self.shared.insist_reporting(self.environment(), Command::Settle(settle), errors).await
+        self.shared.submit_reporting_with_retry(self.environment(), Command::Settle(settle), errors).await
     }
 
     /// Reserves the lease so that the message can only be fetched by ID. Returns whether that succeeded.
@@ -156,23 +156,23 @@ impl Delivery {
                     }
                     continue;
                 }
-                () = sleep_until(&self.shared, end.min(now.plus(LOOK_AT_LEAST))) => {}
+                () = sleep_until(&self.shared, end.min(now.plus(LEASE_CHECK_INTERVAL_MAX))) => {}
             }
             let state = Command::LeaseState { queue: self.group(), lease: self.grant.lease() };
             let state = tokio::select! {
                 called = &mut call => return Call::Made(called),
-                state = self.shared.insist(self.environment(), state) => state,
+                state = self.shared.submit_with_retry(self.environment(), state) => state,
             };
             let now = self.shared.engine.now();
             match state {
-                Some(Outcome::LeaseHeld(Some(until))) => end = until.max(now.plus(LOOK_AGAIN)),
+                Some(Outcome::LeaseHeld(Some(until))) => end = until.max(now.plus(LEASE_CHECK_INTERVAL_MIN)),
                 // A handler that has settled its message may still have work to finish.
                 Some(Outcome::LeaseHeld(None)) if now < end => {}
                 // The handler extends and settles with the environment's new owner.
                 None if !self.shared.engine.owns(self.environment())
                     && now < *unowned_end.get_or_insert(end.plus(UNOWNED_MAX)) =>
                 {
-                    end = now.plus(LOOK_AT_LEAST);
+                    end = now.plus(LEASE_CHECK_INTERVAL_MAX);
                 }
                 // The lease has expired, or its group was deleted.
                 _ => return Call::GivenUp,
@@ -193,14 +193,14 @@ impl Delivery {
                 let undo = Command::Undo(vec![self.grant.lease()]);
                 // Open the circuit before the undo, or the message would be leased and pushed again immediately.
                 self.target_down(began, &error).await;
-                self.shared.insist(self.environment(), undo).await;
+                self.shared.submit_with_retry(self.environment(), undo).await;
                 return;
             }
             Call::Made(Ok(reply)) if reply.is_success() => {
                 (Ended::Succeeded { status: reply.status }, Some(SettleAction::EndCall))
             }
             Call::Made(Ok(reply)) => {
-                let wait = reply.retry_after.map(|wait| wait.clamp(RETRY_AFTER_LEAST, TRIGGER_WAIT_MAX));
+                let wait = reply.retry_after.map(|wait| wait.clamp(RETRY_AFTER_MIN, TRIGGER_WAIT_MAX));
                 let ended = Ended::Failed { status: reply.status, body: reply.body_start };
                 (ended, Some(SettleAction::Nack(wait)))
             }
@@ -244,7 +244,7 @@ impl Delivery {
     }
 
     fn record(&self, mode: Mode, duration: Duration, ended: Ended) {
-        self.feed.standing.record(Record {
+        self.feed.runtime.record(Record {
             at: self.shared.engine.now(),
             message: self.grant.message,
             delivery_count: self.grant.delivery_count,
@@ -256,12 +256,12 @@ impl Delivery {
 
     async fn target_down(&self, began: Timestamp, error: &str) {
         let now = self.shared.engine.now();
-        let counts = self.feed.standing.circuit().failed(began, now, error, fastrand::u64(..));
+        let counts = self.feed.runtime.circuit().failed(began, now, error, fastrand::u64(..));
         if !counts {
             return;
         }
-        self.feed.standing.turned.notify_waiters();
-        let is_new = self.feed.standing.circuit().trouble().is_some_and(|(since, ..)| since == now);
+        self.feed.runtime.health_changed.notify_waiters();
+        let is_new = self.feed.runtime.circuit().trouble().is_some_and(|(since, ..)| since == now);
         if is_new {
             let trigger = &self.feed.trigger().id;
             tracing::warn!(%trigger, error, "push target is unreachable");
@@ -270,9 +270,9 @@ impl Delivery {
     }
 
     async fn target_up(&self) {
-        let was_down = self.feed.standing.circuit().reached();
+        let was_down = self.feed.runtime.circuit().reached();
         if was_down {
-            self.feed.standing.turned.notify_waiters();
+            self.feed.runtime.health_changed.notify_waiters();
             tracing::info!(trigger = %self.feed.trigger().id, "push target recovered");
             self.report().await;
         }
@@ -280,15 +280,15 @@ impl Delivery {
 
     /// Reports the target's health to the core. Reports are serialized, so the last one has the latest state.
     async fn report(&self) {
-        let _turn = self.feed.standing.reporting.lock().await;
-        let trouble = self.feed.standing.circuit().trouble().map(|(since, error, next_try)| Trouble {
+        let _turn = self.feed.runtime.reporting.lock().await;
+        let trouble = self.feed.runtime.circuit().trouble().map(|(since, error, next_try)| Trouble {
             since,
             error: error.into(),
             next_try,
         });
         let trigger = self.feed.trigger();
         let report = Command::ReportTrigger { id: trigger.id.clone(), uid: trigger.uid, trouble };
-        self.shared.insist(self.environment(), report).await;
+        self.shared.submit_with_retry(self.environment(), report).await;
     }
 }
 

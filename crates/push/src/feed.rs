@@ -11,13 +11,13 @@ use tokio::task::JoinHandle;
 
 use crate::circuit::Circuit;
 use crate::lane;
-use crate::pusher::{Pushed, Shared};
+use crate::pusher::{EnvironmentState, Shared};
 use crate::record::{Record, Records, Statistics};
 use crate::slots::Owner;
 
 pub(crate) struct Feed {
-    pub(crate) environment: Arc<Pushed>,
-    pub(crate) standing: Arc<Standing>,
+    pub(crate) environment: Arc<EnvironmentState>,
+    pub(crate) runtime: Arc<TriggerRuntime>,
     pub(crate) owner: Owner,
     view: TriggerView,
     lanes: Mutex<HashMap<Box<str>, JoinHandle<()>>>,
@@ -25,14 +25,14 @@ pub(crate) struct Feed {
 }
 
 /// The state of a trigger that survives a change of its read options.
-pub(crate) struct Standing {
+pub(crate) struct TriggerRuntime {
     /// Permits that limit the trigger's pushes in flight.
     pub(crate) calls: Arc<Semaphore>,
     pub(crate) circuit: Mutex<Circuit>,
     /// Held while reporting the target's health to the core.
     pub(crate) reporting: tokio::sync::Mutex<()>,
     /// Notified when the target's health changes.
-    pub(crate) turned: Notify,
+    pub(crate) health_changed: Notify,
     records: Mutex<Records>,
     calls_max: usize,
 }
@@ -41,13 +41,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Standing {
+impl TriggerRuntime {
     pub(crate) fn new(calls: usize) -> Self {
         Self {
             calls: Arc::new(Semaphore::new(calls)),
             circuit: Mutex::default(),
             reporting: tokio::sync::Mutex::default(),
-            turned: Notify::new(),
+            health_changed: Notify::new(),
             records: Mutex::default(),
             calls_max: calls,
         }
@@ -68,12 +68,16 @@ impl Standing {
 }
 
 impl Feed {
-    pub(crate) fn new(environment: Arc<Pushed>, view: &TriggerView, standing: Arc<Standing>) -> Self {
+    pub(crate) fn new(
+        environment: Arc<EnvironmentState>,
+        view: &TriggerView,
+        runtime: Arc<TriggerRuntime>,
+    ) -> Self {
         let view = TriggerView { trouble: None, ..view.clone() };
         let owner = Owner { environment: environment.name().into(), trigger: view.trigger.uid };
         Self {
             environment,
-            standing,
+            runtime,
             owner,
             view,
             lanes: Mutex::default(),
@@ -86,7 +90,7 @@ impl Feed {
     }
 
     /// Returns whether this feed was built from the same trigger and read options as `view`.
-    pub(crate) fn is_of(&self, view: &TriggerView) -> bool {
+    pub(crate) fn is_built_from(&self, view: &TriggerView) -> bool {
         self.view.trigger == view.trigger && self.view.current == view.current
     }
 
@@ -115,7 +119,7 @@ impl Feed {
     }
 
     /// Starts the lease loop for a topic, replacing any existing one.
-    pub(crate) async fn begin_anew(self: &Arc<Self>, shared: &Arc<Shared>, topic: &str) {
+    pub(crate) async fn restart(self: &Arc<Self>, shared: &Arc<Shared>, topic: &str) {
         let old = lock(&self.lanes).remove(topic);
         if let Some(lane) = old {
             lane.abort();

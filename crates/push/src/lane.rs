@@ -13,10 +13,10 @@ use millpond_core::{Command, Outcome};
 use millpond_engine::{Answer, EngineError};
 use tokio::sync::OwnedSemaphorePermit;
 
+use crate::backoff::Backoff;
 use crate::circuit::Admission;
 use crate::delivery::{self, Delivery};
 use crate::feed::Feed;
-use crate::patience::Patience;
 use crate::pusher::Shared;
 use crate::slots::Slot;
 
@@ -24,7 +24,7 @@ use crate::slots::Slot;
 const MESSAGES_PER_LEASE: usize = 32;
 
 /// The permits held by one push in flight.
-pub(crate) struct Room {
+pub(crate) struct PushPermit {
     _of_all: Slot,
     _of_trigger: OwnedSemaphorePermit,
 }
@@ -33,14 +33,14 @@ pub(crate) struct Room {
 pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
     let group: Box<str> = format!("topics/{topic}/groups/{}", feed.trigger().group).into();
     sleep_until(&shared, feed.trigger().starts_at()).await;
-    let mut patience = Patience::default();
+    let mut backoff = Backoff::default();
     loop {
         let most = wait_for_turn(&shared, &feed).await;
         let answer = shared.engine.submit(feed.environment.name(), lease(&feed, &group, most)).await;
         match answer {
             Ok(answer) => match &answer.outcome {
                 Outcome::Rejected(Rejection::QueueNotFound { name }) if *name == group => {
-                    if !make_group(&shared, &feed, &group).await {
+                    if !create_group(&shared, &feed, &group).await {
                         return;
                     }
                 }
@@ -48,17 +48,17 @@ pub(crate) async fn run(shared: Arc<Shared>, feed: Arc<Feed>, topic: Box<str>) {
                 Outcome::Rejected(Rejection::QueueNotFound { .. }) => return,
                 Outcome::Rejected(rejection) => {
                     tracing::warn!(%group, ?rejection, "cannot lease messages for a trigger");
-                    patience.wait().await;
+                    backoff.wait().await;
                 }
                 _ => {
-                    patience = Patience::default();
-                    hand_on(&shared, &feed, &topic, answer);
+                    backoff = Backoff::default();
+                    start_pushes(&shared, &feed, &topic, answer);
                 }
             },
             Err(EngineError::ShuttingDown | EngineError::EnvironmentNotFound(_)) => return,
             Err(error) => {
                 tracing::debug!(%group, %error, "leasing for a trigger failed; retrying");
-                patience.wait().await;
+                backoff.wait().await;
             }
         }
     }
@@ -78,7 +78,7 @@ fn lease(feed: &Feed, group: &str, most: usize) -> Command {
 }
 
 /// Creates the group. Returns `false` if the topic was deleted.
-async fn make_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
+async fn create_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
     let create = Command::CreateQueue(CreateQueue {
         name: group.into(),
         start: Start::Earliest,
@@ -86,11 +86,11 @@ async fn make_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
         annotations: "{}".into(),
         validate_only: false,
     });
-    match shared.insist(feed.environment.name(), create).await {
+    match shared.submit_with_retry(feed.environment.name(), create).await {
         None | Some(Outcome::Rejected(Rejection::QueueNotFound { .. })) => false,
         Some(Outcome::Rejected(Rejection::QueueLimit { limit, .. })) => {
             tracing::warn!(group, limit, "a trigger cannot push: the group limit is reached");
-            Patience::long().wait().await;
+            Backoff::long().wait().await;
             true
         }
         Some(_) => true,
@@ -100,23 +100,23 @@ async fn make_group(shared: &Shared, feed: &Feed, group: &str) -> bool {
 /// Waits until the circuit breaker and the concurrency limits admit a push. Returns how many messages to lease.
 async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
     loop {
-        let turned = feed.standing.turned.notified();
-        let admission = feed.standing.circuit().admit(shared.engine.now());
+        let health_changed = feed.runtime.health_changed.notified();
+        let admission = feed.runtime.circuit().admit(shared.engine.now());
         let most = match admission {
             Admission::Allow => MESSAGES_PER_LEASE,
             Admission::Probe => 1,
             Admission::Wait(until) => {
                 tokio::select! {
                     () = sleep_until(shared, until) => {}
-                    () = turned => {}
+                    () = health_changed => {}
                 }
                 continue;
             }
         };
         // No permit is held during a long poll, because another topic's loop may have a message to push.
-        drop(feed.standing.calls.acquire().await);
+        drop(feed.runtime.calls.acquire().await);
         let free =
-            shared.slots.available(&feed.owner, most).await.min(feed.standing.calls.available_permits());
+            shared.slots.available(&feed.owner, most).await.min(feed.runtime.calls.available_permits());
         if free > 0 {
             return free;
         }
@@ -124,19 +124,19 @@ async fn wait_for_turn(shared: &Shared, feed: &Feed) -> usize {
 }
 
 /// Starts a push for each message that gets a slot, and revokes the leases of the rest.
-fn hand_on(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answer) {
+fn start_pushes(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answer) {
     let Outcome::Leased(grants) = &answer.outcome else { return };
     if grants.is_empty() {
         return;
     }
     let now = shared.engine.now();
-    let admission = feed.standing.circuit().admit(now);
+    let admission = feed.runtime.circuit().admit(now);
     let most = match admission {
         Admission::Allow => grants.len(),
-        Admission::Probe => usize::from(feed.standing.circuit().begin_probe(now)),
+        Admission::Probe => usize::from(feed.runtime.circuit().begin_probe(now)),
         Admission::Wait(_) => 0,
     };
-    let rooms: Vec<Room> = (0..most).map_while(|_| take_room(shared, feed)).collect();
+    let rooms: Vec<PushPermit> = (0..most).map_while(|_| take_permit(shared, feed)).collect();
     answer.keep(rooms.len());
     let Answer { outcome: Outcome::Leased(grants), contents, receipt: Some(mut receipt), .. } = answer else {
         return;
@@ -154,20 +154,20 @@ fn hand_on(shared: &Arc<Shared>, feed: &Arc<Feed>, topic: &str, mut answer: Answ
     }
 }
 
-fn take_room(shared: &Shared, feed: &Feed) -> Option<Room> {
-    let of_trigger = Arc::clone(&feed.standing.calls).try_acquire_owned().ok()?;
-    Some(Room { _of_trigger: of_trigger, _of_all: shared.slots.take(&feed.owner)? })
+fn take_permit(shared: &Shared, feed: &Feed) -> Option<PushPermit> {
+    let of_trigger = Arc::clone(&feed.runtime.calls).try_acquire_owned().ok()?;
+    Some(PushPermit { _of_trigger: of_trigger, _of_all: shared.slots.take(&feed.owner)? })
 }
 
 /// Sleeps until the engine's clock reaches `until`.
 pub(crate) async fn sleep_until(shared: &Shared, until: Timestamp) {
     /// The longest single sleep, in case the clock is adjusted.
-    const AT_ONCE: Duration = Duration::from_secs(60);
+    const SLEEP_MAX: Duration = Duration::from_secs(60);
     loop {
         let left = until.since(shared.engine.now());
         if left.is_zero() {
             return;
         }
-        tokio::time::sleep(left.min(AT_ONCE)).await;
+        tokio::time::sleep(left.min(SLEEP_MAX)).await;
     }
 }

@@ -17,6 +17,7 @@
 
 mod acks;
 pub mod alerter;
+mod backoff;
 pub mod call;
 mod circuit;
 mod connect;
@@ -25,7 +26,6 @@ mod feed;
 pub mod form;
 mod lane;
 pub mod mail;
-mod patience;
 mod pusher;
 pub mod record;
 mod secrets;
@@ -35,6 +35,6 @@ pub mod target;
 pub mod token;
 
 pub use call::{CallError, CallRequest, CallSettings, Caller, Reply};
-pub use connect::{Looking, Lookup};
+pub use connect::{Lookup, LookupFuture};
 pub use pusher::{CALLS, PushSettings, Pusher, TRIGGER_CALLS};
 pub use target::{AllowList, Target};

@@ -20,9 +20,9 @@ use millpond_engine::{Engine, EngineError, PushNotice};
 use tokio::sync::{mpsc, watch};
 
 use crate::acks::Acks;
+use crate::backoff::Backoff;
 use crate::call::{CallSettings, Caller};
-use crate::feed::{Feed, Standing};
-use crate::patience::Patience;
+use crate::feed::{Feed, TriggerRuntime};
 use crate::record::Statistics;
 use crate::secrets::Secrets;
 use crate::signature::Secret;
@@ -35,7 +35,7 @@ pub const CALLS: usize = 1_024;
 /// The default limit on pushes in flight per trigger.
 pub const TRIGGER_CALLS: usize = 256;
 /// How long token verification waits for the secret to load.
-const SECRET_PATIENCE: Duration = Duration::from_secs(2);
+const SECRET_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a secret verifies tokens before it is read again. Another server may have owned the environment meanwhile.
 const SECRET_CACHE_MAX: Duration = Duration::from_secs(5);
 /// The page size for listing topics.
@@ -65,12 +65,12 @@ pub(crate) struct Shared {
     pub(crate) caller: Caller,
     pub(crate) slots: Arc<Slots>,
     settings: PushSettings,
-    environments: Mutex<HashMap<Box<str>, Arc<Pushed>>>,
+    environments: Mutex<HashMap<Box<str>, Arc<EnvironmentState>>>,
     stopped: watch::Sender<bool>,
 }
 
 /// The push state of one environment.
-pub(crate) struct Pushed {
+pub(crate) struct EnvironmentState {
     name: Box<str>,
     /// Held while reconciling the environment's triggers.
     turn: tokio::sync::Mutex<()>,
@@ -80,7 +80,7 @@ pub(crate) struct Pushed {
     pub(crate) acks: Acks,
 }
 
-impl Pushed {
+impl EnvironmentState {
     pub(crate) fn name(&self) -> &str {
         &self.name
     }
@@ -120,7 +120,7 @@ impl Pusher {
     pub async fn changed(&self, environment: &str) {
         // A separate task, because the client may disconnect and a reconciliation must run to completion.
         let (shared, environment) = (Arc::clone(&self.shared), environment.to_owned());
-        let looked = tokio::spawn(async move { look(&shared, &environment).await });
+        let looked = tokio::spawn(async move { reconcile(&shared, &environment).await });
         if let Err(error) = looked.await {
             tracing::error!(%error, "reloading triggers failed");
         }
@@ -137,7 +137,7 @@ impl Pusher {
     pub fn statistics(&self, environment: &str, trigger: Uid) -> Option<Statistics> {
         let pushed = self.shared.known(environment)?;
         let feed = pushed.feeds().get(&trigger).map(Arc::clone)?;
-        Some(feed.standing.statistics())
+        Some(feed.runtime.statistics())
     }
 
     /// Returns the environments that this pusher [knows](Pusher::knows), in no particular order.
@@ -183,7 +183,7 @@ impl Pusher {
         let age = self.shared.engine.monotonic().saturating_sub(pushed.learned().1);
         if pushed.secrets().is_empty() || age >= SECRET_CACHE_MAX {
             // A request with a possibly forged token must not block on an unavailable store.
-            let learned = tokio::time::timeout(SECRET_PATIENCE, learn_secret(&self.shared, &pushed));
+            let learned = tokio::time::timeout(SECRET_TIMEOUT, load_secrets(&self.shared, &pushed));
             // The environment does not exist. One that moved to another server is removed when its notice arrives.
             if learned.await == Ok(false) && !self.shared.is_stopped() && pushed.feeds().is_empty() {
                 self.shared.environments().remove(environment);
@@ -194,7 +194,7 @@ impl Pusher {
     }
 
     /// Stops starting pushes, and waits for those in flight to end or for the timeout to expire.
-    pub async fn stop(&self, patience: Duration) {
+    pub async fn stop(&self, timeout: Duration) {
         self.shared.stopped.send_replace(true);
         let environments: Vec<_> = self.shared.environments().values().cloned().collect();
         for pushed in environments {
@@ -203,27 +203,27 @@ impl Pusher {
                 feed.stop().await;
             }
         }
-        if tokio::time::timeout(patience, self.shared.slots.idle()).await.is_err() {
+        if tokio::time::timeout(timeout, self.shared.slots.idle()).await.is_err() {
             tracing::warn!(
-                "pushes still in flight {patience:?} after shutdown began; their leases will expire"
+                "pushes still in flight {timeout:?} after shutdown began; their leases will expire"
             );
         }
     }
 }
 
 impl Shared {
-    fn environments(&self) -> std::sync::MutexGuard<'_, HashMap<Box<str>, Arc<Pushed>>> {
+    fn environments(&self) -> std::sync::MutexGuard<'_, HashMap<Box<str>, Arc<EnvironmentState>>> {
         self.environments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn known(&self, environment: &str) -> Option<Arc<Pushed>> {
+    fn known(&self, environment: &str) -> Option<Arc<EnvironmentState>> {
         self.environments().get(environment).map(Arc::clone)
     }
 
-    fn pushed(&self, environment: &str) -> Arc<Pushed> {
+    fn pushed(&self, environment: &str) -> Arc<EnvironmentState> {
         let mut environments = self.environments();
         let pushed = environments.entry(environment.into()).or_insert_with(|| {
-            Arc::new(Pushed {
+            Arc::new(EnvironmentState {
                 name: environment.into(),
                 turn: tokio::sync::Mutex::default(),
                 secrets: Mutex::default(),
@@ -244,18 +244,18 @@ impl Shared {
 
     /// Submits a command, retrying until it is applied. Returns `None` if the server is stopping, or the
     /// environment was deleted or moved to another server.
-    pub(crate) async fn insist(&self, environment: &str, command: Command) -> Option<Outcome> {
-        self.insist_reporting(environment, command, Vec::new()).await
+    pub(crate) async fn submit_with_retry(&self, environment: &str, command: Command) -> Option<Outcome> {
+        self.submit_reporting_with_retry(environment, command, Vec::new()).await
     }
 
     /// Submits a command with the same retries, attaching error messages to its nacks.
-    pub(crate) async fn insist_reporting(
+    pub(crate) async fn submit_reporting_with_retry(
         &self,
         environment: &str,
         command: Command,
         errors: NackErrors,
     ) -> Option<Outcome> {
-        let mut patience = Patience::default();
+        let mut backoff = Backoff::default();
         let mut stopped = self.stopped.subscribe();
         loop {
             match self.engine.submit_reporting(environment, command.clone(), errors.clone()).await {
@@ -265,7 +265,7 @@ impl Shared {
                 Err(error) => tracing::debug!(environment, %error, "command failed; retrying"),
             }
             tokio::select! {
-                () = patience.wait() => {}
+                () = backoff.wait() => {}
                 _ = stopped.wait_for(|stopped| *stopped) => return None,
             }
         }
@@ -284,26 +284,26 @@ async fn follow(shared: Arc<Shared>, mut notices: mpsc::UnboundedReceiver<(Box<s
         let shared = Arc::clone(&shared);
         tokio::spawn(async move {
             match notice {
-                PushNotice::Triggers => look(&shared, &environment).await,
-                PushNotice::Topic(topic) => see_topic(&shared, &environment, &topic).await,
+                PushNotice::Triggers => reconcile(&shared, &environment).await,
+                PushNotice::Topic(topic) => on_topic_created(&shared, &environment, &topic).await,
             }
         });
     }
 }
 
 /// Starts the matching triggers on a newly created topic.
-async fn see_topic(shared: &Arc<Shared>, environment: &str, topic: &str) {
+async fn on_topic_created(shared: &Arc<Shared>, environment: &str, topic: &str) {
     let pushed = shared.pushed(environment);
     let _turn = pushed.turn.lock().await;
     let feeds: Vec<_> = pushed.feeds().values().cloned().collect();
     for feed in feeds.iter().filter(|feed| feed.trigger().matches(topic)) {
         // The loop of a deleted topic with the same name may be about to exit.
-        feed.begin_anew(shared, topic).await;
+        feed.restart(shared, topic).await;
     }
 }
 
 /// Reconciles the running feeds with the environment's stored triggers.
-async fn look(shared: &Arc<Shared>, environment: &str) {
+async fn reconcile(shared: &Arc<Shared>, environment: &str) {
     if shared.is_stopped() {
         return;
     }
@@ -311,9 +311,10 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
     let _turn = pushed.turn.lock().await;
     if !shared.known(environment).is_some_and(|current| Arc::ptr_eq(&current, &pushed)) {
         // The task that held the lock removed the environment.
-        return Box::pin(look(shared, environment)).await;
+        return Box::pin(reconcile(shared, environment)).await;
     }
-    let Some(Outcome::Triggers(views)) = shared.insist(environment, Command::ListTriggers).await else {
+    let Some(Outcome::Triggers(views)) = shared.submit_with_retry(environment, Command::ListTriggers).await
+    else {
         if !shared.is_stopped() {
             // The environment was deleted or has another owner. Its secret may be different when it is next seen.
             shared.environments().remove(environment);
@@ -324,7 +325,7 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
         }
         return;
     };
-    learn_secret(shared, &pushed).await;
+    load_secrets(shared, &pushed).await;
     let gone: Vec<_> = {
         let mut feeds = pushed.feeds();
         let stays = |uid: &Uid| views.iter().any(|view| view.trigger.uid == *uid);
@@ -336,22 +337,22 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
     let mut feeds = Vec::with_capacity(views.len());
     for view in &views {
         let known = pushed.feeds().get(&view.trigger.uid).cloned();
-        let standing = match known {
-            Some(feed) if feed.is_of(view) => {
+        let runtime = match known {
+            Some(feed) if feed.is_built_from(view) => {
                 feeds.push(feed);
                 continue;
             }
             // The read options changed. The circuit breaker, permits and statistics carry over.
             Some(feed) => {
                 feed.stop().await;
-                Arc::clone(&feed.standing)
+                Arc::clone(&feed.runtime)
             }
             None => {
                 let calls = shared.settings.trigger_calls.unwrap_or(TRIGGER_CALLS).max(1);
-                Arc::new(Standing::new(calls))
+                Arc::new(TriggerRuntime::new(calls))
             }
         };
-        let feed = Arc::new(Feed::new(Arc::clone(&pushed), view, standing));
+        let feed = Arc::new(Feed::new(Arc::clone(&pushed), view, runtime));
         pushed.feeds().insert(view.trigger.uid, Arc::clone(&feed));
         feeds.push(feed);
     }
@@ -364,7 +365,7 @@ async fn look(shared: &Arc<Shared>, environment: &str) {
 }
 
 /// Starts a lease loop for each trigger and matching topic. One topic listing serves all triggers.
-async fn begin(shared: &Arc<Shared>, pushed: &Pushed, feeds: &[Arc<Feed>]) {
+async fn begin(shared: &Arc<Shared>, pushed: &EnvironmentState, feeds: &[Arc<Feed>]) {
     if feeds.is_empty() {
         return;
     }
@@ -376,7 +377,10 @@ async fn begin(shared: &Arc<Shared>, pushed: &Pushed, feeds: &[Arc<Feed>]) {
             descending: false,
             limit: TOPICS_PER_PAGE,
         };
-        let Some(Outcome::Queues { views, more }) = shared.insist(pushed.name(), list).await else { return };
+        let Some(Outcome::Queues { views, more }) = shared.submit_with_retry(pushed.name(), list).await
+        else {
+            return;
+        };
         for topic in views.iter().filter_map(|view| view.queue.name.strip_prefix("topics/")) {
             let fed = feeds.iter().filter(|feed| feed.trigger().matches(topic));
             fed.for_each(|feed| feed.begin(shared, topic));
@@ -389,13 +393,13 @@ async fn begin(shared: &Arc<Shared>, pushed: &Pushed, feeds: &[Arc<Feed>]) {
 }
 
 /// Loads the signing secrets, creating one if there is none. Returns whether they were loaded.
-async fn learn_secret(shared: &Arc<Shared>, pushed: &Pushed) -> bool {
+async fn load_secrets(shared: &Arc<Shared>, pushed: &EnvironmentState) -> bool {
     let Ok(drawn) = Secret::draw() else {
         tracing::error!("cannot generate a random secret; pushes are not signed");
         return false;
     };
     let set = SetSecret { secret: drawn.reveal().into(), grace: Duration::ZERO, only_if_none: true };
-    let outcome = shared.insist(pushed.name(), Command::SetSecret(set)).await;
+    let outcome = shared.submit_with_retry(pushed.name(), Command::SetSecret(set)).await;
     let Some(Outcome::Secret(row)) = outcome else { return false };
     *pushed.learned() = (Arc::new(Secrets::of(&row)), shared.engine.monotonic());
     true

@@ -125,7 +125,7 @@ mod tests {
 
     /// The test vector shared by all Standard Webhooks reference libraries.
     #[test]
-    fn the_vector_of_the_reference_libraries_is_signed_alike() {
+    fn the_signature_matches_the_reference_test_vector() {
         let secret = secret("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");
         let headers =
             signed(&[secret], "msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, r#"{"test": 2432232314}"#);
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn every_secret_signs_and_none_does_not() {
+    fn each_secret_adds_a_signature_and_no_secret_adds_none() {
         let (old, new) = (secret("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"), Secret(vec![7; 32].into()));
         let one = |secret: &Secret| signed(std::slice::from_ref(secret), "msg_1", 1, "").remove(2);
         let both = signed(&[new.clone(), old.clone()], "msg_1", 1, "").remove(2);
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_not_shown_by_chance() {
+    fn a_secret_is_not_revealed_accidentally() {
         let secret = secret("whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw");
         assert_eq!(format!("{secret:?} {:?}", [&secret]), "Secret(…) [Secret(…)]");
         let fault = Secret::parse("whsec_not base64 at all").expect_err("no secret");

@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_machine_itself_is_allowed_unless_told() {
+    fn only_loopback_is_allowed_by_default() {
         let list = AllowList::default();
         for address in ["127.0.0.1", "127.255.255.254", "::1", "::ffff:127.0.0.1"] {
             assert!(list.allows(address.parse().expect("an address")), "{address}");
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_is_no_network_is_named() {
+    fn the_error_names_the_invalid_entry() {
         for entry in ["", "localhost", "10.0.0.0/33", "10.0.0/8", "10.0.0.1:80", "[::1]", " 10.0.0.1"] {
             let (named, fault) = AllowList::parse(["127.0.0.1", entry]).expect_err(entry);
             assert_eq!(named, entry);
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_target_is_refused_by_what_it_lacks() {
+    fn an_invalid_target_is_rejected_with_the_reason() {
         for (url, expected) in [
             ("", "a url like"),
             ("/push", "begins with http"),
@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_host_stands_for_is_divided() {
+    async fn resolved_addresses_are_split_into_allowed_and_refused() {
         let list = allow(&["127.0.0.2"]);
         let found = list.resolve(&target("http://127.0.0.1:81/")).await.expect("no lookup");
         assert_eq!(
@@ -402,14 +402,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_a_target_or_refused(text: String) {
+        fn parsing_any_text_never_panics(text: String) {
             if let Ok(target) = Target::parse(&text) {
                 prop_assert_eq!(Target::parse(&target.to_string()), Ok(target));
             }
         }
 
         #[test]
-        fn a_mapped_address_is_judged_as_the_one_it_stands_for(bits: u32, network: u32, length in 0u8..=32) {
+        fn an_ipv4_mapped_address_is_checked_as_ipv4(bits: u32, network: u32, length in 0u8..=32) {
             let network = Ipv4Net::new(Ipv4Addr::from(network), length).expect("a length").trunc().to_string();
             let list = AllowList::parse([network.as_str()]).expect("a network");
             let address = Ipv4Addr::from(bits);

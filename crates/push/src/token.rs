@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_says_what_was_pushed_to_whom_and_until_when() {
+    fn a_token_has_the_message_group_and_expiry_as_claims() {
         let claims = verify(&minted(after(300)), &[secret(1)], NOW).expect("it was just made");
         let expected = Claims {
             environment: NAMES.environment.to_owned(),
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_of_others_is_none_of_ours() {
+    fn a_foreign_token_is_not_recognized() {
         let encode = |text: &str| URL_SAFE_NO_PAD.encode(text);
         let payload = |text: &str| format!("{HEADER}.{}.c2ln", encode(text));
         let own = r#"{"iss":"millpond","iat":1,"exp":2,"env":"e","topic":"t","group":"g","message":"m"}"#;
@@ -254,7 +254,7 @@ mod tests {
     /// The checks that `get_token_payload` and `is_expired` in vercel_oidc 0.10.0 apply before the client
     /// uses a token.
     #[test]
-    fn the_python_client_can_read_a_token_and_finds_it_good_for_more_than_15_minutes() {
+    fn the_python_client_can_read_a_token_and_finds_it_valid_for_over_15_minutes() {
         for until in [Timestamp::ZERO, after(300), after(43_200)] {
             let token = minted(until);
             let parts: Vec<_> = token.split('.').collect();
@@ -270,7 +270,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_token_that_was_changed_anywhere_is_not_taken(at: prop::sample::Index, byte in "[A-Za-z0-9_.-]") {
+        fn a_tampered_token_is_rejected(at: prop::sample::Index, byte in "[A-Za-z0-9_.-]") {
             let token = minted(after(300));
             let at = at.index(token.len());
             let mut changed = token.clone();
@@ -280,7 +280,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_judged(token: String, payload: String) {
+        fn verifying_any_text_never_panics(token: String, payload: String) {
             let _ = verify(&token, &[secret(1)], NOW);
             let token = format!("{HEADER}.{}.", URL_SAFE_NO_PAD.encode(payload));
             let _ = verify(&token, &[secret(1)], NOW);

@@ -14,7 +14,7 @@ use millpond_engine::{Answer, Engine};
 use millpond_store::Servers;
 
 use crate::access::AccessControl;
-use crate::answers::Answers;
+use crate::auto_create::CommandWithErrors;
 use crate::backups::{BackupRetention, Backups};
 use crate::bodies::Bodies;
 use crate::connections::Connections;
@@ -24,12 +24,12 @@ use crate::extract::Environment;
 use crate::front::Front;
 use crate::guard::AllowedHosts;
 use crate::handlers::jobs::search::listings::Listings;
-use crate::making::Reporting;
 use crate::metrics::Metrics;
 use crate::peers::Peers;
 use crate::pushes::Pushes;
 use crate::reads::Reads;
 use crate::request::{Observer, Phases};
+use crate::responses::ResponseBudget;
 use crate::runtime_cache::RuntimeCache;
 use crate::shutdown::ShutdownWatch;
 use crate::vercel::Regions;
@@ -37,7 +37,7 @@ use crate::vercel::Regions;
 /// The state that all handlers share.
 pub struct App {
     pub(crate) access: AccessControl,
-    pub(crate) answers: Answers,
+    pub(crate) responses: ResponseBudget,
     /// `None` if backups are disabled.
     pub(crate) backups: Option<Arc<Backups>>,
     pub(crate) bodies: Bodies,
@@ -77,7 +77,7 @@ impl App {
         let observer = Arc::new(Observer::new(Arc::clone(&metrics.http)));
         Self {
             access: AccessControl::open(),
-            answers: Answers::default(),
+            responses: ResponseBudget::default(),
             backups: None,
             bodies: Bodies::new(Arc::clone(&metrics.http)),
             data_bytes_max: BINARY_BODY_BYTES_MAX,
@@ -244,16 +244,16 @@ impl App {
         environment: &Environment,
         command: Command,
     ) -> Result<Answer, ApiError> {
-        self.submit_making(environment, &[], command).await
+        self.submit_creating(environment, &[], command).await
     }
 
     /// Applies a command, and returns a rejection as an ordinary outcome.
     pub(crate) async fn ask(
         &self,
         environment: &Environment,
-        command: impl Into<Reporting>,
+        command: impl Into<CommandWithErrors>,
     ) -> Result<Answer, ApiError> {
-        let Reporting(command, errors) = command.into();
+        let CommandWithErrors(command, errors) = command.into();
         Ok(Phases::engine(self.engine.submit_reporting(&environment.text, command, errors)).await?)
     }
 
@@ -264,7 +264,7 @@ impl App {
         key: Option<Idempotency>,
         command: Command,
     ) -> Result<(Outcome, bool), ApiError> {
-        self.submit_once_making(environment, &[], key, command).await
+        self.submit_once_creating(environment, &[], key, command).await
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Backups {
 }
 
 /// The reason why a backup could not start.
-pub(crate) enum NotBegun {
+pub(crate) enum BackupStartError {
     /// The backup with this name is still running.
     Running(String),
     /// The directory cannot be used.
@@ -51,15 +51,15 @@ impl Backups {
         self: &Arc<Self>,
         engine: &Engine,
         environments: Vec<String>,
-    ) -> Result<Backup, NotBegun> {
+    ) -> Result<Backup, BackupStartError> {
         let create_time = engine.now().as_millis();
         let begun = {
             let mut known = self.lock();
             if let Some(running) = known.iter().find(|known| known.state == BackupState::Running) {
-                return Err(NotBegun::Running(running.name.clone()));
+                return Err(BackupStartError::Running(running.name.clone()));
             }
             // No backup is running while the lock is held, so any incomplete one was left by a killed server.
-            remove_unfinished(&self.directory).map_err(NotBegun::Directory)?;
+            remove_unfinished(&self.directory).map_err(BackupStartError::Directory)?;
             let id = id_of(create_time, &self.directory);
             let begun = Backup {
                 name: format!("backups/{id}"),
@@ -182,18 +182,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn while_one_is_made_no_other_is_begun() {
+    async fn only_one_backup_runs_at_a_time() {
         let directory = tempfile::tempdir().expect("a directory");
         let engine = Engine::start(EngineSettings::default(), Arc::new(MemoryDisk::new()));
         let backups = Arc::new(Backups::new(directory.path().to_owned(), None));
         // The runtime has one thread, so the first backup makes no progress until the test awaits.
         let first = backups.begin(&engine, Vec::new()).unwrap_or_else(|_| panic!("none is being made"));
         let second = backups.begin(&engine, Vec::new());
-        assert!(matches!(second, Err(NotBegun::Running(name)) if name == first.name));
+        assert!(matches!(second, Err(BackupStartError::Running(name)) if name == first.name));
     }
 
     #[tokio::test]
-    async fn a_store_that_makes_no_backups_is_left_no_directory_for_them() {
+    async fn no_directory_is_created_if_the_store_does_not_support_backups() {
         let directory = tempfile::tempdir().expect("a directory");
         let engine = Engine::start(EngineSettings::default(), Arc::new(MemoryDisk::new()));
         let data = directory.path().join("data");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_is_a_time_that_no_backup_has() {
+    fn a_backup_id_is_a_unique_timestamp() {
         let directory = tempfile::tempdir().expect("a directory");
         let first = id_of(1_796_095_363_091, directory.path());
         assert_eq!(first, "20261201t032243091z");

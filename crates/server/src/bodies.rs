@@ -52,14 +52,14 @@ impl Bodies {
 
     /// Reads a body of at most `limit` bytes.
     pub(crate) async fn read(&self, body: Body, limit: usize) -> Result<Bytes, ApiError> {
-        extract::check_told_length(&body, limit)?;
+        extract::check_declared_length(&body, limit)?;
         let mut share = self.share(0)?;
         let reading = extract::read_body(body, limit, |bytes| share.grow_to(bytes));
         let read = Phases::body(tokio::time::timeout(self.read_max, reading)).await.unwrap_or_else(|_| {
             let detail = format!("timed out reading the request body after {:?}", self.read_max);
             Err(ApiError::retryable(ErrorCode::RequestTimeout, detail))
         })?;
-        self.came(read.len());
+        self.count_received(read.len());
         Ok(read)
     }
 
@@ -78,8 +78,8 @@ impl Bodies {
     }
 
     /// Counts bytes of a body in the metrics.
-    pub(crate) fn came(&self, bytes: usize) {
-        self.http.body_came(bytes);
+    pub(crate) fn count_received(&self, bytes: usize) {
+        self.http.request_body_read(bytes);
     }
 
     /// Reserves part of the budget for the caller of the running handler.
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_does_not_come_is_given_up() {
+    async fn a_stalled_body_times_out() {
         let bodies = Bodies::bounded(LIMIT, Duration::ZERO, Arc::default());
         for declared in [None, Some(9)] {
             let error = bodies.read(stalled(declared, 1), LIMIT).await.expect_err("it never comes");
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_that_is_too_long_by_its_own_word_takes_no_share() {
+    async fn a_body_with_an_oversized_declared_length_reserves_no_memory() {
         let bodies = Bodies::bounded(LIMIT, BODY_READ_MAX, Arc::default());
         let error = bodies.read(stalled(Some(1 << 40), 1), LIMIT).await.expect_err("too long");
         assert_eq!((error.code(), buffered(&bodies)), (ErrorCode::PayloadTooLarge, 0));

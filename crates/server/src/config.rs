@@ -149,7 +149,7 @@ impl Quotas {
 
     /// Applies these quotas to the engine's settings.
     #[must_use]
-    pub fn lay_over(self, mut settings: EngineSettings) -> EngineSettings {
+    pub fn apply_to(self, mut settings: EngineSettings) -> EngineSettings {
         let core = &mut settings.environment.core;
         core.queues = self.queues;
         core.messages = self.messages.unwrap_or(core.messages);
@@ -441,7 +441,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_hold() {
+    fn the_defaults_are_valid() {
         let settings = RawSettings::default().resolve().expect("valid");
         assert_eq!(settings.listen.to_string(), DEFAULT_LISTEN);
         assert_eq!(settings.default_environment.to_string(), DEFAULT_ENVIRONMENT);
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_their_range() {
+    fn numbers_are_range_checked() {
         let resolve = |max_connections, metrics_queues| {
             RawSettings { max_connections, metrics_queues, ..RawSettings::default() }.resolve()
         };
@@ -513,10 +513,10 @@ mod tests {
     }
 
     #[test]
-    fn quotas_have_their_range_and_reach_the_engine() {
+    fn quotas_are_range_checked_and_reach_the_engine() {
         let resolve = |quotas| RawSettings { quotas, ..RawSettings::default() }.resolve();
         let few = Quotas { queues: 1, messages: Some(1), bytes: Some(1), idempotency_keys: Some(1) };
-        let core = resolve(few).expect("valid").quotas.lay_over(EngineSettings::default()).environment.core;
+        let core = resolve(few).expect("valid").quotas.apply_to(EngineSettings::default()).environment.core;
         assert_eq!((core.queues, core.messages, core.bytes, core.dedup_keys), (1, 1, 1, 1));
         for (quotas, name) in [
             (Quotas { queues: 0, ..few }, "max-queues"),
@@ -528,7 +528,7 @@ mod tests {
             let refused = resolve(quotas).map(drop).expect_err(name);
             assert!(refused.to_string().starts_with(name), "{refused}");
         }
-        let unlimited = Quotas::default().lay_over(EngineSettings::default()).environment.core;
+        let unlimited = Quotas::default().apply_to(EngineSettings::default()).environment.core;
         let core = EngineSettings::default().environment.core;
         assert_eq!((unlimited.queues, unlimited.messages), (core.queues, core.messages));
         assert_eq!(unlimited.dedup_keys, u64::MAX);

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_takes_too_little_is_given_up_and_one_that_is_slow_is_not() {
+    async fn a_stalled_client_times_out_but_a_slow_one_does_not() {
         const PIECE: usize = WRITE_LEAST;
         let (mut client, stream) = duplex(PIECE);
         let mut tracked = Tracked { stream, deliveries: Deliveries::default(), stalled: None, taken: 0 };
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_time_of_one_answer_does_not_count_for_the_next() {
+    async fn the_write_timeout_restarts_for_each_response() {
         let (mut client, stream) = duplex(4);
         let mut tracked = Tracked { stream, deliveries: Deliveries::default(), stalled: None, taken: 0 };
         for _ in 0..2 {

@@ -53,7 +53,7 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, mut request: Request) -> 
     // RFC 9110 allows `Accept-Encoding` in a 415 only if the coding was the cause.
     let refuses_coding = result.as_ref().is_err_and(|error| error.code() == ErrorCode::UnsupportedMediaType)
         && Coding::of(&parts.headers).is_err();
-    let held = result.and_then(|response| app.answers.hold(response, parts.extensions.get()));
+    let held = result.and_then(|response| app.responses.hold(response, parts.extensions.get()));
     let mut response = finish(&mut observed, protocol, held.into_response(), work.take_value());
     if refuses_coding {
         response.headers_mut().insert(ACCEPT_ENCODING, HeaderValue::from_static(content_coding::ACCEPTED));

@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn corrupt_storage_is_told_without_its_particulars() {
+    fn corrupt_storage_is_reported_without_internal_details() {
         let error = ApiError::from(EngineError::Corrupt("row 7 of /srv/data".to_owned()));
         assert_eq!(error.cause(), Some("row 7 of /srv/data"));
         let problem = error.problem("id");

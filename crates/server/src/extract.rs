@@ -251,7 +251,7 @@ fn not_json(headers: &HeaderMap) -> InputError {
 }
 
 /// Refuses a body whose declared length exceeds the limit.
-pub(crate) fn check_told_length(body: &Body, limit: usize) -> Result<(), ApiError> {
+pub(crate) fn check_declared_length(body: &Body, limit: usize) -> Result<(), ApiError> {
     let told = body.size_hint().lower();
     if told > u64::try_from(limit).unwrap_or(u64::MAX) {
         return Err(ApiError::too_large("body", format_args!("{told} bytes"), limit));

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_ours_by_address_loopback_name_or_setting() {
+    fn the_listen_address_loopback_names_and_configured_hosts_are_allowed() {
         let further = vec!["queue.example.com".to_owned(), "proxy:8443".to_owned()];
         let hosts = AllowedHosts::new(SocketAddr::from(([127, 0, 0, 1], 8400)), further);
         for host in [
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_origin_must_be_the_host_that_was_asked() {
+    fn the_origin_must_match_the_host() {
         let hosts = AllowedHosts::new(SocketAddr::from(([127, 0, 0, 1], 8400)), Vec::new());
         let check = |name: &'static str, value: &'static str| {
             let request = axum::http::Request::get("/").header(HOST, "localhost:8400").header(name, value);

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn every_part_of_a_call_counts() {
+    fn the_digest_covers_every_part_of_a_request() {
         let calls = [
             ("POST", "/v1/queues/q:send", &[][..], &b""[..]),
             ("DELETE", "/v1/queues/q:send", &[], b""),
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn other_headers_and_their_order_do_not_count() {
+    fn the_digest_ignores_other_headers_and_header_order() {
         let one = digest_of("POST", "/q", &[("ce-id", "1"), ("ce-type", "t"), ("idempotency-key", "a")], b"");
         let two = digest_of("POST", "/q", &[("ce-type", "t"), ("user-agent", "x"), ("ce-id", "1")], b"");
         assert_eq!(one, two);

@@ -33,7 +33,7 @@ pub(crate) struct Draft<'a> {
     /// The destination.
     pub(crate) queue: Box<str>,
     /// The resources to create if they are missing.
-    pub(crate) makes: Vec<CreateQueue>,
+    pub(crate) create_if_missing: Vec<CreateQueue>,
     /// The event, without data.
     pub(crate) event: Event,
     pub(crate) options: SendOptions,
@@ -44,7 +44,7 @@ pub(crate) struct Draft<'a> {
 
 impl Draft<'_> {
     async fn submit(&self, app: &App, command: Command) -> Result<Answer, ApiError> {
-        app.submit_making(self.environment, &self.makes, command).await
+        app.submit_creating(self.environment, &self.create_if_missing, command).await
     }
 
     async fn sent(&self, app: &App, command: Command) -> Result<Sent, ApiError> {
@@ -69,7 +69,7 @@ impl Draft<'_> {
 
 /// Sends a message with this body as its payload.
 pub(crate) async fn send(app: &App, mut draft: Draft<'_>, body: Body) -> Result<Sent, ApiError> {
-    extract::check_told_length(&body, app.data_bytes_max)?;
+    extract::check_declared_length(&body, app.data_bytes_max)?;
     let told = body.size_hint().exact();
     let chunk = u64::try_from(CHUNK_BYTES).unwrap_or(u64::MAX);
     if told.is_some_and(|told| told <= chunk) {
@@ -84,7 +84,7 @@ pub(crate) async fn send(app: &App, mut draft: Draft<'_>, body: Body) -> Result<
     let upload = Upload { app, message, draft, pieces };
     match told {
         Some(_) => upload.run(Vec::new()).await,
-        None => upload.run_untold().await,
+        None => upload.run_without_length().await,
     }
 }
 
@@ -108,7 +108,7 @@ struct Upload<'a> {
 
 impl Upload<'_> {
     /// Stores a body of unknown length, which may still fit into one chunk.
-    async fn run_untold(mut self) -> Result<Sent, ApiError> {
+    async fn run_without_length(mut self) -> Result<Sent, ApiError> {
         let app = self.app;
         let mut share = app.bodies.share(0)?;
         let first = next(app, &mut self.pieces, Some(&mut share)).await?;
@@ -195,6 +195,6 @@ async fn next(
     share: Option<&mut Share<'_>>,
 ) -> Result<Option<Arc<[u8]>>, ApiError> {
     let piece = pieces.next(share).await?;
-    app.bodies.came(piece.as_ref().map_or(0, |piece| piece.len()));
+    app.bodies.count_received(piece.as_ref().map_or(0, |piece| piece.len()));
     Ok(piece)
 }

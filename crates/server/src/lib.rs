@@ -12,7 +12,7 @@
 //! | `app` | state shared by handlers |
 //! | `handlers`, `vercel`, `sylphx` | handlers of the native and Vercel APIs, and the Sylphx adapter |
 //! | `extract`, `convert`, `idempotency` | request parsing, conversion to core types, idempotency keys |
-//! | `bodies`, `reads`, [`answers`] | memory budgets for request bodies, peeks and response bodies |
+//! | `bodies`, `reads`, [`responses`] | memory budgets for request bodies, peeks and response bodies |
 //! | `incoming`, `pieces`, `stream` | chunked uploads and downloads |
 //! | `serve`, `connections`, `connection`, `client`, `linger`, `tls` | the listener and its connections |
 //! | `delivery` | confirming that a lease response was written |
@@ -22,8 +22,8 @@
 //! Invariant: a lease is revoked if its response was not completely written to the socket (`delivery`).
 
 mod access;
-pub mod answers;
 mod app;
+mod auto_create;
 mod backups;
 mod bodies;
 mod client;
@@ -42,7 +42,6 @@ mod handlers;
 mod idempotency;
 mod incoming;
 mod linger;
-mod making;
 mod metrics;
 pub mod openapi;
 mod operations;
@@ -53,6 +52,7 @@ mod pushes;
 mod reads;
 mod relayed;
 mod request;
+pub mod responses;
 mod router;
 mod runtime_cache;
 mod serve;
@@ -64,7 +64,6 @@ mod tls;
 mod vercel;
 
 pub use access::{AUDIT_TARGET, AccessControl, OidcSettings};
-pub use answers::ANSWERS_BYTES_MAX;
 pub use app::{App, app};
 pub use bodies::{BODIES_BYTES_MAX, BODY_READ_MAX};
 pub use config::{DATA_BYTES, QUEUES, Quotas, RawSettings, Settings, SettingsError};
@@ -77,6 +76,7 @@ pub use metrics::{METRICS_QUEUES, METRICS_QUEUES_MAX};
 pub use peers::{ByteStream, Dialer, Transport};
 pub use pushes::{Changed, PushOutcome, PushRecord, PushStatistics, Pushes, TargetRefusal, Verified};
 pub use relayed::serve_relayed;
+pub use responses::RESPONSES_BYTES_MAX;
 pub use runtime_cache::{RUNTIME_CACHE_BYTES_MAX, RUNTIME_CACHE_BYTES_MIN};
 pub use serve::{DRAIN_MAX, Listener, bind, serve};
 pub use shutdown::{Shutdown, ShutdownWatch, StopSignals};

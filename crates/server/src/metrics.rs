@@ -33,7 +33,7 @@ use crate::error::ApiError;
 use crate::runtime_cache::CacheReading;
 use details::Details;
 pub(crate) use http::{Ending, HttpMetrics};
-use queues::{Queues, Risen};
+use queues::{MonotonicTotals, Queues};
 pub(crate) use text::MEDIA_TYPE;
 use text::{Family, Text};
 
@@ -51,14 +51,14 @@ pub(crate) struct Metrics {
     pub(crate) http: Arc<HttpMetrics>,
     pub(crate) queues_max: usize,
     /// Locked during a scrape, so that only one runs at a time.
-    risen: Mutex<Risen>,
+    monotonic_totals: Mutex<MonotonicTotals>,
 }
 
 impl Metrics {
     /// Returns the series of the environments within `parent`, and those of the server if that is the parent.
     pub(crate) async fn page(&self, app: &App, parent: &Parent) -> Result<String, ApiError> {
-        let (most, mut risen) = (self.queues_max, self.risen.lock().await);
-        let queues = Queues::survey(&app.engine, parent, most, &mut risen).await;
+        let (most, mut monotonic_totals) = (self.queues_max, self.monotonic_totals.lock().await);
+        let queues = Queues::survey(&app.engine, parent, most, &mut monotonic_totals).await;
         let details = Details::survey(&app.engine, queues.environments(), most).await;
         let (engine, http, pushes) = (app.engine.clone(), Arc::clone(&self.http), app.pushes.clone());
         let cache = app.runtime_cache.as_ref().map(|cache| cache.read()).unwrap_or_default();
@@ -86,7 +86,7 @@ impl Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        Self { http: Arc::default(), queues_max: METRICS_QUEUES, risen: Mutex::default() }
+        Self { http: Arc::default(), queues_max: METRICS_QUEUES, monotonic_totals: Mutex::default() }
     }
 }
 

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn every_verb_is_documented_and_every_documented_verb_is_one() {
+    fn the_routed_and_documented_verbs_match() {
         for (path, item) in document()["paths"].as_object().expect("an object") {
             for name in ["DELETE", "GET", "PATCH", "POST", "PUT"] {
                 let routed = ROUTER.route(&name.parse().expect("a method"), path).operation.is_ok();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     /// Error codes of operations that are not in the document.
-    const OF_OTHERS: [ErrorCode; 3] =
+    const UNDOCUMENTED_CODES: [ErrorCode; 3] =
         [ErrorCode::MessageDelayed, ErrorCode::MessageSettled, ErrorCode::RunLimit];
 
     #[test]
@@ -130,12 +130,12 @@ mod tests {
         let text = document()["components"]["responses"].to_string();
         for code in ErrorCode::all() {
             let is_documented = text.contains(&format!("\"{code}\""));
-            assert_eq!(is_documented, !OF_OTHERS.contains(code), "{code}");
+            assert_eq!(is_documented, !UNDOCUMENTED_CODES.contains(code), "{code}");
         }
     }
 
     #[test]
-    fn every_reference_leads_somewhere_and_every_component_is_used() {
+    fn every_reference_resolves_and_every_component_is_used() {
         let document = document();
         let mut references = BTreeSet::new();
         collect(&document, &mut references);

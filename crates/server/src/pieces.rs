@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pieces_are_whole_chunks_and_a_rest() {
+    async fn a_body_is_split_into_full_chunks_and_a_remainder() {
         let whole = CHUNK_BYTES;
         for (sent, expected) in [
             (vec![], vec![]),
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_body_beyond_the_limit_is_refused_where_it_goes_beyond() {
+    async fn a_body_is_refused_as_soon_as_it_exceeds_the_limit() {
         for (limit, expected) in [(10, Ok(vec![10])), (9, Err(ErrorCode::PayloadTooLarge))] {
             let body = Body::from_stream(stream::iter(frames(&[5, 5])));
             assert_eq!(lengths(pieces(body, limit)).await, expected);
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_piece_that_does_not_come_is_given_up() {
+    async fn a_stalled_chunk_times_out() {
         let begun = tokio::time::Instant::now();
         let stalled = stream::iter(frames(&[CHUNK_BYTES, 1])).chain(stream::pending());
         let mut pieces = pieces(Body::from_stream(stalled), usize::MAX);

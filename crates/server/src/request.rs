@@ -184,7 +184,7 @@ impl Observed {
     pub(crate) fn end(&mut self, status: u16, body_bytes: Option<u64>, phases: Option<&Phases>) {
         let took = self.count(Ending::Status(status));
         if let Some(bytes) = body_bytes {
-            self.observer.http.body_goes(bytes);
+            self.observer.http.response_body_sent(bytes);
         }
         tracing::info!(status, duration_ms = milliseconds(took), "answered");
         if let Some(phases) = phases.filter(|phases| phases.is_slow(took)) {
@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_well_formed_id_of_a_client_is_taken_over() {
+    fn only_a_well_formed_client_request_id_is_accepted() {
         let ids = RequestIds::default();
         let taken = |given: &[&'static [u8]]| {
             let mut headers = HeaderMap::new();
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_takes_or_asks_for_is_not_slow() {
+    fn body_reads_and_long_polls_do_not_make_a_request_slow() {
         let seconds = Duration::from_secs;
         let phases = |body, waited| Phases {
             body: Cell::new(seconds(body)),
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn warnings_of_a_second_are_bounded() {
+    fn warnings_are_rate_limited() {
         let warnings = Warnings::default();
         let given = |second| (0..50).filter(|_| warnings.may_warn(second)).count() as u64;
         assert_eq!([given(1), given(1), given(2)], [WARNINGS_PER_SECOND, 0, WARNINGS_PER_SECOND]);

@@ -30,11 +30,11 @@ const VALUE_COST_BYTES: usize = 256;
 const TAG_COST_BYTES: usize = 32;
 /// The target shard size. Each shard has a lock and an equal part of the capacity; smaller shards would hold
 /// too few large values.
-const SHARE_BYTES: usize = 16 << 20;
+const SHARD_BYTES: usize = 16 << 20;
 /// The fraction of a shard for hot entries (inserted first, or read since); the rest is a queue of new
 /// entries. Task results are read at most once, so new entries need more room than `quick_cache`'s default of
 /// 3%.
-const KEPT_PART: f64 = 0.5;
+const HOT_FRACTION: f64 = 0.5;
 /// The assumed value size, used to estimate the number of entries and so how many evicted keys the map tracks.
 const VALUE_BYTES_GUESS: usize = 4 << 10;
 
@@ -42,13 +42,13 @@ const _: () = {
     let tags = VERCEL_CACHE_TAGS_MAX * (VERCEL_CACHE_TAG_BYTES_MAX + TAG_COST_BYTES);
     let largest = VALUE_COST_BYTES + VERCEL_CACHE_KEY_BYTES_MAX + VERCEL_CACHE_VALUE_BYTES_MAX + tags;
     // The map refuses entries that are larger than a shard's hot fraction.
-    assert!((largest as f64) < RUNTIME_CACHE_BYTES_MIN as f64 * KEPT_PART);
-    assert!(RUNTIME_CACHE_BYTES_MIN <= SHARE_BYTES && SHARE_BYTES <= RUNTIME_CACHE_BYTES_MAX);
+    assert!((largest as f64) < RUNTIME_CACHE_BYTES_MIN as f64 * HOT_FRACTION);
+    assert!(RUNTIME_CACHE_BYTES_MIN <= SHARD_BYTES && SHARD_BYTES <= RUNTIME_CACHE_BYTES_MAX);
 };
 
 /// The cache.
 pub(crate) struct RuntimeCache {
-    values: Cache<Box<str>, Arc<Kept>, Weights>,
+    values: Cache<Box<str>, Arc<CacheEntry>, Weights>,
     bytes_max: u64,
     hits: AtomicU64,
     misses: AtomicU64,
@@ -57,14 +57,14 @@ pub(crate) struct RuntimeCache {
 }
 
 /// A value with its tags and expiry time.
-struct Kept {
+struct CacheEntry {
     value: Bytes,
     tags: Box<[Box<str>]>,
     ends_at: Timestamp,
 }
 
-impl Kept {
-    fn is_over(&self, now: Timestamp) -> bool {
+impl CacheEntry {
+    fn is_expired(&self, now: Timestamp) -> bool {
         self.ends_at <= now
     }
 }
@@ -72,8 +72,8 @@ impl Kept {
 #[derive(Clone)]
 struct Weights;
 
-impl Weighter<Box<str>, Arc<Kept>> for Weights {
-    fn weight(&self, key: &Box<str>, kept: &Arc<Kept>) -> u64 {
+impl Weighter<Box<str>, Arc<CacheEntry>> for Weights {
+    fn weight(&self, key: &Box<str>, kept: &Arc<CacheEntry>) -> u64 {
         let tags: usize = kept.tags.iter().map(|tag| tag.len() + TAG_COST_BYTES).sum();
         count(VALUE_COST_BYTES + key.len() + kept.value.len() + tags)
     }
@@ -94,10 +94,10 @@ impl RuntimeCache {
     /// [`RUNTIME_CACHE_BYTES_MAX`].
     pub(crate) fn new(bytes: usize) -> Self {
         let bytes = bytes.clamp(RUNTIME_CACHE_BYTES_MIN, RUNTIME_CACHE_BYTES_MAX);
-        let shares = 1 << (bytes / SHARE_BYTES).max(1).ilog2();
+        let shares = 1 << (bytes / SHARD_BYTES).max(1).ilog2();
         let options = OptionsBuilder::new()
             .shards(shares)
-            .hot_allocation(KEPT_PART)
+            .hot_allocation(HOT_FRACTION)
             .estimated_items_capacity(bytes / VALUE_BYTES_GUESS)
             .weight_capacity(count(bytes - bytes % shares))
             .build()
@@ -119,10 +119,10 @@ impl RuntimeCache {
     /// Returns a key's value, unless it has expired.
     pub(crate) fn get(&self, key: &str, now: Timestamp) -> Option<Bytes> {
         let found = self.values.get(key);
-        let fresh = found.as_ref().filter(|kept| !kept.is_over(now)).map(|kept| kept.value.clone());
+        let fresh = found.as_ref().filter(|kept| !kept.is_expired(now)).map(|kept| kept.value.clone());
         if found.is_some() && fresh.is_none() {
             // A concurrent request may have replaced the value.
-            self.values.remove_if(key, |kept| kept.is_over(now));
+            self.values.remove_if(key, |kept| kept.is_expired(now));
         }
         let counter = if fresh.is_some() { &self.hits } else { &self.misses };
         counter.fetch_add(1, Ordering::Relaxed);
@@ -135,7 +135,7 @@ impl RuntimeCache {
         let value = Bytes::copy_from_slice(value);
         let tags = options.tags.into_iter().map(String::into_boxed_str).collect();
         let ends_at = options.time_to_live.map_or(Timestamp::NEVER, |time| now.plus(time));
-        self.values.insert(key.into_boxed_str(), Arc::new(Kept { value, tags, ends_at }));
+        self.values.insert(key.into_boxed_str(), Arc::new(CacheEntry { value, tags, ends_at }));
     }
 
     pub(crate) fn delete(&self, key: &str) {
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_held_counts_whole_and_goes_whole() {
+    fn an_entry_is_charged_and_released_in_full() {
         let cache = RuntimeCache::new(RUNTIME_CACHE_BYTES_MIN);
         cache.set("key".to_owned(), &[b'v'; 100], tagged(&["a", "bc"]), NOW);
         let bytes = count(VALUE_COST_BYTES + 3 + 100 + 3 + 2 * TAG_COST_BYTES);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_comes_the_bytes_are_not_exceeded_and_the_last_is_there() {
+    fn usage_stays_within_capacity_and_the_newest_value_is_kept() {
         for bytes in [RUNTIME_CACHE_BYTES_MIN, (48 << 20) + 1] {
             let cache = RuntimeCache::new(bytes);
             assert_eq!(cache.read().bytes_max, count(bytes));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_again_and_again_outlives_what_is_not() {
+    fn frequently_read_values_outlive_unread_ones() {
         let cache = RuntimeCache::new(RUNTIME_CACHE_BYTES_MIN);
         cache.set("hot".to_owned(), &[b'v'; 1_000], tagged(&[]), NOW);
         for number in 0..20_000 {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn new_values_that_nobody_asked_for_yet_have_half_the_room() {
+    fn new_unread_values_get_half_the_capacity() {
         let cache = RuntimeCache::new(RUNTIME_CACHE_BYTES_MIN);
         let (total, new) = (20_000, RUNTIME_CACHE_BYTES_MIN / 2 / (VALUE_COST_BYTES + 1_000 + 5));
         for number in 0..total {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_over_gives_its_room_back_when_it_is_asked_for() {
+    fn reading_an_expired_value_frees_its_space() {
         let cache = RuntimeCache::new(RUNTIME_CACHE_BYTES_MIN);
         let options = CacheOptions { tags: Vec::new(), time_to_live: Some(Duration::from_secs(1)) };
         cache.set("k".to_owned(), b"v", options, NOW);

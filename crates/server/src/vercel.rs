@@ -6,15 +6,15 @@
 //! | messages from deployment `D` | `topics/T/partitions/D` |
 //! | consumer group `G` | `topics/T/groups/G` |
 //!
-//! Resources are created on first use ([`Call::makes_log`], [`Call::makes_group`]). The wire formats are in
+//! Resources are created on first use ([`Call::log_resources`], [`Call::group_resources`]). The wire formats are in
 //! `millpond_api::vercel`.
 
-mod answer_body;
 pub(crate) mod batch;
 mod credential;
 pub(crate) mod lease;
 pub(crate) mod receive;
 mod refusal;
+mod response_body;
 pub(crate) mod send;
 
 use std::collections::BTreeMap;
@@ -29,9 +29,9 @@ use millpond_api::vercel::path::Names;
 use millpond_core::command::{CreateQueue, Start};
 
 use crate::app::App;
+use crate::auto_create::create_command;
 use crate::delivery::Deliveries;
 use crate::extract::{Environment, Target};
-use crate::making::make;
 use crate::router::Parameters;
 
 pub(crate) use credential::PushToken;
@@ -82,15 +82,15 @@ impl<'a> Call<'a> {
     }
 
     /// Returns the resources that a send creates if they are missing.
-    fn makes_log(&self) -> Vec<CreateQueue> {
-        let topic = make(self.topic(), Start::default());
-        let partition = self.deployment.map(|_| make(self.log(), Start::default()));
+    fn log_resources(&self) -> Vec<CreateQueue> {
+        let topic = create_command(self.topic(), Start::default());
+        let partition = self.deployment.map(|_| create_command(self.log(), Start::default()));
         std::iter::once(topic).chain(partition).collect()
     }
 
     /// Returns the resources that a receive creates if they are missing.
-    fn makes_group(&self, start: Start) -> Vec<CreateQueue> {
-        vec![make(self.topic(), Start::default()), make(self.group(), start)]
+    fn group_resources(&self, start: Start) -> Vec<CreateQueue> {
+        vec![create_command(self.topic(), Start::default()), create_command(self.group(), start)]
     }
 
     /// Returns the core's name for the deployment's partition, or for the topic if the request has no deployment.

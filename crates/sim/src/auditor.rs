@@ -12,7 +12,6 @@
 //! After a failure, the model is reconciled with the store (`auditor/stored.rs`), within the limits of what
 //! the lost commands could have done. A *lost* command is one that got no response and may have been applied.
 
-mod afresh;
 mod by_id;
 mod call;
 mod copies;
@@ -32,6 +31,7 @@ mod queue;
 mod quota;
 mod reach;
 mod reader;
+mod replays;
 mod settle;
 mod stored;
 mod stored_queues;
@@ -138,7 +138,7 @@ pub struct Auditor {
     /// The copies that groups have dead-lettered, by sequence.
     pub copies: BTreeMap<Sequence, CopyModel>,
     /// Copies whose source's send has not been acknowledged yet, with that source.
-    copies_told: Vec<(Sequence, DeliveryRow, CommitSequence)>,
+    pending_copies: Vec<(Sequence, DeliveryRow, CommitSequence)>,
     /// The triggers and the signing secret.
     pub triggers: TriggersModel,
     /// Pending leases by ID: the group, the message and the submission index. Supplied by the harness.
@@ -154,7 +154,7 @@ pub struct Auditor {
     /// Whether sends are rejected for lack of space.
     pub space_low: bool,
     /// Whether unused groups and empty partitions may be deleted automatically.
-    pub unused_go: bool,
+    pub deletes_unused: bool,
     /// The number of failures so far. Checks that need an unbroken history apply only within one era.
     pub era: u64,
     /// Leases whose response has not arrived yet. Supplied by the harness, and used only to relax checks.
@@ -184,7 +184,7 @@ impl Auditor {
             messages: BTreeMap::new(),
             progress: BTreeMap::new(),
             copies: BTreeMap::new(),
-            copies_told: Vec::new(),
+            pending_copies: Vec::new(),
             triggers: TriggersModel::default(),
             taking: BTreeMap::new(),
             by_id: BTreeMap::new(),
@@ -192,7 +192,7 @@ impl Auditor {
             calls: BTreeMap::new(),
             uploads: BTreeMap::new(),
             space_low: false,
-            unused_go: false,
+            deletes_unused: false,
             era: 0,
             unseen: BTreeSet::new(),
             owners: BTreeMap::new(),

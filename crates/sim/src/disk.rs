@@ -6,7 +6,9 @@ mod power_cut;
 use std::collections::BTreeSet;
 
 use millpond_core::row::Role;
-use millpond_store::{MemoryBeside, MemoryDisk, MemoryDump, Opened, Store, StoreError, StoreFactory, Wake};
+use millpond_store::{
+    MemoryAppTransaction, MemoryDisk, MemoryDump, Opened, Store, StoreError, StoreFactory, Wake,
+};
 
 use crate::auditor::{Breach, Verdict};
 use crate::opening::ENVIRONMENT;
@@ -32,7 +34,7 @@ pub(crate) trait Disk {
     fn restore(&mut self, copy: usize) -> Verdict;
 
     /// Begins an application transaction. Returns `None` if the store does not accept commands from SQL.
-    fn begin_transaction(&self) -> Option<MemoryBeside> {
+    fn begin_transaction(&self) -> Option<MemoryAppTransaction> {
         None
     }
 
@@ -136,8 +138,8 @@ impl Disk for PlainDisk {
         Ok(())
     }
 
-    fn begin_transaction(&self) -> Option<MemoryBeside> {
-        Some(self.disk.beside(ENVIRONMENT))
+    fn begin_transaction(&self) -> Option<MemoryAppTransaction> {
+        Some(self.disk.app_transaction(ENVIRONMENT))
     }
 
     fn watch(&self, wake: Wake) {

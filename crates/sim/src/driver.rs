@@ -20,7 +20,7 @@ use crate::auditor::{Breach, Verdict, demand};
 use crate::clock::SimClock;
 use crate::disk::{Disk, retry_open};
 use crate::faults::{NextFault, draw_commit_fault};
-use crate::io::{Event, Question};
+use crate::io::{Event, ReadRequest};
 use crate::opening::{Opening, start};
 use crate::random::{Random, Streams};
 use crate::settings::draw_settings;
@@ -162,11 +162,11 @@ impl Driver {
             }
             Action::Rows(id, keys) => {
                 self.trace.note(|| format!("read {keys:?}"));
-                io.ask(id, Question::Rows(keys));
+                io.ask(id, ReadRequest::Rows(keys));
             }
-            Action::Contents(id, messages) => io.ask(id, Question::Contents(messages)),
-            Action::Scan(id, scan) => io.ask(id, Question::Scan(scan)),
-            Action::External(id, limit) => io.ask(id, Question::External(limit)),
+            Action::Contents(id, messages) => io.ask(id, ReadRequest::Contents(messages)),
+            Action::Scan(id, scan) => io.ask(id, ReadRequest::Scan(scan)),
+            Action::External(id, limit) => io.ask(id, ReadRequest::External(limit)),
             other => return Some(other),
         }
         None

@@ -18,7 +18,7 @@ use crate::auditor::{Breach, Verdict, demand};
 use crate::clock::SimClock;
 use crate::faults::{NextFault, draw_commit_fault};
 use crate::invariants;
-use crate::io::{Event, Question};
+use crate::io::{Event, ReadRequest};
 use crate::opening::{ENVIRONMENT, Opening, open};
 use crate::random::Streams;
 use crate::settings::draw_settings;
@@ -159,10 +159,10 @@ impl World {
         let io = &mut self.open.io;
         match action {
             Action::Commit(changes) => io.commit(*changes),
-            Action::Rows(id, keys) => io.ask(id, Question::Rows(keys)),
-            Action::Contents(id, messages) => io.ask(id, Question::Contents(messages)),
-            Action::Scan(id, scan) => io.ask(id, Question::Scan(scan)),
-            Action::External(id, limit) => io.ask(id, Question::External(limit)),
+            Action::Rows(id, keys) => io.ask(id, ReadRequest::Rows(keys)),
+            Action::Contents(id, messages) => io.ask(id, ReadRequest::Contents(messages)),
+            Action::Scan(id, scan) => io.ask(id, ReadRequest::Scan(scan)),
+            Action::External(id, limit) => io.ask(id, ReadRequest::External(limit)),
             Action::Alert(_) | Action::JobAnswer(..) | Action::Push(_) => {}
             // A repeat may be rejected as already done. One that had no effect fails the final check.
             Action::Answer(ticket, _) => drop(self.unanswered.remove(&ticket)),

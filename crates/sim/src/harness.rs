@@ -4,10 +4,10 @@
 //! A phase with faults is followed by a drain without them, in which every lease must end and every count
 //! must reach zero.
 
-mod answers;
 mod drain;
 mod failure;
 mod pages;
+mod responses;
 mod round;
 mod walks;
 
@@ -122,7 +122,7 @@ impl World {
         let mut streams = Streams::new(seed);
         let theme = Theme::draw(&mut streams.settings);
         let settings = draw_settings(&mut streams.settings, theme);
-        let commands = commands * theme.halves();
+        let commands = commands * theme.length_factor();
         let clock = SimClock::default();
         let next_fault = NextFault::default();
         let plan = make_plan(&mut streams, commands);
@@ -324,7 +324,7 @@ impl World {
         self.abandoned.clear();
         self.walks.clear();
         self.index += 1;
-        self.auditor.check_pushers_told(true)?;
+        self.auditor.check_push_notices(true)?;
         self.auditor.note_taking(std::iter::empty());
         let dump = self.dump()?;
         self.auditor.compare(&dump, &left, self.environment.stamp(), self.index)?;

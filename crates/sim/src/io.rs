@@ -16,7 +16,7 @@ use crate::random::Random;
 
 /// A requested read.
 #[derive(Debug)]
-pub enum Question {
+pub enum ReadRequest {
     /// Rows by key.
     Rows(Vec<RowKey>),
     /// Contents of messages.
@@ -51,8 +51,8 @@ pub struct Io {
     reader: Option<Box<dyn StoreReader>>,
     commits: VecDeque<ChangeSet>,
     results: VecDeque<Event>,
-    questions: Vec<(ReadId, Question)>,
-    answers: Vec<Event>,
+    reads: Vec<(ReadId, ReadRequest)>,
+    read_results: Vec<Event>,
     failed: bool,
 }
 
@@ -73,8 +73,8 @@ impl Io {
             reader: Some(reader),
             commits: VecDeque::new(),
             results: VecDeque::new(),
-            questions: Vec::new(),
-            answers: Vec::new(),
+            reads: Vec::new(),
+            read_results: Vec::new(),
             failed: false,
         })
     }
@@ -85,16 +85,16 @@ impl Io {
     }
 
     /// Queues a read.
-    pub fn ask(&mut self, id: ReadId, question: Question) {
-        self.questions.push((id, question));
+    pub fn ask(&mut self, id: ReadId, question: ReadRequest) {
+        self.reads.push((id, question));
     }
 
     /// Returns whether nothing is in flight.
     pub fn is_idle(&self) -> bool {
         self.commits.is_empty()
             && self.results.is_empty()
-            && self.questions.is_empty()
-            && self.answers.is_empty()
+            && self.reads.is_empty()
+            && self.read_results.is_empty()
     }
 
     /// Returns whether a commit has failed.
@@ -143,10 +143,10 @@ impl Io {
             0 | 1 => self.write(),
             2 => self.serve(random),
             3 => return self.results.pop_front(),
-            _ if self.answers.is_empty() => return None,
+            _ if self.read_results.is_empty() => return None,
             _ => {
-                let index = random.size(0, self.answers.len() - 1);
-                return Some(self.answers.swap_remove(index));
+                let index = random.size(0, self.read_results.len() - 1);
+                return Some(self.read_results.swap_remove(index));
             }
         }
         None
@@ -182,19 +182,19 @@ impl Io {
 
     fn serve(&mut self, random: &mut Random) {
         let Some(reader) = &mut self.reader else { return };
-        if self.questions.is_empty() {
+        if self.reads.is_empty() {
             return;
         }
-        let index = random.size(0, self.questions.len() - 1);
-        let (id, question) = self.questions.swap_remove(index);
+        let index = random.size(0, self.reads.len() - 1);
+        let (id, question) = self.reads.swap_remove(index);
         let answer = match question {
-            Question::Rows(keys) => reader.read(&keys).map(|rows| Event::Rows(id, rows)),
-            Question::Contents(messages) => {
+            ReadRequest::Rows(keys) => reader.read(&keys).map(|rows| Event::Rows(id, rows)),
+            ReadRequest::Contents(messages) => {
                 reader.contents(&messages).map(|contents| Event::Contents(id, contents))
             }
-            Question::External(limit) => reader.external(limit).map(|page| Event::External(id, page)),
-            Question::Scan(scan) => reader.scan(&scan).map(|page| Event::Page(id, page)),
+            ReadRequest::External(limit) => reader.external(limit).map(|page| Event::External(id, page)),
+            ReadRequest::Scan(scan) => reader.scan(&scan).map(|page| Event::Page(id, page)),
         };
-        self.answers.extend(answer.ok());
+        self.read_results.extend(answer.ok());
     }
 }

@@ -6,7 +6,6 @@
 
 mod apps;
 pub mod auditor;
-mod beside;
 pub mod clock;
 pub mod coverage;
 mod damage;
@@ -25,15 +24,16 @@ pub mod random;
 mod redrive;
 pub mod settings;
 pub mod trace;
+mod transactions;
 pub mod workload;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use beside::Met;
 pub use coverage::Coverage;
 pub use driver::EventCounts;
 pub use fan_out::FanOutCoverage;
 pub use trace::Trace;
+pub use transactions::TransactionCoverage;
 
 use auditor::Breach;
 use disk::Disk;
@@ -84,10 +84,10 @@ pub fn run(seed: u64, trace: Trace) -> Result<(Coverage, Trace), Box<Failure>> {
 ///
 /// # Errors
 /// The broken guarantee.
-pub fn run_beside(seed: u64, trace: Trace) -> Result<(Met, Trace), Box<Failure>> {
-    let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim beside");
+pub fn run_transactions(seed: u64, trace: Trace) -> Result<(TransactionCoverage, Trace), Box<Failure>> {
+    let replay = format!("SIM_SEED={seed} cargo test --profile sim -p millpond-sim transactions");
     let fail = |what: String, trace: Trace| Err(Box::new(Failure { seed, replay, what, trace }));
-    let mut world = match beside::World::new(seed, trace) {
+    let mut world = match transactions::World::new(seed, trace) {
         Ok(world) => world,
         Err(breach) => return fail(breach.0, Trace::default()),
     };
@@ -205,7 +205,7 @@ pub fn run_with_power_cuts(
     trace: Trace,
     synchronous: millpond_store_sqlite::Synchronous,
 ) -> Result<(Coverage, Trace), Box<Failure>> {
-    let replay = power_cut_replay(seed, "every_answered_operation");
+    let replay = power_cut_replay(seed, "every_acknowledged_operation");
     live(seed, trace, power_cut_disk(seed, synchronous), COMMANDS_OVER_SQLITE, replay)
 }
 

@@ -64,7 +64,7 @@ const PAGES_KEPT: usize = 6;
 
 /// A lease that a consumer received.
 #[derive(Clone, Debug)]
-pub struct Hand {
+pub struct HeldLease {
     /// The queue that it was requested from.
     pub queue: Box<str>,
     /// The lease.
@@ -96,7 +96,8 @@ pub struct Reading {
 }
 
 /// The ID of a message that does not exist.
-const NOBODY: MessageId = MessageId { sent_at: Timestamp::ZERO, sequence: Sequence(1 << 40), nonce: 1 };
+const UNKNOWN_MESSAGE: MessageId =
+    MessageId { sent_at: Timestamp::ZERO, sequence: Sequence(1 << 40), nonce: 1 };
 
 /// The clients' state.
 #[derive(Clone, Debug)]
@@ -108,9 +109,9 @@ pub struct Workload {
     /// The number of deployments so far. Each has its own partition.
     pub deployment: usize,
     /// Leases that were received and have not ended.
-    pub hands: Vec<Hand>,
+    pub held_leases: Vec<HeldLease>,
     /// Leases that have ended, or are assumed to have.
-    pub retired: Vec<Hand>,
+    pub retired: Vec<HeldLease>,
     /// A push handler that works in the background.
     pub background: Background,
     /// Uploads in progress.
@@ -151,7 +152,7 @@ impl Workload {
             theme,
             names: names.map(Into::into).to_vec(),
             deployment: 0,
-            hands: Vec::new(),
+            held_leases: Vec::new(),
             retired: Vec::new(),
             background: Background::default(),
             sendings: Vec::new(),
@@ -173,7 +174,7 @@ impl Workload {
 
     /// Records a lease that a consumer received.
     pub fn take(&mut self, queue: &str, lease: LeaseRef) {
-        self.hands.push(Hand { queue: queue.into(), lease });
+        self.held_leases.push(HeldLease { queue: queue.into(), lease });
     }
 
     /// Ends all uploads and downloads after a restart.
@@ -198,21 +199,21 @@ impl Workload {
     }
 
     /// Picks a lease: usually one that is held, sometimes a stale one.
-    fn draw_hand(&mut self, random: &mut Random, keep: bool) -> Option<Hand> {
-        if self.hands.is_empty() || random.chance(60) {
+    fn draw_lease(&mut self, random: &mut Random, keep: bool) -> Option<HeldLease> {
+        if self.held_leases.is_empty() || random.chance(60) {
             return random.pick(&self.retired).cloned();
         }
-        let mut index = random.size(0, self.hands.len() - 1);
+        let mut index = random.size(0, self.held_leases.len() - 1);
         // Prefer groups' recent leases. Requests on their older ones would only ever be stale.
-        let of_group = |at: &usize| kind_of(&self.hands[*at].queue) == names::Kind::Group;
-        let late: Vec<usize> = (0..self.hands.len()).rev().filter(of_group).take(5).collect();
+        let of_group = |at: &usize| kind_of(&self.held_leases[*at].queue) == names::Kind::Group;
+        let late: Vec<usize> = (0..self.held_leases.len()).rev().filter(of_group).take(5).collect();
         if random.chance(500) {
             index = random.pick(&late).copied().unwrap_or(index);
         }
         if keep {
-            return self.hands.get(index).cloned();
+            return self.held_leases.get(index).cloned();
         }
-        let hand = self.hands.swap_remove(index);
+        let hand = self.held_leases.swap_remove(index);
         self.retired.push(hand.clone());
         Some(hand)
     }
@@ -241,8 +242,8 @@ impl Scene<'_> {
             }
         }
         match self.random.below(150) {
-            0 => messages = vec![NOBODY; MOVE_MESSAGES_MAX + 1],
-            1 => messages.push(NOBODY),
+            0 => messages = vec![UNKNOWN_MESSAGE; MOVE_MESSAGES_MAX + 1],
+            1 => messages.push(UNKNOWN_MESSAGE),
             _ => {}
         }
         (queue, messages)

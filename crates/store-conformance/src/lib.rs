@@ -16,14 +16,14 @@
 
 #![warn(missing_docs)]
 
-mod beside;
+mod app_transaction;
 pub mod lifecycle;
 pub mod rows;
 mod rules;
 
 use millpond_store::{Snapshots, StoreFactory};
 
-pub use beside::Beside;
+pub use app_transaction::AppTransaction;
 use rows::ENVIRONMENT;
 pub use rules::{Rule, rules};
 
@@ -46,7 +46,7 @@ pub trait Place {
 
     /// Begins an application transaction in an existing environment. Several can be open at once. Returns
     /// `None` if the backend does not support external commands.
-    fn beside(&mut self, environment: &str) -> Option<Box<dyn Beside>> {
+    fn app_transaction(&mut self, environment: &str) -> Option<Box<dyn AppTransaction>> {
         let _ = environment;
         None
     }
@@ -60,11 +60,11 @@ pub trait Place {
 pub fn exercise(new_place: impl Fn() -> Box<dyn Place>) -> Vec<&'static str> {
     let mut probe = new_place();
     probe.factory().create_environment(ENVIRONMENT).expect("an environment can be made");
-    let beside = probe.beside(ENVIRONMENT).is_some();
+    let has_transactions = probe.app_transaction(ENVIRONMENT).is_some();
     drop(probe);
     let mut left_out = Vec::new();
     for rule in rules() {
-        if rule.beside && !beside {
+        if rule.is_external && !has_transactions {
             println!("left out: {}", rule.name);
             left_out.push(rule.name);
             continue;

@@ -1,7 +1,7 @@
 //! Runs the conformance suite on the in-memory store.
 
 use millpond_store::{MemoryDisk, Snapshots, StoreFactory};
-use millpond_store_conformance::{Beside, Place, exercise};
+use millpond_store_conformance::{AppTransaction, Place, exercise};
 
 #[derive(Default)]
 struct Memory {
@@ -26,18 +26,18 @@ impl Place for Memory {
         Some(Box::new(self.disk.clone()))
     }
 
-    fn beside(&mut self, environment: &str) -> Option<Box<dyn Beside>> {
-        Some(Box::new(self.disk.beside(environment)))
+    fn app_transaction(&mut self, environment: &str) -> Option<Box<dyn AppTransaction>> {
+        Some(Box::new(self.disk.app_transaction(environment)))
     }
 }
 
 #[test]
-fn the_memory_store_keeps_the_contract() {
+fn the_memory_store_passes_the_conformance_suite() {
     assert_eq!(exercise(|| Box::<Memory>::default()), [""; 0]);
 }
 
 #[test]
-fn a_copy_opened_by_itself_is_a_restore() {
+fn a_copy_on_a_separate_disk_opens_as_a_restore() {
     let disk = MemoryDisk::new();
     drop(disk.open("e").expect("it opens"));
     let (_, opened) = disk.copy().open("e").expect("it opens");

@@ -13,11 +13,11 @@ pub(crate) const STATE_CORRUPT: &str = "MP002";
 
 /// Maps an error from a read or from before the commit was sent, when nothing has been written.
 pub(crate) fn before_commit(context: &'static str) -> impl FnOnce(Error) -> StoreError {
-    move |error| StoreError::new(kind_of(&error), context).with_source(told(error))
+    move |error| StoreError::new(kind_of(&error), context).with_source(source_of(error))
 }
 
 /// Returns PostgreSQL's own message if there is one, without the driver's wrapper.
-fn told(error: Error) -> Box<dyn std::error::Error + Send + Sync> {
+fn source_of(error: Error) -> Box<dyn std::error::Error + Send + Sync> {
     match error.as_db_error() {
         Some(database) => describe(database).into(),
         None => Box::new(error),
@@ -57,12 +57,12 @@ pub(crate) fn is_refusal(error: &Error) -> bool {
         // A pooler sends only the localized severity field.
         let goes_on =
             error.parsed_severity().map_or(error.severity() == "ERROR", |said| said == Severity::Error);
-        goes_on && tells_outcome(error.code().code())
+        goes_on && proves_rollback(error.code().code())
     })
 }
 
 /// Returns whether this SQLSTATE proves that nothing was committed.
-fn tells_outcome(state: &str) -> bool {
+fn proves_rollback(state: &str) -> bool {
     !state.starts_with("08") && !state.starts_with("57P") && state != "40003"
 }
 
@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_state_has_its_kind() {
+    fn every_sqlstate_maps_to_an_error_kind() {
         let kinds: &[(StoreErrorKind, &[&str])] = &[
             (StoreErrorKind::Fenced, &["MP001"]),
             (
@@ -131,12 +131,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_does_not_tell_what_became_of_a_commit() {
+    fn a_lost_connection_leaves_a_commits_outcome_unknown() {
         for state in ["08006", "08P01", "57P01", "57P02", "57P03", "40003"] {
-            assert!(!tells_outcome(state), "{state}");
+            assert!(!proves_rollback(state), "{state}");
         }
         for state in ["40001", "53100", "57014", "25006", "MP001"] {
-            assert!(tells_outcome(state), "{state}");
+            assert!(proves_rollback(state), "{state}");
         }
     }
 }

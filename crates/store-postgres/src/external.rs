@@ -110,13 +110,13 @@ const JOB: i16 = 7;
 const EARLY_CANCEL: i16 = 6;
 /// Turns early cancellations into ordinary ones, as the last commands of the transactions that sent their
 /// messages. Reads cover those transactions for as long as the sends are pending.
-pub(crate) const PUT_BEHIND: &str = "update intake c set kind = case when c.data is null then 4 else 7 end, \
+pub(crate) const REORDER_EARLY_CANCELS: &str = "update intake c set kind = case when c.data is null then 4 else 7 end, \
      transaction = coalesce((select s.transaction from intake s \
      where s.id >= c.sequence and s.id <= c.sequence order by s.id), c.transaction) \
      where ctid = any(array(select t.place from unnest($1::bigint[]) n(id) cross join lateral \
      (select t.ctid as place, t.kind from intake t where t.id >= n.id and t.id <= n.id order by t.id offset 0) t where t.kind = 6))";
 
-/// Returns the IDs of a page's early cancellations, for [`PUT_BEHIND`].
+/// Returns the IDs of a page's early cancellations, for [`REORDER_EARLY_CANCELS`].
 pub(crate) fn early_cancels(rows: &[Row]) -> Result<Vec<i64>, StoreError> {
     let mut ids = Vec::new();
     for row in rows {

@@ -77,9 +77,14 @@ impl Identity {
     }
 }
 
-/// Determines an environment's lineage. `lived_lately` is whether this database shows that a server was
+/// Determines an environment's lineage. `had_recent_server` is whether this database shows that a server was
 /// running within the last minute.
-pub(crate) fn judge(stored: &Stored, found: &Identity, seen: Option<Seen>, lived_lately: bool) -> Lineage {
+pub(crate) fn judge(
+    stored: &Stored,
+    found: &Identity,
+    seen: Option<Seen>,
+    had_recent_server: bool,
+) -> Lineage {
     if stored.epoch == 0 {
         return Lineage::New;
     }
@@ -89,7 +94,7 @@ pub(crate) fn judge(stored: &Stored, found: &Identity, seen: Option<Seen>, lived
         return if went_back { Lineage::Restored } else { Lineage::Restarted };
     }
     let timeline = stored.identity.timeline;
-    let goes_on = timeline == found.timeline || (timeline < found.timeline && lived_lately);
+    let goes_on = timeline == found.timeline || (timeline < found.timeline && had_recent_server);
     if stored.identity.is_same_database(found) && goes_on {
         return Lineage::Restarted;
     }
@@ -105,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_elsewhere_is_a_restore_and_a_failover_is_not() {
+    fn a_copy_in_another_database_is_a_restore_and_a_failover_is_not() {
         let stored = Stored { identity: identity("a", 3, 7), epoch: 5, commit: CommitSequence(9) };
         let judged = |found, lately| judge(&stored, &found, None, lately);
         assert_eq!(judged(identity("a", 3, 7), false), Lineage::Restarted);
@@ -117,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_that_lives_on_knows_better() {
+    fn a_running_server_determines_lineage_from_the_commits_it_saw() {
         let found = identity("a", 4, 7);
         let stored =
             |epoch, commit| Stored { identity: identity("a", 3, 7), epoch, commit: CommitSequence(commit) };

@@ -19,7 +19,7 @@ use millpond_store::{Owner, ServerEntry, Servers, Standing, StoreError, StoreErr
 use crate::connection::Target;
 use crate::factory::{FactoryState, PostgresFactory};
 use crate::pool::Pool;
-use crate::presence::{self, ANSWER_WITHIN};
+use crate::presence::{self, RENEWAL_TIMEOUT};
 use crate::relay::{Relay, Role};
 use crate::settings::PostgresSettings;
 pub(crate) use roster::SharedRoster;
@@ -80,7 +80,7 @@ impl Member {
                 Err(_) => {}
             }
         }
-        self.shared.refresh(&pool.connect_for(ANSWER_WITHIN)?, true)?;
+        self.shared.refresh(&pool.connect_for(RENEWAL_TIMEOUT)?, true)?;
         self.start_watching()?;
         Ok(factory.get().cloned())
     }

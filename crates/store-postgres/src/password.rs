@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_added_where_there_is_none() {
+    fn a_password_is_added_only_if_missing() {
         let odd = "a b&c'd\\e%?é";
         for url in [
             "postgres://u@h/d",
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_line_that_fits_counts() {
+    fn the_first_matching_line_wins() {
         let file = "# h:5432:d:u:comment\n\
                     h:5432:other:u:1\n\
                     h:6000:*:u:2\n\
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_others_may_read_is_refused_if_it_has_the_password() {
+    fn a_file_readable_by_others_is_rejected_if_it_has_the_password() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("passwords");
         let look = |url: &str| with_password(url, None, Some(&file));

@@ -51,7 +51,7 @@ const STATEMENTS: &[&str] = &[
     external::CLAIM,
     external::CLAIMED,
     external::PAGE,
-    external::PUT_BEHIND,
+    external::REORDER_EARLY_CANCELS,
     external::DURABLE,
     external::EARLIER,
     external::REACHED,
@@ -151,8 +151,15 @@ fn faults(statement: &str, plan: &str, indexes: &Indexes) -> Vec<String> {
 
 /// Returns whether a statement's filters apply only to a row found by key, or to the rows of one page.
 fn is_of_one_row(statement: &str) -> bool {
-    [external::CLAIM, external::PUT_BEHIND, sweep::MARK, watcher::WAITING, write::FENCE, write::TAKE_EXTERNAL]
-        .contains(&statement)
+    [
+        external::CLAIM,
+        external::REORDER_EARLY_CANCELS,
+        sweep::MARK,
+        watcher::WAITING,
+        write::FENCE,
+        write::TAKE_EXTERNAL,
+    ]
+    .contains(&statement)
 }
 
 fn check(cluster: &Cluster, database: &str, state: &str) {
@@ -199,7 +206,7 @@ const EMPTY: &str = "\
     delete from record";
 
 #[test]
-fn plans_do_not_depend_on_what_is_known_of_the_tables() {
+fn plans_do_not_depend_on_table_statistics() {
     let cluster = Cluster::start_with(&[("autovacuum", "off")]).expect("PostgreSQL is installed");
     let url = cluster.create_database("planned").expect("the server runs");
     let factory = crate::PostgresFactory::open(&url, crate::PostgresSettings::default()).expect("it opens");

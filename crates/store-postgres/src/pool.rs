@@ -106,7 +106,7 @@ impl Pool {
 
     /// Discards the idle connections, and those in use once they are returned. After one fails, the server
     /// that they all share may be gone.
-    pub(crate) fn forget_free(&self) {
+    pub(crate) fn discard_idle(&self) {
         let mut free = self.lock_free();
         free.generation += 1;
         free.sessions.clear();
@@ -125,7 +125,7 @@ impl Pool {
         let result = match work(&mut session) {
             Err(error) if error.kind == StoreErrorKind::Unavailable => {
                 drop(session);
-                self.forget_free();
+                self.discard_idle();
                 session = self.connect()?;
                 work(&mut session)
             }

@@ -49,9 +49,9 @@ pub(crate) fn check_own_connections(pool: &Pool) -> Result<(), StoreError> {
 /// Returns the backend's process ID. Uses a simple query, because a prepared statement may not survive behind
 /// a pooler.
 fn process_of(session: &Session) -> Result<Option<String>, StoreError> {
-    let answers = session
+    let results = session
         .wait(session.client().simple_query("select pg_backend_pid()"), "reading the backend process ID")?;
-    Ok(answers.iter().find_map(|answer| match answer {
+    Ok(results.iter().find_map(|answer| match answer {
         SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
         _ => None,
     }))

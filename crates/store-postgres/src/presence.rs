@@ -33,7 +33,7 @@ use millpond_store::{Outage, StoreError, StoreErrorKind};
 
 use crate::lineage::Identity;
 use crate::pool::Pool;
-use crate::presence::acquire::Asked;
+use crate::presence::acquire::Acquisition;
 pub(crate) use crate::presence::acquire::Busy;
 use crate::presence::clock::{CLOCK_SAMPLES_FIRST, ClockSamples};
 use crate::presence::memory::Memory;
@@ -52,9 +52,9 @@ pub(crate) const FREE_AFTER: Duration = Duration::from_secs(5);
 /// A row of this age has missed a renewal.
 pub(crate) const OVERDUE_AFTER: Duration = Duration::from_millis(1_800);
 /// The timeout for a renewal. It is then retried on a new connection, because the old one may have died silently.
-pub(crate) const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
+pub(crate) const RENEWAL_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// How long a starting server waits for another server's lease to expire.
-const PATIENCE: Duration = Duration::from_secs(7);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(7);
 const PATIENCE_STEP: Duration = Duration::from_millis(250);
 /// The value of the column `process` after a clean shutdown.
 const STOPPED: &str = "stopped";
@@ -73,7 +73,7 @@ pub(crate) struct Presence {
     /// The number of times that the ownership lease has been acquired.
     hold: AtomicU64,
     /// A server was seen within a minute before this one took the ownership lease.
-    lived_lately: AtomicBool,
+    had_recent_server: AtomicBool,
     /// The schema was found missing, and the lease has not been held since.
     is_dropped: AtomicBool,
     /// How far the database's clock is ahead of this machine's, in milliseconds.
@@ -99,7 +99,7 @@ impl Presence {
             begun: Instant::now(),
             held_until: AtomicU64::new(0),
             hold: AtomicU64::new(0),
-            lived_lately: AtomicBool::new(false),
+            had_recent_server: AtomicBool::new(false),
             is_dropped: AtomicBool::new(false),
             clock_offset: AtomicI64::new(0),
             renewed: Mutex::default(),
@@ -110,7 +110,7 @@ impl Presence {
             renewing: Mutex::default(),
         };
         let mut first_seen = HashMap::new();
-        while let Asked::Busy(busy) = presence.ask(pool)? {
+        while let Acquisition::Busy(busy) = presence.ask(pool)? {
             if first_seen.is_empty() {
                 tracing::info!(
                     server = busy.name,
@@ -118,7 +118,7 @@ impl Presence {
                 );
             }
             let first = first_seen.entry(busy.id.clone()).or_insert_with(|| busy.seen_at.clone());
-            if *first != busy.seen_at || presence.begun.elapsed() > PATIENCE {
+            if *first != busy.seen_at || presence.begun.elapsed() > ACQUIRE_TIMEOUT {
                 return Ok(Err(busy));
             }
             std::thread::sleep(PATIENCE_STEP);
@@ -167,8 +167,8 @@ impl Presence {
     }
 
     /// Returns whether a server was running within a minute before this one acquired the lease.
-    pub(crate) fn lived_lately(&self) -> bool {
-        self.lived_lately.load(Ordering::Acquire)
+    pub(crate) fn had_recent_server(&self) -> bool {
+        self.had_recent_server.load(Ordering::Acquire)
     }
 
     pub(crate) fn is_dropped(&self) -> bool {
@@ -219,7 +219,7 @@ impl Presence {
                     }
                 }
                 Err(error) => {
-                    pool.forget_free();
+                    pool.discard_idle();
                     if error.kind == StoreErrorKind::Corrupt && !self.is_dropped() {
                         self.check_schema(pool);
                     }
@@ -233,7 +233,7 @@ impl Presence {
             }
         }
         self.held_until.store(0, Ordering::Release);
-        if let Ok(session) = session.map_or_else(|| pool.connect_for(ANSWER_WITHIN), Ok) {
+        if let Ok(session) = session.map_or_else(|| pool.connect_for(RENEWAL_TIMEOUT), Ok) {
             let sql = "update server set process = $2 where id = $1::text::uuid";
             // A lease that is not released expires.
             let _: Result<_, StoreError> = session.query(sql, &[&self.id, &STOPPED], "leaving");
@@ -244,7 +244,7 @@ impl Presence {
     fn check_schema(&self, pool: &Pool) {
         let schema = &pool.settings().schema;
         let is_missing =
-            pool.connect_for(ANSWER_WITHIN).and_then(|session| schema::is_missing(&session, schema));
+            pool.connect_for(RENEWAL_TIMEOUT).and_then(|session| schema::is_missing(&session, schema));
         if is_missing.unwrap_or(false) {
             self.held_until.store(0, Ordering::Release);
             self.hold.fetch_add(1, Ordering::AcqRel);
@@ -291,7 +291,7 @@ impl Presence {
                 moved = moved.is_some(),
                 "the database failed over or was restored; reopening all environments"
             );
-            self.lived_lately.store(now.saturating_sub(before) < LATELY_MICROS, Ordering::Release);
+            self.had_recent_server.store(now.saturating_sub(before) < RECENT_MICROS, Ordering::Release);
             self.hold.fetch_add(1, Ordering::AcqRel);
         }
         let identity = moved.unwrap_or_else(|| std::mem::take(&mut renewed.0));
@@ -307,7 +307,7 @@ impl Presence {
         if let Some(session) = session {
             return Ok((session, None));
         }
-        let session = pool.connect_for(ANSWER_WITHIN)?;
+        let session = pool.connect_for(RENEWAL_TIMEOUT)?;
         let found = Found { identity: Identity::of(&session)?, lacks: self.memory.is_lost(&session)? };
         Ok((session, Some(found)))
     }
@@ -331,7 +331,7 @@ const NO_CONTROL_DATA: &str = "cannot run pg_control_system, pg_control_checkpoi
      which invalidates leases";
 
 /// A server seen within this time counts as recently running.
-const LATELY_MICROS: i64 = 60_000_000;
+const RECENT_MICROS: i64 = 60_000_000;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

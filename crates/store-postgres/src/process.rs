@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_that_ended_is_gone_and_one_of_elsewhere_may_live() {
+    fn an_exited_process_is_gone_and_a_remote_one_may_be_running() {
         assert!(!is_gone(&this()));
         let mut child = std::process::Command::new("true").spawn().expect("it starts");
         let (place, ..) = parts(&this()).map(|(place, ..)| (place.to_owned(),)).expect("this system tells");
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_of_which_nothing_is_told_is_not_gone() {
+    fn a_process_that_cannot_be_inspected_is_not_gone() {
         assert!(!is_unknown(std::process::id()));
         // PID 1 belongs to another user, unless the test runs as root.
         assert!(!is_unknown(1));

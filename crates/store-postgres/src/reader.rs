@@ -16,8 +16,8 @@ use tokio_postgres::types::ToSql;
 
 use crate::error::{before_commit, is_damage};
 use crate::external::{
-    self, Claims, DURABLE, EARLIER, HORIZON, Horizon, PAGE, PUT_BEHIND, REACHED, REST, REST_MAX, Reach,
-    Reached, SIZE,
+    self, Claims, DURABLE, EARLIER, HORIZON, Horizon, PAGE, REACHED, REORDER_EARLY_CANCELS, REST, REST_MAX,
+    Reach, Reached, SIZE,
 };
 use crate::factory::FactoryState;
 use crate::job_ranges::{JOB_ENTRIES, JobRanges};
@@ -64,14 +64,14 @@ impl PostgresReader {
     ) -> Result<(CommitSequence, Vec<Vec<Row>>), StoreError> {
         self.shared.check_held()?;
         let durable = self.durable.load(Ordering::Acquire);
-        let (Seen { epoch, commit }, answers) =
+        let (Seen { epoch, commit }, results) =
             self.shared.pool.with(|session| in_snapshot(session, self.environment, queries, context))?;
         if epoch != self.epoch || commit.0 < durable {
-            self.shared.pool.forget_free();
+            self.shared.pool.discard_idle();
             let what = format!("{context}: commit {commit} of epoch {epoch} is not the latest stored commit");
             return Err(StoreError::new(StoreErrorKind::Fenced, what));
         }
-        Ok((commit, answers))
+        Ok((commit, results))
     }
 
     /// Appends the rest of a page's last transaction. It is read in later snapshots, which lack only commands
@@ -92,8 +92,8 @@ impl PostgresReader {
     /// Reads the stored [`Reach`] of the intake.
     fn stored_reach(&self) -> Result<Reach, StoreError> {
         let environment = self.environment;
-        let (_, answers) = self.ask(&[(REACHED, vec![&environment])], "reading the intake position")?;
-        let Some(row) = answers.iter().flatten().next() else { return Ok(Reach::default()) };
+        let (_, results) = self.ask(&[(REACHED, vec![&environment])], "reading the intake position")?;
+        let Some(row) = results.iter().flatten().next() else { return Ok(Reach::default()) };
         Ok(Reach { since: get(row, 0)?, earlier: get(row, 1)? })
     }
 }
@@ -119,16 +119,16 @@ fn in_snapshot(
         client.batch_execute("commit"),
     );
     let no_answer = || StoreError::new(StoreErrorKind::Unavailable, format!("{context}: no response"));
-    let ((begun, number, answers), ended) = session.run(work).ok_or_else(no_answer)?;
+    let ((begun, number, results), ended) = session.run(work).ok_or_else(no_answer)?;
     begun.map_err(before_commit(context))?;
     let number = number.map_err(before_commit(context))?;
-    let answers: Vec<Vec<Row>> =
-        answers.into_iter().collect::<Result<_, _>>().map_err(before_commit(context))?;
+    let results: Vec<Vec<Row>> =
+        results.into_iter().collect::<Result<_, _>>().map_err(before_commit(context))?;
     ended.map_err(before_commit(context))?;
     let gone = || StoreError::new(StoreErrorKind::Unavailable, "the environment no longer exists");
     let number = number.first().ok_or_else(gone)?;
     let seen = Seen { commit: CommitSequence(row::unsigned(number, 0)?), epoch: get(number, 1)? };
-    Ok((seen, answers))
+    Ok((seen, results))
 }
 
 pub(crate) const DELIVERIES: &str = concat!(
@@ -228,11 +228,11 @@ impl StoreReader for PostgresReader {
         if !ranges.from.is_empty() {
             queries.push((JOB_ENTRIES, vec![&environment, &ranges.from, &ranges.until, &ranges.limits]));
         }
-        let (snapshot, answers) = self.ask(&queries, "reading rows")?;
+        let (snapshot, results) = self.ask(&queries, "reading rows")?;
         let found = |wanted| {
             queries
                 .iter()
-                .zip(&answers)
+                .zip(&results)
                 .find(|((sql, _), _)| *sql == wanted)
                 .map_or(&[][..], |(_, rows)| rows)
         };
@@ -250,7 +250,7 @@ impl StoreReader for PostgresReader {
         let sequences: Vec<i64> = messages.iter().map(|message| message.0.cast_signed()).collect();
         let environment = self.environment;
         let queries: [Query<'_>; 1] = [(CONTENTS, vec![&environment, &sequences])];
-        let answers = match (self.ask(&queries, "reading messages"), messages) {
+        let results = match (self.ask(&queries, "reading messages"), messages) {
             // One value that cannot be decompressed fails the whole statement.
             (Err(error), [_]) if is_damage(&error) => return Ok(vec![Some(damaged_content())]),
             (Err(error), _) if is_damage(&error) => {
@@ -260,7 +260,7 @@ impl StoreReader for PostgresReader {
             (result, _) => result?.1,
         };
         let mut found = HashMap::new();
-        for answer in answers.iter().flatten() {
+        for answer in results.iter().flatten() {
             let whole = row::content(answer, 1).and_then(|(content, chunks)| match chunks {
                 1 => Some(MessageContent { data: row::chunk_data(answer, 7, 0)?.into(), ..content }),
                 _ => Some(content),
@@ -273,18 +273,18 @@ impl StoreReader for PostgresReader {
     fn chunk(&mut self, message: Sequence, number: u32) -> Result<Option<Vec<u8>>, StoreError> {
         let (environment, sequence, place) = (self.environment, message.0.cast_signed(), i64::from(number));
         let queries: [Query<'_>; 1] = [(CHUNK, vec![&environment, &sequence, &place])];
-        let (_, answers) = self.ask(&queries, "reading a chunk")?;
+        let (_, results) = self.ask(&queries, "reading a chunk")?;
         let data = |answer| {
             row::chunk_data(answer, 0, number).map(Vec::from).ok_or_else(|| damaged_chunk(message, number))
         };
-        answers.iter().flatten().next().map(data).transpose()
+        results.iter().flatten().next().map(data).transpose()
     }
 
     fn scan(&mut self, scan: &Scan) -> Result<Page, StoreError> {
         let walk = Walk::of(self.environment, scan);
         let values = walk.values.iter().map(|value| &**value as &(dyn ToSql + Sync)).collect();
-        let (snapshot, answers) = self.ask(&[(walk.sql, values)], "scanning")?;
-        let rows: Vec<Row> = answers.into_iter().flatten().collect();
+        let (snapshot, results) = self.ask(&[(walk.sql, values)], "scanning")?;
+        let rows: Vec<Row> = results.into_iter().flatten().collect();
         Ok(Page { snapshot, ..page(scan, &rows)? })
     }
 
@@ -300,10 +300,10 @@ impl StoreReader for PostgresReader {
         if !reach.earlier.is_empty() {
             queries.insert(2, (EARLIER, vec![&environment, &reach.earlier, &one_more]));
         }
-        let (snapshot, mut answers) = self.ask(&queries, "reading the SQL intake")?;
-        let horizon = Horizon::of(&answers.remove(0))?;
-        let durable = answers.remove(0).first().map_or(Ok(0), |row| get(row, 0))?;
-        let mut rows: Vec<Row> = answers.into_iter().flatten().collect();
+        let (snapshot, mut results) = self.ask(&queries, "reading the SQL intake")?;
+        let horizon = Horizon::of(&results.remove(0))?;
+        let durable = results.remove(0).first().map_or(Ok(0), |row| get(row, 0))?;
+        let mut rows: Vec<Row> = results.into_iter().flatten().collect();
         let limit = limit.min(external::fitting(&rows)?);
         let more = rows.len() > limit;
         rows.truncate(limit);
@@ -315,7 +315,7 @@ impl StoreReader for PostgresReader {
         let early = external::early_cancels(&rows)?;
         if !early.is_empty() {
             let context = "ordering cancellations after their sends";
-            self.shared.pool.with(|session| session.query(PUT_BEHIND, &[&early], context))?;
+            self.shared.pool.with(|session| session.query(REORDER_EARLY_CANCELS, &[&early], context))?;
             // The next read returns the send and its cancellation on one page, so the message cannot be
             // delivered in between.
             return Ok(ExternalPage { snapshot, commands: Vec::new(), more: true, is_shared: true });

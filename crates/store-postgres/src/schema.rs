@@ -245,7 +245,7 @@ mod tests {
     const WORDS: [&str; 7] = ["bigint", "boolean", "double", "integer", "interval", "numeric", "smallint"];
 
     #[test]
-    fn variables_have_types_that_nobody_can_replace() {
+    fn variable_types_cannot_be_shadowed_through_the_search_path() {
         let mut found = 0;
         for step in STEPS {
             let mut lines = step.sql.lines().map(str::trim);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_from_14_on_are_served() {
+    fn postgresql_14_and_later_are_supported() {
         assert!(check_number(140_000, "14.0").is_ok());
         assert!(check_number(200_001, "20.1").is_ok(), "with a warning");
         let refused = check_number(130_023, "13.23").expect_err("it is too old");

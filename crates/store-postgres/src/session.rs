@@ -24,7 +24,7 @@ pub(crate) type Values<'a> = &'a [&'a (dyn ToSql + Sync)];
 
 /// Asynchronous messages received on a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct AsyncMessages {
     /// Whether PostgreSQL warned that a commit may not have reached its synchronous standbys.
     warned: AtomicBool,
     /// Whether a notification arrived.
@@ -36,7 +36,7 @@ pub(crate) struct Session {
     /// Declared before the runtime, so that it is dropped first. Dropping it closes the connection.
     client: Client,
     statements: HashMap<&'static str, Statement>,
-    heard: Arc<Heard>,
+    async_messages: Arc<AsyncMessages>,
     answer_timeout: Duration,
     /// The pool generation that it belongs to.
     generation: u64,
@@ -66,8 +66,8 @@ impl Session {
         let runtime = runtime.map_err(|error| {
             StoreError::new(StoreErrorKind::Unavailable, "starting a connection").with_source(error)
         })?;
-        let heard = Arc::new(Heard::default());
-        let client = match block_on(&runtime, connect(target, settings, &heard)) {
+        let async_messages = Arc::new(AsyncMessages::default());
+        let client = match block_on(&runtime, connect(target, settings, &async_messages)) {
             Ok(client) => client,
             Err(error) => {
                 // Dropping a runtime panics inside another runtime, which is where a starting server calls this.
@@ -77,7 +77,7 @@ impl Session {
         };
         let (statements, runtime) = (HashMap::new(), Some(runtime));
         let answer_timeout = settings.answer_timeout;
-        Ok(Self { client, statements, heard, answer_timeout, generation: 0, runtime })
+        Ok(Self { client, statements, async_messages, answer_timeout, generation: 0, runtime })
     }
 
     pub(crate) fn of_generation(mut self, generation: u64) -> Self {
@@ -147,12 +147,12 @@ impl Session {
 
     /// Returns whether a commit has skipped its wait for synchronous standbys since the last call.
     pub(crate) fn take_warning(&self) -> bool {
-        self.heard.warned.swap(false, Ordering::Relaxed)
+        self.async_messages.warned.swap(false, Ordering::Relaxed)
     }
 
     /// Returns whether a notification has arrived since the last call.
     pub(crate) fn take_notification(&self) -> bool {
-        self.heard.notified.swap(false, Ordering::Relaxed)
+        self.async_messages.notified.swap(false, Ordering::Relaxed)
     }
 
     /// Returns whether the connection is known to be closed.
@@ -163,8 +163,8 @@ impl Session {
     /// Waits up to `most` for a notification.
     pub(crate) fn await_notification(&self, most: Duration) {
         let came = async {
-            while !self.heard.notified.load(Ordering::Relaxed) && !self.client.is_closed() {
-                tokio::time::sleep(NOTIFICATION_LOOK.min(most)).await;
+            while !self.async_messages.notified.load(Ordering::Relaxed) && !self.client.is_closed() {
+                tokio::time::sleep(NOTIFICATION_POLL_EVERY.min(most)).await;
             }
         };
         // The caller polls after a notification and after a timeout alike.
@@ -175,7 +175,7 @@ impl Session {
 }
 
 /// How often a waiting thread checks whether the driver has received a notification.
-const NOTIFICATION_LOOK: Duration = Duration::from_millis(2);
+const NOTIFICATION_POLL_EVERY: Duration = Duration::from_millis(2);
 
 /// Blocks on this thread or, if it belongs to another runtime, on a new one.
 fn block_on<T: Send>(runtime: &Runtime, work: impl Future<Output = T> + Send) -> T {
@@ -191,19 +191,19 @@ fn block_on<T: Send>(runtime: &Runtime, work: impl Future<Output = T> + Send) ->
 async fn connect(
     target: &Target,
     settings: &PostgresSettings,
-    heard: &Arc<Heard>,
+    async_messages: &Arc<AsyncMessages>,
 ) -> Result<Client, StoreError> {
     let (client, mut connection) = target.connect(settings.connect_timeout).await?;
-    let heard = Arc::clone(heard);
+    let async_messages = Arc::clone(async_messages);
     let drive = async move {
         while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
             match message {
-                AsyncMessage::Notification(_) => heard.notified.store(true, Ordering::Relaxed),
+                AsyncMessage::Notification(_) => async_messages.notified.store(true, Ordering::Relaxed),
                 AsyncMessage::Notice(notice) if notice.parsed_severity() == Some(Severity::Warning) => {
                     tracing::warn!(message = notice.message(), "database warning");
                     // Other warnings, such as those about transaction ID wraparound, do not concern the commit.
                     if notice.routine() == Some("SyncRepWaitForLSN") {
-                        heard.warned.store(true, Ordering::Relaxed);
+                        async_messages.warned.store(true, Ordering::Relaxed);
                     }
                 }
                 _ => {}

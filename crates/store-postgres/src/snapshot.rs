@@ -26,12 +26,12 @@ use crate::{schema, text as texts};
 type Value = Box<dyn ToSql + Sync + Send>;
 
 /// The statement timeout. Counting a backlog of many millions of rows can take minutes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// How long to wait for an empty intake. A server ingests SQL commands within milliseconds, so at a few
 /// hundred messages a second the intake is sometimes empty.
-const TAKEN_IN_WITHIN: Duration = Duration::from_secs(5);
-const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(10);
+const EMPTY_INTAKE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 
 /// Lets the snapshot stay open as long as its reader needs, and allows the joins that suit reading whole
 /// tables once.
@@ -52,7 +52,7 @@ impl PostgresSnapshots {
     /// `Unavailable` if the database is unreachable, or the schema is missing or not yet migrated; `Corrupt`
     /// if the schema is from a newer version of Millpond.
     pub fn open(url: &str, settings: PostgresSettings) -> Result<Self, StoreError> {
-        let settings = PostgresSettings { answer_timeout: ANSWER_TIMEOUT, ..settings };
+        let settings = PostgresSettings { answer_timeout: STATEMENT_TIMEOUT, ..settings };
         let snapshots = Self { target: Target::parse(url)?, settings };
         schema::check_current(&snapshots.connect()?, &snapshots.settings.schema)?;
         Ok(snapshots)
@@ -160,7 +160,7 @@ fn wait_for_empty_intake(
         if waiting == 0 {
             return Ok(());
         }
-        if begun.elapsed() > TAKEN_IN_WITHIN {
+        if begun.elapsed() > EMPTY_INTAKE_TIMEOUT {
             let what = format!(
                 "{waiting} pending SQL command(s) in {name}: run a server on the schema until they are applied, \
                  and pause continuous senders"
@@ -168,7 +168,7 @@ fn wait_for_empty_intake(
             return Err(StoreError::new(StoreErrorKind::Unavailable, what));
         }
         session.batch("rollback", "starting a read transaction")?;
-        std::thread::sleep(LOOK_AGAIN_AFTER);
+        std::thread::sleep(POLL_EVERY);
         snapshots.begin(session)?;
     }
 }

@@ -13,7 +13,7 @@ use crate::factory::{FactoryState, OpenStore};
 use crate::lineage::Seen;
 use crate::reader::PostgresReader;
 use crate::session::Session;
-use crate::write::{self, Beside};
+use crate::write::{self, ExtraWrites};
 
 /// The write handle for one environment.
 #[derive(Debug)]
@@ -78,12 +78,12 @@ impl Store for PostgresStore {
         }
         self.check_hold()?;
         let importing = Some(changes.environment.incarnation == Incarnation::IMPORTING);
-        let beside = Beside {
+        let extra_writes = ExtraWrites {
             reach: self.reached.to_store(&changes.external_taken),
             importing: importing.filter(|_| self.importing != importing),
         };
         let mut session = self.shared.pool.take()?;
-        let result = write::commit(&mut session, self.environment, self.epoch, changes, beside);
+        let result = write::commit(&mut session, self.environment, self.epoch, changes, extra_writes);
         match &result {
             Ok(()) => {
                 self.importing = importing;
@@ -94,7 +94,7 @@ impl Store for PostgresStore {
             Err(error) => match error.kind {
                 StoreErrorKind::Unknown => self.unresolved = Some(changes.commit),
                 // A fenced owner may be connected to a database that is no longer in service.
-                StoreErrorKind::Fenced | StoreErrorKind::Unavailable => self.shared.pool.forget_free(),
+                StoreErrorKind::Fenced | StoreErrorKind::Unavailable => self.shared.pool.discard_idle(),
                 StoreErrorKind::Full => self.shared.note_full(),
                 _ => self.shared.pool.give(session),
             },
@@ -105,7 +105,7 @@ impl Store for PostgresStore {
     fn resolve(&mut self, commit: CommitSequence) -> Result<Resolution, StoreError> {
         self.check_hold()?;
         // The idle connections may lead to a server that is gone.
-        self.shared.pool.forget_free();
+        self.shared.pool.discard_idle();
         let session = self.shared.pool.connect()?;
         let was_sent = std::mem::replace(&mut self.claim_sent, true);
         let resolution = claim_number(&session, self.environment, self.epoch, commit)?;

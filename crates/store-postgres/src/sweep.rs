@@ -54,13 +54,13 @@ const BEFORE_ALL: Key = (i32::MIN, i64::MIN, i64::MIN);
 
 impl Sweep {
     /// Returns whether a sweep is in progress.
-    pub(crate) fn goes_on(&self) -> bool {
+    pub(crate) fn is_in_progress(&self) -> bool {
         self.marks.is_some() || self.removes
     }
 
     /// Processes one page, if a sweep is in progress or due.
     pub(crate) fn step(&mut self, session: &Session) -> Result<(), StoreError> {
-        if !self.goes_on() && self.begun.is_none_or(|begun| begun.elapsed() >= EVERY) {
+        if !self.is_in_progress() && self.begun.is_none_or(|begun| begun.elapsed() >= EVERY) {
             self.begun = Some(Instant::now());
             self.marks = self.count.is_multiple_of(MARK_EVERY).then_some(BEFORE_ALL);
             self.removes = true;

@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_text_comes_back_and_plain_text_is_stored_as_it_is() {
+    fn any_text_round_trips_and_plain_text_is_stored_unchanged() {
         for text in ["", "emails", "ü\\0", "a\0b", "\u{10FFFF}", "\0\u{10FFFF}0\u{10FFFF}\u{10FFFF}\0"] {
             let stored = stored(text);
             assert!(!stored.contains('\0'));

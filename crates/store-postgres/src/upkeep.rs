@@ -28,17 +28,17 @@ use crate::row::{get, text};
 use crate::session::{Session, quoted};
 
 /// How often the count of removed rows is checked.
-const ASK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The delay after an error.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The statement timeout, long enough to vacuum a large table and its indexes.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3_600);
+const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The maximum pause between vacuums of a table. Up to it, pauses limit vacuuming to a tenth of the time.
 const REST_MAX: Duration = Duration::from_secs(60);
 
 /// Lists the tables with many dead tuples, and the oldest transaction that may still need any. Autovacuum
 /// workers are ignored, because they do not keep dead tuples from being removed.
-pub(crate) const UNTIDY: &str = "select s.relname::text, least(pg_snapshot_xmin(pg_current_snapshot())::text::bigint, \
+pub(crate) const BLOATED_TABLES: &str = "select s.relname::text, least(pg_snapshot_xmin(pg_current_snapshot())::text::bigint, \
      pg_snapshot_xmax(pg_current_snapshot())::text::bigint - coalesce((select max(age(a.backend_xmin)) \
      from pg_stat_activity a where a.backend_type <> 'autovacuum worker'), 0)) \
      from pg_stat_user_tables s where s.schemaname = current_schema() and s.n_dead_tup > $1 + s.n_live_tup / 5 \
@@ -128,9 +128,9 @@ impl Upkeep {
 
     fn run(&self, pool: &Pool, ownership: &Ownership) {
         let mut last = HashMap::new();
-        let mut wait = ASK_EVERY;
+        let mut wait = CHECK_EVERY;
         while !self.wait(wait) {
-            wait = ASK_EVERY;
+            wait = CHECK_EVERY;
             if ownership.presence.hold().is_none() {
                 continue;
             }
@@ -167,7 +167,8 @@ impl Upkeep {
 
     fn tidy(&self, pool: &Pool, last: &mut HashMap<Box<str>, Last>) -> Result<(), StoreError> {
         let dead = pool.settings().vacuum_after.cast_signed();
-        let untidy = pool.with(|session| session.query(UNTIDY, &[&dead], "reading table statistics"))?;
+        let untidy =
+            pool.with(|session| session.query(BLOATED_TABLES, &[&dead], "reading table statistics"))?;
         let mut tables = Vec::new();
         for row in &untidy {
             let (table, oldest): (Box<str>, i64) = (text(row, 0)?, get(row, 1)?);
@@ -205,7 +206,7 @@ impl Upkeep {
         pool: &Pool,
         work: impl FnOnce(&Session) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        let session = pool.connect_for(ANSWER_TIMEOUT)?;
+        let session = pool.connect_for(STATEMENT_TIMEOUT)?;
         // Suppresses the warning that a table was skipped because another session is vacuuming it.
         session.batch("set client_min_messages = error", "preparing a vacuum")?;
         let rows = session.query("select pg_backend_pid()", &[], "preparing a vacuum")?;
@@ -259,14 +260,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_vacuum_that_would_find_nothing_is_not_made() {
+    fn a_vacuum_that_would_reclaim_nothing_is_skipped() {
         let last = Last { oldest: 700, ended: Instant::now(), took: Duration::ZERO };
         assert!(!last.is_over(700), "the same transaction is open still");
         assert!(last.is_over(701));
     }
 
     #[test]
-    fn a_table_that_takes_long_rests() {
+    fn a_slow_vacuum_delays_the_next_one() {
         let ended = Instant::now();
         let after = |took: u64| Last { oldest: 1, ended, took: Duration::from_secs(took) }.is_over(2);
         assert!(after(0));

@@ -6,7 +6,7 @@
 //! `NOTIFY` serializes commits, so senders use it only while the watcher is idle. While commands arrive, the
 //! watcher polls every 10 ms. After 50 ms without any it marks itself asleep, and the next sender notifies
 //! it. A notification that is lost, or a send that races with falling asleep, adds up to
-//! [`LOOK_AT_LEAST_EVERY`] of latency.
+//! [`IDLE_POLL_EVERY`] of latency.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,12 +28,11 @@ use crate::row::{get, text};
 use crate::session::Session;
 use crate::sweep::Sweep;
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The number of consecutive empty polls after which the watcher sleeps.
-const LOOKS_BEFORE_SLEEP: u32 = 5;
-const LOOK_AT_LEAST_EVERY: Duration = Duration::from_millis(250);
-const _: () =
-    assert!(LOOK_AT_LEAST_EVERY.as_millis() <= 500, "a lost notification may cost at most a second");
+const POLLS_BEFORE_SLEEP: u32 = 5;
+const IDLE_POLL_EVERY: Duration = Duration::from_millis(250);
+const _: () = assert!(IDLE_POLL_EVERY.as_millis() <= 500, "a lost notification may cost at most a second");
 /// The interval at which environments that still have pending commands are woken again.
 const REMIND_EVERY: Duration = Duration::from_secs(1);
 /// The maximum number of rows, one per transaction and environment, in a poll. After a full poll, all
@@ -100,7 +99,7 @@ impl Run {
             {
                 tracing::warn!(%error, ?lasted, "cannot poll the SQL intake");
             }
-            wait = LOOK_AT_LEAST_EVERY.mul_f64(0.5 + fastrand::f64());
+            wait = IDLE_POLL_EVERY.mul_f64(0.5 + fastrand::f64());
         }
     }
 
@@ -112,15 +111,15 @@ impl Run {
         // The horizon is per connection, because a crash lets PostgreSQL reuse the IDs of transactions that
         // left nothing durable.
         let mut horizon = Horizon::of(&session.query(HORIZON, &[], CONTEXT)?)?;
-        let (mut in_vain, mut reminded, mut sweep) = (0, Instant::now(), Sweep::default());
+        let (mut empty_polls, mut reminded, mut sweep) = (0, Instant::now(), Sweep::default());
         let mut may_wait = self.remind_all(session)?;
         loop {
-            let (found, is_full) = self.look(session, &mut horizon)?;
+            let (found, is_full) = self.poll_intake(session, &mut horizon)?;
             if let Some(lasted) = self.outage.over(self.begun.elapsed()) {
                 tracing::info!(?lasted, "SQL intake polling recovered");
             }
             let asleep = self.watcher.asleep.load(Ordering::Relaxed);
-            in_vain = if found.is_empty() { in_vain + 1 } else { 0 };
+            empty_polls = if found.is_empty() { empty_polls + 1 } else { 0 };
             let has_found = !found.is_empty();
             may_wait.extend(found);
             if is_full {
@@ -129,23 +128,23 @@ impl Run {
                 may_wait = self.remind(session, &may_wait)?;
                 reminded = Instant::now();
             }
-            if sweep.goes_on() || self.ownership.leads() {
+            if sweep.is_in_progress() || self.ownership.leads() {
                 sweep.step(session)?;
             }
             if has_found && asleep {
                 self.set_asleep(session, false)?;
-            } else if in_vain == LOOKS_BEFORE_SLEEP && !asleep {
+            } else if empty_polls == POLLS_BEFORE_SLEEP && !asleep {
                 // Polls once more before sleeping, because senders that did not see the flag yet have not notified.
                 self.set_asleep(session, true)?;
                 continue;
             }
             if self.watcher.asleep.load(Ordering::Relaxed) {
-                session.await_notification(if sweep.goes_on() { LOOK_EVERY } else { LOOK_AT_LEAST_EVERY });
+                session.await_notification(if sweep.is_in_progress() { POLL_EVERY } else { IDLE_POLL_EVERY });
                 session.take_notification();
                 if self.watcher.wait(Duration::ZERO) {
                     return Ok(());
                 }
-            } else if self.watcher.wait(LOOK_EVERY) {
+            } else if self.watcher.wait(POLL_EVERY) {
                 return Ok(());
             }
         }
@@ -165,7 +164,7 @@ impl Run {
 
     /// Wakes and returns the environments with new commands, and whether there may be more. Advances
     /// `horizon` to this poll's snapshot.
-    fn look(
+    fn poll_intake(
         &self,
         session: &mut Session,
         horizon: &mut Horizon,

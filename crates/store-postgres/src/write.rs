@@ -63,7 +63,7 @@ fn count_of<T>(rows: &[T]) -> i64 {
 
 /// Optional state that is written in the same transaction as a change set.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Beside {
+pub(crate) struct ExtraWrites {
     /// The transactions that the next intake read must cover.
     pub(crate) reach: Option<Reach>,
     /// Whether the environment is being imported, in which case the SQL functions reject calls for it.
@@ -78,19 +78,19 @@ pub(crate) fn commit(
     environment: i32,
     epoch: i64,
     changes: &ChangeSet,
-    beside: Beside,
+    extra_writes: ExtraWrites,
 ) -> Result<(), StoreError> {
     let mut steps = steps_of(environment, epoch, changes)?;
-    if let Some(reach) = beside.reach {
+    if let Some(reach) = extra_writes.reach {
         step!(steps, STORE_REACH, environment, reach.since, reach.earlier);
     }
-    if let Some(importing) = beside.importing {
+    if let Some(importing) = extra_writes.importing {
         step!(steps, IMPORTING, environment, importing);
     }
     let texts: Vec<_> = steps.steps.iter().map(|step| step.sql).collect();
     session.prepare(&texts)?;
     session.take_warning();
-    let answers = {
+    let results = {
         let mut sent: Vec<BoxFuture<'_, Result<(), Error>>> = Vec::new();
         let client = session.client();
         sent.push(Box::pin(client.batch_execute("begin")));
@@ -101,19 +101,19 @@ pub(crate) fn commit(
             sent.push(Box::pin(async move { client.execute(statement, &values).await.map(drop) }));
         }
         sent.push(Box::pin(client.batch_execute("commit")));
-        session.run(answers_in_order(sent))
+        session.run(run_pipeline(sent))
     };
     let unknown = |why: &str| StoreError::new(StoreErrorKind::Unknown, format!("committing: {why}"));
-    let answers = match answers {
+    let results = match results {
         None => return Err(unknown("no response")),
         // The connection is discarded, which rolls the transaction back.
         Some(Err(unsent)) => {
             let what = "a statement could not be sent";
             return Err(StoreError::new(StoreErrorKind::Unavailable, what).with_source(unsent));
         }
-        Some(Ok(answers)) => answers,
+        Some(Ok(results)) => results,
     };
-    match answers.into_iter().find_map(Result::err) {
+    match results.into_iter().find_map(Result::err) {
         // A cancelled wait for synchronous replication succeeds with a warning. The commit may exist only on
         // the primary, and a failover would lose it.
         None if session.take_warning() => Err(unknown("the database warned")),
@@ -127,7 +127,7 @@ pub(crate) fn commit(
 ///
 /// # Errors
 /// A statement could not be sent, so no later one was, in particular not `commit`.
-async fn answers_in_order(
+async fn run_pipeline(
     statements: Vec<BoxFuture<'_, Result<(), Error>>>,
 ) -> Result<Vec<Result<(), Error>>, Error> {
     let mut sent = Vec::new();
@@ -145,12 +145,12 @@ async fn answers_in_order(
             Some(Ok(())) => {}
         }
     }
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for mut statement in sent {
         statement.as_mut().await;
-        answers.extend(statement.as_mut().take_output());
+        results.extend(statement.as_mut().take_output());
     }
-    Ok(answers)
+    Ok(results)
 }
 
 fn steps_of(environment: i32, epoch: i64, changes: &ChangeSet) -> Result<Steps, StoreError> {

@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::connection::{Database, set, sync_directory};
 use crate::copying::Copying;
-use crate::directory::make_private;
+use crate::directory::create_private;
 use crate::error::{before_commit, of_file, opening};
 use crate::factory::FactoryState;
 use crate::migrate::{self, LAYOUT, Schema};
@@ -78,7 +78,7 @@ impl NewBackup {
             }
         }
         let all = shared.catalogue.names()?;
-        make_private(&unfinished).map_err(of_file(format!("creating {}", unfinished.display())))?;
+        create_private(&unfinished).map_err(of_file(format!("creating {}", unfinished.display())))?;
         Ok(Self { shared, to: to.to_owned(), unfinished, entries: Vec::new(), all, has_all_keys: false })
     }
 

@@ -77,7 +77,7 @@ impl Catalogue {
     }
 
     /// Generates a random, unused file name.
-    pub(crate) fn draw_file(&self) -> Result<String, StoreError> {
+    pub(crate) fn random_file_name(&self) -> Result<String, StoreError> {
         let draw = self.lock().query_row("select lower(hex(randomblob(16)))", [], |row| row.get(0));
         draw.map_err(before_commit("drawing a name"))
     }

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_between_two_steps_is_in_the_copy_which_ends() {
+    fn a_copy_finishes_and_includes_writes_between_its_steps() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let from = Connection::open(directory.path().join("from")).expect("it opens");
         set(&from, "journal_mode", "wal").expect("it is set");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_is_not_made_over_a_file_that_is_there() {
+    fn a_copy_does_not_overwrite_an_existing_file() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let from = Connection::open(directory.path().join("from")).expect("it opens");
         std::fs::write(directory.path().join("to"), "thesis").expect("it is written");

@@ -25,14 +25,14 @@ const FOLDERS: [&str; 2] = ["environments", "lineage"];
 
 /// Creates a directory that only its owner can access, because it will hold messages and signing secrets. An
 /// existing directory is left unchanged.
-pub(crate) fn make_private(path: &Path) -> std::io::Result<()> {
+pub(crate) fn create_private(path: &Path) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 /// Locks a data directory for this process, creating it if necessary. Dropping the file releases the lock.
 pub(crate) fn take(path: &Path) -> Result<File, StoreError> {
     let context = |what: &str| format!("{what} {}", path.display());
-    make_private(path).map_err(of_file(context("creating the data directory")))?;
+    create_private(path).map_err(of_file(context("creating the data directory")))?;
     let is_new = !path.join("format").exists();
     if is_new {
         refuse_foreign(path)?;
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn foreign_and_later_directories_are_refused_and_left_alone() {
+    fn foreign_and_newer_directories_are_rejected_untouched() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         fs::write(directory.path().join("thesis.doc"), "").expect("it is written");
         assert!(refused(directory.path()).contains("not empty: it contains thesis.doc"));
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_creation_that_was_cut_short_is_finished() {
+    fn an_interrupted_creation_is_completed() {
         type Step = fn(&Path) -> std::io::Result<()>;
         let steps: [Step; 6] = [
             |path| fs::create_dir_all(path.join("backups/kept")),
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_of_the_same_name_that_hold_something_are_foreign() {
+    fn non_empty_subdirectories_with_the_same_names_are_foreign() {
         for folder in FOLDERS {
             let directory = tempfile::tempdir().expect("a directory can be made");
             fs::create_dir(directory.path().join(folder)).expect("it is made");

@@ -19,7 +19,7 @@ use crate::catalogue::{Catalogue, Entry};
 use crate::checkpoint::Checkpointer;
 use crate::connection::{Database, Missing, sync_directory};
 use crate::error::{before_commit, of_file};
-use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, WitnessFiles, Witnesses, judge, missing_commits};
+use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore, judge, missing_commits};
 use crate::migrate::Schema;
 use crate::row::{QUEUE_COLUMNS, queue_with_counters};
 use crate::settings::SqliteSettings;
@@ -37,7 +37,7 @@ pub struct SqliteFactory {
 #[derive(Debug)]
 pub(crate) struct FactoryState {
     pub(crate) settings: SqliteSettings,
-    pub(crate) witnesses: Box<dyn Witnesses>,
+    pub(crate) marker_store: Box<dyn MarkerStore>,
     pub(crate) space: Box<dyn Space>,
     pub(crate) checkpointer: Checkpointer,
     pub(crate) catalogue: Catalogue,
@@ -82,7 +82,7 @@ impl SqliteFactory {
         let space = FileSpace::new(path.to_owned(), &settings);
         let catalogue = with_reserve(&space, || Catalogue::open(&catalogue, missing))?;
         let shared = FactoryState {
-            witnesses: Box::new(WitnessFiles::new(path.join("lineage"))),
+            marker_store: Box::new(MarkerFiles::new(path.join("lineage"))),
             space: Box::new(space),
             checkpointer: Checkpointer::start(&settings)
                 .map_err(of_file("starting the checkpoint thread"))?,
@@ -147,7 +147,7 @@ impl SqliteFactory {
             synchronous: shared.settings.synchronous,
         };
         let connection = database.connect_writer(entry.missing)?;
-        let mark = shared.witnesses.load(&entry.file);
+        let mark = shared.marker_store.load(&entry.file);
         let taken = database
             .prepare_writer(&connection, entry.missing, open.cache_kib, Schema::Environment)
             .and_then(|()| take_over(&connection, mark.as_ref(), shared.settings.assume_restart));
@@ -167,7 +167,7 @@ impl SqliteFactory {
             );
         }
         let mark = Mark { lineage: taken.lineage, commit: taken.opened.commit };
-        let marker = shared.witnesses.begin(&entry.file, &mark)?;
+        let marker = shared.marker_store.begin(&entry.file, &mark)?;
         if entry.missing == Missing::Create && shared.vfs.is_none() {
             sync_directory(&shared.environments).map_err(of_file("flushing the directory"))?;
         }

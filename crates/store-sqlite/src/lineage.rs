@@ -34,7 +34,7 @@ pub(crate) struct Mark {
 }
 
 /// Storage for markers. `file` is an environment's random file name.
-pub(crate) trait Witnesses: Send + Sync + std::fmt::Debug {
+pub(crate) trait MarkerStore: Send + Sync + std::fmt::Debug {
     /// Reads a marker. Returns `None` if it is missing or cannot be trusted.
     fn load(&self, file: &str) -> Option<Mark>;
     /// Durably creates a marker as a new file, so that an older marker copied over it records the wrong file
@@ -67,11 +67,11 @@ pub(crate) fn judge(mark: Option<&Mark>, lineage: &str, commit: CommitSequence) 
 
 /// Markers stored as one file per environment, with the fixed-width fields `lineage commit written inode born`.
 #[derive(Debug)]
-pub(crate) struct WitnessFiles {
+pub(crate) struct MarkerFiles {
     directory: PathBuf,
 }
 
-impl WitnessFiles {
+impl MarkerFiles {
     pub(crate) fn new(directory: PathBuf) -> Self {
         Self { directory }
     }
@@ -110,7 +110,7 @@ fn identity(file: &Metadata) -> String {
     format!("{:020} {:020}", file.ino(), born.unwrap_or_default().as_nanos())
 }
 
-impl Witnesses for WitnessFiles {
+impl MarkerStore for MarkerFiles {
     fn load(&self, file: &str) -> Option<Mark> {
         let path = self.directory.join(file);
         let text = std::fs::read_to_string(&path).ok()?;
@@ -146,35 +146,35 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_read_back_and_a_copied_or_damaged_one_is_not() {
+    fn a_marker_round_trips_and_a_copied_or_damaged_one_is_ignored() {
         let directory = tempfile::tempdir().expect("a directory can be made");
-        let witnesses = WitnessFiles::new(directory.path().to_owned());
-        assert_eq!(witnesses.load("a"), None);
-        let marker = witnesses.begin("a", &mark(0)).expect("it is written");
+        let marker_store = MarkerFiles::new(directory.path().to_owned());
+        assert_eq!(marker_store.load("a"), None);
+        let marker = marker_store.begin("a", &mark(0)).expect("it is written");
         marker.note(CommitSequence(u64::MAX));
-        assert_eq!(witnesses.load("a"), Some(mark(u64::MAX)));
+        assert_eq!(marker_store.load("a"), Some(mark(u64::MAX)));
         marker.note(CommitSequence(7));
-        assert_eq!(witnesses.load("a"), Some(mark(7)));
+        assert_eq!(marker_store.load("a"), Some(mark(7)));
 
         std::fs::copy(directory.path().join("a"), directory.path().join("b")).expect("it is copied");
-        assert_eq!(witnesses.load("b"), None, "a copy is not the file that it names");
+        assert_eq!(marker_store.load("b"), None, "a copy is not the file that it names");
         std::fs::write(directory.path().join("a"), "0123").expect("it is damaged");
-        assert_eq!(witnesses.load("a"), None);
+        assert_eq!(marker_store.load("a"), None);
     }
 
     #[test]
-    fn a_mark_that_is_written_over_by_an_older_copy_of_itself_is_not_trusted() {
+    fn a_marker_overwritten_by_an_older_copy_is_not_trusted() {
         let directory = tempfile::tempdir().expect("a directory can be made");
-        let witnesses = WitnessFiles::new(directory.path().to_owned());
-        witnesses.begin("a", &mark(1)).expect("it is written");
+        let marker_store = MarkerFiles::new(directory.path().to_owned());
+        marker_store.begin("a", &mark(1)).expect("it is written");
         let older = std::fs::read(directory.path().join("a")).expect("it is there");
-        witnesses.begin("a", &mark(2)).expect("it is written");
+        marker_store.begin("a", &mark(2)).expect("it is written");
         std::fs::write(directory.path().join("a"), older).expect("it is written over");
-        assert_eq!(witnesses.load("a"), None);
+        assert_eq!(marker_store.load("a"), None);
     }
 
     #[test]
-    fn a_database_behind_its_mark_was_restored() {
+    fn a_database_behind_its_marker_was_restored() {
         let judged = |commit| judge(Some(&mark(5)), &mark(0).lineage, CommitSequence(commit));
         assert_eq!(
             (judged(4), judged(5), judged(6)),

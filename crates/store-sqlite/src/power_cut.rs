@@ -28,7 +28,7 @@ use crate::catalogue::Catalogue;
 use crate::checkpoint::Checkpointer;
 use crate::connection::{Database, Missing};
 use crate::factory::{FactoryState, SqliteFactory};
-use crate::lineage::{Mark, Marker, Witnesses};
+use crate::lineage::{Mark, Marker, MarkerStore};
 use crate::settings::SqliteSettings;
 use crate::space::{Known, Space};
 
@@ -70,7 +70,7 @@ impl Disk {
             synchronous: settings.synchronous,
         };
         Ok(SqliteFactory::over(FactoryState {
-            witnesses: Box::new(self.clone()),
+            marker_store: Box::new(self.clone()),
             space: Box::new(self.clone()),
             checkpointer: Checkpointer::inline(&settings),
             catalogue: Catalogue::open(&catalogue, Missing::Create)?,
@@ -170,7 +170,7 @@ fn lock(medium: &Mutex<Medium>) -> MutexGuard<'_, Medium> {
 }
 
 /// Markers survive every power cut, so a lost commit shows up as a restore.
-impl Witnesses for Disk {
+impl MarkerStore for Disk {
     fn load(&self, file: &str) -> Option<Mark> {
         let medium = self.medium();
         let (lineage, commit) = medium.marks.get(file)?;

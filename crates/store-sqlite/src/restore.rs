@@ -92,7 +92,7 @@ impl SqliteFactory {
         let mut new = NewFiles { directory: self.shared().environments.clone(), files: Vec::new() };
         for name in environments {
             let entry = backup.entry(name)?;
-            let file = self.shared().catalogue.draw_file()?;
+            let file = self.shared().catalogue.random_file_name()?;
             let path = new.add(&file);
             put(&backup.directory.join(&entry.file), &path, entry, after)?;
             done(&entry.of);

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn each_scan_walks_its_index_from_its_key_and_sorts_nothing() {
+    fn each_scan_seeks_its_index_and_does_not_sort() {
         let ready = "SEARCH delivery USING INDEX delivery_ready (queue=?";
         let key = "priority_descending=? AND retried=? AND order_at=? AND rowid>?";
         assert_eq!(plan(&READY.ties_sql()), format!("{ready} AND {key})"));

@@ -18,7 +18,7 @@ use crate::backup::MANIFEST;
 use crate::catalogue::Catalogue;
 use crate::connection::{Database, Missing};
 use crate::error::before_commit;
-use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, WitnessFiles, Witnesses as _, missing_commits};
+use crate::lineage::{MISSING_COMMITS_ADVICE, Mark, MarkerFiles, MarkerStore as _, missing_commits};
 use crate::restore::SqliteBackup;
 use crate::row::{CONTENT_COLUMNS, DEDUP_COLUMNS, DELIVERY_COLUMNS, QUEUE_COLUMNS};
 use crate::settings::Synchronous;
@@ -84,7 +84,7 @@ impl Snapshots for SqliteSnapshots {
                     return Ok(Box::new(Empty(SnapshotHead::default())));
                 }
                 let database = Database { path: path.clone(), vfs: None, synchronous: Synchronous::Full };
-                let mark = WitnessFiles::new(environments.with_file_name("lineage")).load(&entry.file);
+                let mark = MarkerFiles::new(environments.with_file_name("lineage")).load(&entry.file);
                 (crate::migrate::for_reading(database.open_reader(CACHE_KIB)?, &path)?, mark)
             }
         };
@@ -299,7 +299,7 @@ mod tests {
     use crate::migrate::Schema;
 
     #[test]
-    fn each_page_begins_behind_its_key_and_sorts_nothing() {
+    fn each_page_starts_after_its_key_and_does_not_sort() {
         let connection = Connection::open_in_memory().expect("memory opens");
         Schema::Environment.migrate(&connection, None).expect("the schema is valid");
         for kind in RowKind::ALL {

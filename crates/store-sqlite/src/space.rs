@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reserve_is_made_of_blocks_released_in_parts_and_replenished() {
+    fn the_reserve_is_allocated_released_in_parts_and_replenished() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let space = space(&directory, 0);
         let blocks = || fs::metadata(directory.path().join("reserve")).map(|found| found.blocks() * 512);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn without_room_there_is_no_reserve_and_room_is_low() {
+    fn without_free_space_no_reserve_is_created_and_space_is_low() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let space = space(&directory, u64::MAX / 2);
         assert!(space.is_low(&Known::default()));
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reserve_of_another_size_is_made_anew() {
+    fn a_reserve_of_another_size_is_recreated() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         fs::write(directory.path().join("reserve"), "short").expect("it is written");
         assert!(!space(&directory, 0).is_low(&Known::default()));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn free_pages_are_room_for_half_of_what_there_should_be_and_a_full_log_takes_room() {
+    fn free_pages_count_for_half_the_minimum_and_a_pending_checkpoint_uses_space() {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let free = space(&directory, 0).room().expect("it says").0;
         // Other tests use the same file system.

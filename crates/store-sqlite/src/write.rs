@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_leaves_the_indexes_by_expiry_and_message_alone() {
+    fn an_update_does_not_write_the_expiry_and_message_indexes() {
         assert_eq!((written(UPDATE_DELIVERY), written(REWRITE_DELIVERY)), (3, 5));
     }
 }

@@ -65,12 +65,12 @@ impl Place for Directory {
 }
 
 /// Returns the rules that need application transactions, which this store does not support.
-fn beside_the_owner() -> impl Iterator<Item = &'static str> {
-    rules().filter(|rule| rule.beside).map(|rule| rule.name)
+fn external_rules() -> impl Iterator<Item = &'static str> {
+    rules().filter(|rule| rule.is_external).map(|rule| rule.name)
 }
 
 #[test]
-fn the_sqlite_store_keeps_the_contract() {
+fn the_sqlite_store_passes_the_conformance_suite() {
     let left_out = exercise(|| Box::new(Directory::new()));
-    assert!(left_out.iter().copied().eq(beside_the_owner()), "{left_out:?}");
+    assert!(left_out.iter().copied().eq(external_rules()), "{left_out:?}");
 }

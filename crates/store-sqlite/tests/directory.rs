@@ -39,7 +39,7 @@ fn log_bytes(path: &Path) -> u64 {
 }
 
 #[test]
-fn the_log_stays_bounded_while_commits_follow_each_other() {
+fn the_wal_stays_bounded_under_continuous_commits() {
     let directory = new_directory();
     let settings = SqliteSettings {
         checkpoint_wake_bytes: 1 << 20,
@@ -67,7 +67,7 @@ fn the_log_stays_bounded_while_commits_follow_each_other() {
 }
 
 #[test]
-fn a_closed_environment_is_one_file_and_a_dropped_one_is_found_whole() {
+fn a_closed_environment_is_one_file_and_a_dropped_store_loses_nothing() {
     let directory = new_directory();
     let factory = open(directory.path());
     let mut owner = Owner::open(&factory);
@@ -83,7 +83,7 @@ fn a_closed_environment_is_one_file_and_a_dropped_one_is_found_whole() {
 }
 
 #[test]
-fn one_factory_at_a_time_even_while_only_a_store_is_left_of_it() {
+fn the_directory_stays_locked_while_a_store_outlives_its_factory() {
     let directory = new_directory();
     let factory = open(directory.path());
     let owner = Owner::open(&factory);
@@ -95,7 +95,7 @@ fn one_factory_at_a_time_even_while_only_a_store_is_left_of_it() {
 }
 
 #[test]
-fn a_database_of_another_layout_is_refused_and_says_so() {
+fn a_database_with_another_layout_is_rejected_with_the_reason() {
     let directory = new_directory();
     let factory = open(directory.path());
     Owner::open(&factory).close();
@@ -191,7 +191,7 @@ fn a_copy_of_the_whole_directory_is_a_restore_unless_a_restart_is_assumed() {
 }
 
 #[test]
-fn a_copy_that_is_written_over_the_files_it_was_made_of_is_a_restore() {
+fn a_copy_written_over_its_original_files_is_a_restore() {
     let directory = new_directory();
     let (data, copy) = (directory.path().join("data"), directory.path().join("copy"));
     let factory = open(&data);
@@ -255,7 +255,7 @@ fn an_older_copy_written_over_the_directory_in_place_is_a_restore() {
 }
 
 #[test]
-fn a_file_that_was_lost_is_damage_and_not_a_new_environment() {
+fn a_missing_file_is_corruption_and_not_a_new_environment() {
     let directory = new_directory();
     let factory = open(directory.path());
     let mut owner = Owner::open(&factory);
@@ -270,7 +270,7 @@ fn a_file_that_was_lost_is_damage_and_not_a_new_environment() {
 }
 
 #[test]
-fn a_catalogue_that_was_lost_is_damage_and_not_an_empty_directory() {
+fn a_missing_catalogue_is_corruption_and_not_an_empty_directory() {
     for is_removed in [true, false] {
         let directory = new_directory();
         let catalogue = directory.path().join("catalogue.sqlite");
@@ -290,7 +290,7 @@ fn a_catalogue_that_was_lost_is_damage_and_not_an_empty_directory() {
 }
 
 #[test]
-fn a_file_that_is_something_else_is_damage() {
+fn a_foreign_file_is_reported_as_corrupt() {
     for content in ["not a database, but long enough to be looked at as one ".repeat(50), String::new()] {
         let directory = new_directory();
         let factory = open(directory.path());
@@ -304,7 +304,7 @@ fn a_file_that_is_something_else_is_damage() {
 }
 
 #[test]
-fn ten_thousand_known_environments_cost_nothing_until_they_are_opened() {
+fn ten_thousand_environments_cost_nothing_until_they_are_opened() {
     let directory = new_directory();
     let settings = SqliteSettings { synchronous: Synchronous::Off, ..settings() };
     let open = || SqliteFactory::open(directory.path(), settings.clone()).expect("the directory is free");

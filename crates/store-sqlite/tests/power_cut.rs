@@ -158,7 +158,7 @@ fn nothing_is_lost(played: &Played, synchronous: Synchronous) -> Result<Lineage,
 }
 
 #[test]
-fn every_commit_that_was_answered_is_there_after_a_power_cut() {
+fn every_acknowledged_commit_survives_a_power_cut() {
     let (mut cut_in_commit, mut kept) = (0, 0);
     for seed in 0..300 {
         let played = play(seed, Synchronous::Full, new_disk());
@@ -184,7 +184,7 @@ fn without_flushes_the_same_test_notices_the_loss() {
 }
 
 #[test]
-fn the_power_may_go_at_any_moment_of_the_first_opening() {
+fn a_power_cut_at_any_point_of_the_first_open_is_safe() {
     for operations in 0..200 {
         let disk = new_disk();
         disk.fail_after(operations);
@@ -226,7 +226,7 @@ fn fail_a_flush(disk: &Disk, random: &mut SplitMix) -> (SqliteFactory, Owner, Co
 }
 
 #[test]
-fn a_failed_flush_is_unknown_until_it_is_resolved_and_stays_what_was_said() {
+fn a_failed_flush_is_unknown_until_resolved_and_the_resolution_is_durable() {
     for seed in 0..200 {
         let (disk, mut random) = (new_disk(), SplitMix(seed));
         let (_factory, Owner { mut store, reader, .. }, number) = fail_a_flush(&disk, &mut random);
@@ -247,7 +247,7 @@ fn a_failed_flush_is_unknown_until_it_is_resolved_and_stays_what_was_said() {
 }
 
 #[test]
-fn who_opens_again_after_a_failed_flush_builds_on_what_is_durable() {
+fn reopening_after_a_failed_flush_builds_only_on_durable_commits() {
     for seed in 0..200 {
         let (disk, mut random) = (new_disk(), SplitMix(seed));
         let (factory, owner, _) = fail_a_flush(&disk, &mut random);
@@ -267,7 +267,7 @@ fn who_opens_again_after_a_failed_flush_builds_on_what_is_durable() {
 }
 
 #[test]
-fn nobody_builds_on_an_opening_whose_flush_failed() {
+fn no_commit_builds_on_an_open_whose_flush_failed() {
     for (seed, is_new) in (0..60).flat_map(|seed| [(seed, true), (seed, false)]) {
         let (disk, mut random) = (new_disk(), SplitMix(seed));
         let factory = disk.factory(SqliteSettings::default()).expect("the disk works");
@@ -290,7 +290,7 @@ fn nobody_builds_on_an_opening_whose_flush_failed() {
 }
 
 #[test]
-fn a_full_disk_refuses_sends_and_takes_removals_from_the_reserve() {
+fn a_full_disk_rejects_sends_and_uses_the_reserve_for_deletions() {
     let disk = new_disk();
     let (_factory, mut owner) = open(&disk);
     disk.set_reserve(1 << 20);
@@ -340,7 +340,7 @@ impl Place for OnDisk {
 }
 
 #[test]
-fn the_store_keeps_the_contract_over_this_disk_too() {
+fn the_store_passes_the_conformance_suite_on_the_simulated_disk() {
     let left_out = exercise(|| Box::new(OnDisk(new_disk(), None)));
     assert!(!left_out.is_empty(), "nobody writes beside the owner");
 }

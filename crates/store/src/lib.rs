@@ -61,7 +61,7 @@ use millpond_core::{ChangeSet, External, LowWater, Page, RowKey, Rows, Scan};
 pub use access_key::AccessKey;
 pub use backup::{BackedUp, Backup, CopyProgress};
 pub use error::{StoreError, StoreErrorKind};
-pub use memory::{BesideError, MemoryBeside, MemoryDisk, MemoryDump, MemoryStore};
+pub use memory::{AppTransactionError, MemoryAppTransaction, MemoryDisk, MemoryDump, MemoryStore};
 pub use outage::Outage;
 pub use servers::{Owner, ServerEntry, Servers, Standing};
 pub use snapshot::{PAGE_BYTES, PAGE_ROWS, RowCounts, RowKind, Snapshot, SnapshotHead, Snapshots, StoredRow};

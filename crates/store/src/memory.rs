@@ -5,7 +5,7 @@
 //!
 //! Invariant: each index holds exactly the keys of the rows that belong in it (`memory/environment.rs`).
 
-mod beside;
+mod app_transaction;
 mod environment;
 mod intake;
 mod snapshot;
@@ -26,7 +26,7 @@ use millpond_core::{Claim, LeaseKey, LowWater};
 
 use crate::{AccessKey, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory, Wake};
 
-pub use beside::{BesideError, MemoryBeside};
+pub use app_transaction::{AppTransactionError, MemoryAppTransaction};
 use environment::Environment;
 pub use store::MemoryStore;
 
@@ -81,7 +81,7 @@ struct Contents {
     environments: BTreeMap<String, Known>,
     access_keys: BTreeMap<String, AccessKey>,
     /// Each environment's lineage and last commit. Excluded from copies, so that a restore can be detected.
-    witnesses: BTreeMap<String, Witness>,
+    lineage_markers: BTreeMap<String, LineageMarker>,
     next_lineage: u64,
     /// The number of restores so far.
     restores: u64,
@@ -109,7 +109,7 @@ struct Known {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Witness {
+struct LineageMarker {
     lineage: u64,
     commit: CommitSequence,
 }
@@ -134,7 +134,7 @@ impl MemoryDisk {
         let copy = Contents {
             environments,
             access_keys: contents.access_keys.clone(),
-            witnesses: BTreeMap::new(),
+            lineage_markers: BTreeMap::new(),
             next_lineage: contents.next_lineage,
             restores: 0,
             space_low: false,
@@ -196,7 +196,7 @@ impl Contents {
     /// Increments the epoch, determines the lineage and returns the stored state.
     fn open(&mut self, name: &str) -> (u64, Opened) {
         let known = self.environments.entry(name.to_owned()).or_default();
-        let witness = self.witnesses.get(name);
+        let witness = self.lineage_markers.get(name);
         let lineage = match witness {
             _ if known.data.lineage == 0 => Lineage::New,
             Some(witness) if witness.lineage == known.data.lineage && witness.commit <= known.data.commit => {
@@ -214,8 +214,8 @@ impl Contents {
         known.data.epoch += 1;
         known.open_stores += 1;
         known.next_due = Some(i64::MIN);
-        let witness = Witness { lineage: known.data.lineage, commit: known.data.commit };
-        self.witnesses.insert(name.to_owned(), witness);
+        let witness = LineageMarker { lineage: known.data.lineage, commit: known.data.commit };
+        self.lineage_markers.insert(name.to_owned(), witness);
         (known.data.epoch, known.data.opened(lineage))
     }
 }
@@ -243,7 +243,7 @@ impl StoreFactory for MemoryDisk {
 
     fn delete_environment(&self, environment: &str) -> Result<bool, StoreError> {
         let mut contents = self.lock();
-        contents.witnesses.remove(environment);
+        contents.lineage_markers.remove(environment);
         Ok(contents.environments.remove(environment).is_some())
     }
 

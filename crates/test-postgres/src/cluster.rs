@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::{Context as _, bail, ensure};
 
-use crate::apart::Apart;
 use crate::guard::Guard;
 use crate::installation::Installation;
+use crate::namespace::Namespace;
 use crate::postmaster::{Postmaster, READY, READY_TO_READ};
-use crate::{Rows, run_apart};
+use crate::{Rows, run_on_thread};
 
 /// The role of all connections, which needs no password.
 const ROLE: &str = "postgres";
@@ -31,7 +31,7 @@ const TAKEN: &str = "Address already in use";
 const INITDB_OPTIONS: [&str; 8] =
     ["--username", ROLE, "--auth", "trust", "--encoding", "UTF8", "--locale", "C"];
 
-pub use recovery::{Base, Moment};
+pub use recovery::{Base, RestorePoint};
 
 /// The part of a cluster that is on a small file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -81,9 +81,9 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::start`].
-    pub fn start_within(apart: Arc<Apart>, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
+    pub fn start_within(namespace: Arc<Namespace>, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let mut own = Self::without_data(settings)?;
-        own.installation.apart = Some(apart);
+        own.installation.namespace = Some(namespace);
         own.settings.push(("listen_addresses".to_owned(), "*".to_owned()));
         own.initialize()?;
         let known = own.data_dir().join("pg_hba.conf");
@@ -97,11 +97,15 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Cluster::start`].
-    pub fn start_in_room(part: Part, mebibytes: u32, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
+    pub fn start_on_small_disk(
+        part: Part,
+        mebibytes: u32,
+        settings: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
         let mut own = Self::without_data(settings)?;
         let room = own.room();
         fs::create_dir(&room).context("a directory cannot be made")?;
-        own.installation.apart = Some(Arc::new(Apart::with_room(&room, mebibytes)?));
+        own.installation.namespace = Some(Arc::new(Namespace::with_room(&room, mebibytes)?));
         let log = match part {
             Part::Data => {
                 own.data = room.join("data");
@@ -148,13 +152,13 @@ impl Cluster {
         self.data.clone()
     }
 
-    /// Returns the caller's path to a file on the file system of [`Cluster::start_in_room`].
+    /// Returns the caller's path to a file on the file system of [`Cluster::start_on_small_disk`].
     ///
     /// # Errors
     /// The cluster has no such file system.
-    pub fn in_room(&self, name: &str) -> anyhow::Result<PathBuf> {
-        let apart = self.installation.apart.as_ref().context("it has no room of its own")?;
-        Ok(apart.seen_from_outside(&self.room().join(name)))
+    pub fn on_small_disk(&self, name: &str) -> anyhow::Result<PathBuf> {
+        let namespace = self.installation.namespace.as_ref().context("it has no room of its own")?;
+        Ok(namespace.seen_from_outside(&self.room().join(name)))
     }
 
     fn room(&self) -> PathBuf {
@@ -186,7 +190,7 @@ impl Cluster {
     /// # Errors
     /// The server is not running, or a statement fails.
     pub fn sql(&self, database: &str, sql: &str) -> anyhow::Result<Rows> {
-        run_apart(&self.url(database), sql)
+        run_on_thread(&self.url(database), sql)
     }
 
     /// Stops the server with a fast shutdown.

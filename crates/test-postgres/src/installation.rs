@@ -9,7 +9,7 @@ use std::sync::Arc;
 use anyhow::bail;
 
 use crate::account::Account;
-use crate::apart::Apart;
+use crate::namespace::Namespace;
 
 /// The variable that names the directory of PostgreSQL's programs, such as `initdb` and `postgres`.
 pub const BIN: &str = "MILLPOND_TEST_POSTGRES_BIN";
@@ -23,7 +23,7 @@ pub(crate) struct Installation {
     directory: PathBuf,
     pub(crate) account: Option<Account>,
     /// The namespace in which the programs run, if any.
-    pub(crate) apart: Option<Arc<Apart>>,
+    pub(crate) namespace: Option<Arc<Namespace>>,
 }
 
 impl Installation {
@@ -41,18 +41,18 @@ impl Installation {
                 ),
             },
         };
-        Ok(Self { directory, account: Account::to_run_as()?, apart: None })
+        Ok(Self { directory, account: Account::to_run_as()?, namespace: None })
     }
 
     /// Builds a command for one of the programs, with a non-root user and without the caller's PostgreSQL
     /// variables.
     pub(crate) fn command(&self, program: &str) -> Command {
         let program = self.directory.join(program);
-        let mut command = match &self.apart {
-            Some(apart) => self.within(apart, &program),
+        let mut command = match &self.namespace {
+            Some(namespace) => self.within(namespace, &program),
             None => Command::new(program),
         };
-        if let Some(account) = self.account.filter(|_| self.apart.is_none()) {
+        if let Some(account) = self.account.filter(|_| self.namespace.is_none()) {
             account.run(&mut command);
         }
         let inherited = std::env::vars_os().map(|(name, _)| name);
@@ -65,8 +65,8 @@ impl Installation {
     }
 
     /// Builds a command that enters the namespace as root and only then switches user.
-    fn within(&self, apart: &Apart, program: &Path) -> Command {
-        let mut words = apart.words().into_iter();
+    fn within(&self, namespace: &Namespace, program: &Path) -> Command {
+        let mut words = namespace.words().into_iter();
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).args(self.account.iter().flat_map(Account::words)).arg(program);
         command

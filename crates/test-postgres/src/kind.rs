@@ -33,7 +33,7 @@ impl Kind {
     }
 
     /// Returns whether this kind of store reports flush durations.
-    pub fn tells_flushes(&self) -> bool {
+    pub fn reports_flushes(&self) -> bool {
         match self {
             Self::Memory | Self::Postgres(_) => false,
             Self::Sqlite => true,
@@ -54,8 +54,8 @@ impl Kind {
 
     /// Prints the store once per process. Writes directly to stderr, because the test runner captures `eprintln!`.
     pub fn announce(&self) {
-        static SAID: Once = Once::new();
-        SAID.call_once(|| {
+        static ANNOUNCED: Once = Once::new();
+        ANNOUNCED.call_once(|| {
             // A closed stderr is not an error.
             let _: std::io::Result<()> = writeln!(std::io::stderr(), "store: {self}");
         });
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_known_is_not_taken_for_another() {
+    fn an_unknown_store_kind_is_rejected() {
         let url = "postgres://postgres@127.0.0.1:20000/tests";
         assert_eq!(Kind::parse(url), Some(Kind::Postgres(url.to_owned())));
         assert_eq!(Kind::parse("sqlite:"), Some(Kind::Sqlite));

@@ -5,7 +5,7 @@
 //!   when the creating process exits for any reason.
 //! - [`Relay`]: a fault-injecting proxy between a server and its clients.
 //! - [`Bouncer`]: a PgBouncer in front of a server.
-//! - [`Apart`]: a private file system or network for a cluster.
+//! - [`Namespace`]: a private file system or network for a cluster.
 //! - [`Schema`]: a uniquely named schema in an existing database.
 //! - [`Kind`]: the store that tests run on, selected by [`STORE`].
 //! - `with-postgres COMMAND`: runs a command, such as the tests, with a cluster's URL in [`STORE`].
@@ -15,21 +15,21 @@
 #![warn(missing_docs)]
 
 mod account;
-mod apart;
 mod bouncer;
 mod cluster;
 mod guard;
 mod installation;
 mod kind;
+mod namespace;
 mod postmaster;
 mod relay;
 mod schema;
 
-pub use apart::Apart;
 pub use bouncer::Bouncer;
-pub use cluster::{Base, Cluster, Moment, Part};
+pub use cluster::{Base, Cluster, Part, RestorePoint};
 pub use installation::BIN;
 pub use kind::Kind;
+pub use namespace::Namespace;
 pub use relay::{Loss, Relay};
 pub use schema::{Schema, unique_name};
 
@@ -42,8 +42,8 @@ pub type Rows = Vec<Vec<Option<String>>>;
 /// Runs statements at a URL and returns their rows.
 fn run(url: &str, sql: &str) -> anyhow::Result<Rows> {
     use postgres::{Client, NoTls, SimpleQueryMessage};
-    let answers = Client::connect(url, NoTls)?.simple_query(sql)?;
-    let rows = answers.iter().filter_map(|answer| match answer {
+    let results = Client::connect(url, NoTls)?.simple_query(sql)?;
+    let rows = results.iter().filter_map(|answer| match answer {
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,
     });
@@ -51,7 +51,7 @@ fn run(url: &str, sql: &str) -> anyhow::Result<Rows> {
 }
 
 /// Like `run`, on a new thread, because the client's runtime cannot be entered from inside another.
-fn run_apart(url: &str, sql: &str) -> anyhow::Result<Rows> {
+fn run_on_thread(url: &str, sql: &str) -> anyhow::Result<Rows> {
     std::thread::scope(|scope| {
         let ran = scope.spawn(|| run(url, sql)).join();
         ran.unwrap_or_else(|_| Err(anyhow::anyhow!("the client panicked over {sql:?}")))

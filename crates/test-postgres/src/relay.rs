@@ -94,7 +94,7 @@ impl Relay {
     }
 
     /// Forwards new connections to this port.
-    pub fn lead_to(&self, port: u16) {
+    pub fn redirect_to(&self, port: u16) {
         self.shared.target.store(port, Ordering::SeqCst);
     }
 
@@ -157,11 +157,11 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>) {
             return;
         }
         // If the server is unreachable, the client's connection is closed.
-        let _: io::Result<()> = lead_on(client, shared);
+        let _: io::Result<()> = forward_connection(client, shared);
     }
 }
 
-fn lead_on(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
+fn forward_connection(client: TcpStream, shared: &Arc<Shared>) -> io::Result<()> {
     let server = TcpStream::connect((Ipv4Addr::LOCALHOST, shared.target.load(Ordering::SeqCst)))?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -268,7 +268,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_passed_on_when_all_of_it_is_there() {
+    fn a_message_is_forwarded_once_it_is_complete() {
         assert_eq!(frame(b"Q\0\0\0\x05\0Q", true), Some(6));
         assert_eq!(frame(b"Q\0\0\0\x05", true), None);
         assert_eq!(frame(b"Q\0\0", true), None);

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::{Rows, run_apart};
+use crate::{Rows, run_on_thread};
 
 /// The name of a schema, which is dropped with this value. The caller creates the schema.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ impl Schema {
     /// # Errors
     /// The database is unreachable, or a statement fails.
     pub fn sql(&self, sql: &str) -> anyhow::Result<Rows> {
-        run_apart(&self.url, &format!("set search_path to {}; {sql}", self.name))
+        run_on_thread(&self.url, &format!("set search_path to {}; {sql}", self.name))
     }
 }
 
@@ -41,7 +41,7 @@ impl Drop for Schema {
     fn drop(&mut self) {
         // Another session may hold locks forever, and the test must still finish.
         let drop = format!("set lock_timeout to '10s'; drop schema if exists {} cascade", self.name);
-        if let Err(error) = run_apart(&self.url, &drop) {
+        if let Err(error) = run_on_thread(&self.url, &drop) {
             eprintln!("the schema {} cannot be dropped: {error:#}", self.name);
         }
     }

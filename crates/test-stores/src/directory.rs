@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_ended_processes_left_is_swept() {
+    fn only_directories_of_exited_processes_are_swept() {
         let parent = tempfile::tempdir().expect("a directory can be made");
         let mut ended = process::Command::new("true").spawn().expect("it can be run");
         ended.wait().expect("it can be waited for");

@@ -13,8 +13,8 @@
 
 #![warn(missing_docs)]
 
-mod apart;
 mod directory;
+mod on_thread;
 mod storage;
 mod stored;
 mod watch;
@@ -26,7 +26,7 @@ use millpond_store::{Opened, Store, StoreError, StoreFactory, Wake};
 pub use millpond_test_postgres::Kind;
 pub use stored::Stored;
 
-use apart::apart;
+use on_thread::on_thread;
 use storage::TempStorage;
 use watch::{Watch, WatchedStore};
 
@@ -37,7 +37,7 @@ use watch::{Watch, WatchedStore};
 pub fn new_store() -> TestStore {
     let kind = Kind::of_tests();
     kind.announce();
-    TestStore { storage: Arc::new(apart(|| TempStorage::new(kind))), watch: Arc::default() }
+    TestStore { storage: Arc::new(on_thread(|| TempStorage::new(kind))), watch: Arc::default() }
 }
 
 /// A test's store. Clones share it, and dropping the last one deletes its rows.
@@ -54,7 +54,7 @@ impl TestStore {
     /// # Panics
     /// If the environment was never opened, or cannot be read.
     pub fn stored(&self, environment: &str) -> Stored {
-        apart(|| self.watch.stored(environment))
+        on_thread(|| self.watch.stored(environment))
     }
 
     fn factory(&self) -> &dyn StoreFactory {

@@ -7,8 +7,8 @@ use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 use millpond_test_postgres::{Kind, Schema};
 
-use crate::apart::apart;
 use crate::directory;
+use crate::on_thread::on_thread;
 
 /// Smaller than a server's disk reserve, which every test would otherwise have to write.
 const RESERVE_BYTES: u64 = 1 << 20;
@@ -52,6 +52,6 @@ impl TempStorage {
 impl Drop for TempStorage {
     fn drop(&mut self) {
         let parts = self.parts.take();
-        apart(|| drop(parts));
+        on_thread(|| drop(parts));
     }
 }

@@ -15,7 +15,7 @@ fn chunk(number: u32) -> ChunkRow {
 }
 
 #[test]
-fn what_is_stored_is_read_back_and_what_was_not_committed_is_not() {
+fn only_committed_rows_are_read_back() {
     let store = new_store();
     let (mut owner, opened) = store.open(ENVIRONMENT).expect("it opens");
     assert_eq!(store.stored(ENVIRONMENT), Stored::default());
@@ -32,7 +32,7 @@ fn what_is_stored_is_read_back_and_what_was_not_committed_is_not() {
 }
 
 #[test]
-fn stores_are_apart_and_clones_are_one() {
+fn stores_are_isolated_and_clones_share_rows() {
     let (one, other) = (new_store(), new_store());
     assert!(one.create_environment(ENVIRONMENT).expect("it is made"));
     assert!(one.clone().has_environment(ENVIRONMENT).expect("an answer"));

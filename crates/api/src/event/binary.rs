@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_be_encoded_is() {
+    fn reserved_characters_are_percent_encoded() {
         assert_eq!(encode("Euro € 😀"), "Euro%20%E2%82%AC%20%F0%9F%98%80");
         assert_eq!(encode("\"%~!"), "%22%25~!");
     }

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_that_would_be_misread_goes_as_base64() {
+    fn an_ambiguous_payload_is_written_as_base64() {
         let member = |kind, bytes: &[u8], content_type| {
             let mut out = String::from("{");
             EventData { kind, bytes: bytes.to_vec() }.push_member(&mut out, content_type);

@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn nesting_is_taken_to_its_limit_and_refused_beyond() {
+    fn nesting_is_accepted_up_to_its_limit() {
         for text in nested(JSON_DEPTH_MAX) {
             assert_eq!(check(&text), Ok(()));
             assert_eq!(check(&format!("[{}]", vec!["[[]]"; 1_000].join(","))), Ok(()));

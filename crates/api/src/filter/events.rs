@@ -39,7 +39,7 @@ impl EventFilter {
     }
 
     /// Returns whether every event of the topic is selected.
-    pub fn takes_all(&self) -> bool {
+    pub fn matches_all(&self) -> bool {
         self.terms.is_empty()
     }
 

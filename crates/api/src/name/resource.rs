@@ -198,7 +198,7 @@ mod tests {
     const HOME: &str = "orgs/acme/projects/shop/envs/prod";
 
     #[test]
-    fn names_are_read_and_written_alike() {
+    fn names_round_trip() {
         let long = "x".repeat(TOPIC_ID_BYTES_MAX);
         for (kind, path) in [
             (Kind::Queue, "queues/mail-out"),
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn other_paths_are_no_names() {
+    fn invalid_names_are_rejected() {
         let long = "x".repeat(TOPIC_ID_BYTES_MAX + 1);
         for path in [
             "topics/",
@@ -255,7 +255,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_accepted_is_written_back_unchanged(text in "orgs/a/projects/b/envs/c/((topics|groups|queues|.)/?[A-Za-z_.]{0,3}/?){0,4}") {
+        fn accepted_names_render_unchanged(text in "orgs/a/projects/b/envs/c/((topics|groups|queues|.)/?[A-Za-z_.]{0,3}/?){0,4}") {
             for kind in [Kind::Group, Kind::Partition, Kind::Queue, Kind::Topic] {
                 if let Ok(name) = ResourceName::parse(kind, "name", &text) {
                     prop_assert_eq!(name.to_string(), &*text);

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_goes_with_filter_order_and_environment() {
+    fn a_token_is_bound_to_filter_order_and_environment() {
         let first = [("filter", "paused = true"), ("order_by", "name desc")];
         let token = parse(&first).expect("valid").token_after("mail");
         let next = [first[0], ("order_by", "name  desc"), ("page_size", "7"), ("page_token", token.as_str())];

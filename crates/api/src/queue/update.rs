@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mask_names_wholes_whatever_the_body_names() {
+    fn a_mask_replaces_whole_fields_regardless_of_the_body() {
         let QueueUpdate { mask, body } =
             update(r#"{"spec":{"delay":"1s"}}"#, Some("spec.backoff, meta.display_name"));
         assert_eq!((mask.of("backoff"), mask.of("delay")), (Naming::Whole, Naming::Kept));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_that_are_none_are_refused() {
+    fn unknown_paths_are_rejected() {
         for text in [
             "",
             "*",
@@ -192,7 +192,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_mask_is_answered(text in r"(spec|meta|\.|,|labels|delay|backoff| |\*){0,8}", noise in ".{0,40}") {
+        fn parsing_any_mask_never_panics(text in r"(spec|meta|\.|,|labels|delay|backoff| |\*){0,8}", noise in ".{0,40}") {
             let _ = (UpdateMask::parse(Kind::Queue, &text), UpdateMask::parse(Kind::Queue, &noise));
             let _ = QueueUpdate::parse(Kind::Queue, noise.as_bytes(), Some(&text));
         }

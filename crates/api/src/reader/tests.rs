@@ -59,7 +59,7 @@ fn collections_are_counted_beyond_what_is_kept() {
 }
 
 #[test]
-fn scalars_take_their_own_kind_only() {
+fn scalars_accept_only_their_own_type() {
     for text in ["-1", "1.0", "1e1", "\"5\"", "4294967296", "11", "true"] {
         assert!(read(text, |root| root.integer(0..=10)).is_err(), "{text}");
     }
@@ -86,7 +86,7 @@ fn thousandths_are_exact() {
 }
 
 #[test]
-fn what_is_not_json_is_malformed() {
+fn invalid_json_is_malformed() {
     for body in [&b""[..], b"{", b"{} {}", b"\xff", b"01", b"\"\n\"", b"nul"] {
         let error = Node::root(body).map(|_| ()).expect_err("not json");
         assert_eq!(error.code, crate::ErrorCode::MalformedJson, "{body:?}");

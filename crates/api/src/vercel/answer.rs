@@ -184,7 +184,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_payload_in_pieces_is_encoded_as_in_one(pieces in vec(vec(any::<u8>(), 0..8), 0..8)) {
+        fn chunked_encoding_matches_whole_encoding(pieces in vec(vec(any::<u8>(), 0..8), 0..8)) {
             let mut encoder = PayloadEncoder::default();
             let mut text: String = pieces.iter().map(|piece| encoder.push(piece)).collect();
             text.push_str(&encoder.finish());
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_a_text_and_what_else_there_is_to_say() {
+    fn errors_have_a_message_and_optional_details() {
         assert_eq!(render_error("a \"b\"", &[]), r#"{"error":"a \"b\""}"#);
         let details =
             [("originalMessageId", Detail::Text("msg_1".to_owned())), ("currentInflight", Detail::Number(5))];
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn results_stand_in_the_order_of_the_parts() {
+    fn results_follow_the_order_of_the_parts() {
         let results = [
             BatchResult::Sent { message_id: "msg_1".to_owned() },
             BatchResult::Failed { status: 400, error: "why".to_owned(), retryable: false },

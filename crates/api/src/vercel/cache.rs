@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_has_a_time_and_tags_if_it_is_said() {
+    fn ttl_and_tags_are_optional() {
         assert_eq!(read(&[]), Ok(CacheOptions { tags: Vec::new(), time_to_live: None }));
         let said = read(&[("x-vercel-revalidate", b"60"), ("x-vercel-cache-tags", b"a, b c,,\xc3\xa4")]);
         let tags = ["a", "b c", "ä"].map(str::to_owned).to_vec();
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_a_segment_without_its_encoding() {
+    fn a_key_is_a_percent_decoded_segment() {
         for (segment, expected) in [
             ("dramatiq-results$92379887", "dramatiq-results$92379887"),
             ("dramatiq-results%2492379887", "dramatiq-results$92379887"),

@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_handle_is_none() {
+    fn invalid_handles_are_rejected() {
         let text = handle().render();
         for bad in
             ["", "visibility", "x", &text[1..], &text[..49], &format!("{text}A"), &format!("{text}="), ID]
@@ -147,14 +147,14 @@ mod tests {
         }
 
         #[test]
-        fn no_text_is_taken_for_a_handle_that_is_written_differently(text in "[0-9A-Za-z_-]{48,52}") {
+        fn only_canonical_handles_are_accepted(text in "[0-9A-Za-z_-]{48,52}") {
             if let Some(handle) = ReceiptHandle::parse(&text) {
                 prop_assert_eq!(handle.render(), text);
             }
         }
 
         #[test]
-        fn no_text_is_taken_for_a_duplicate_that_is_written_differently(text in "dup_[0-9A-Za-z_]{42,44}") {
+        fn only_canonical_duplicate_ids_are_accepted(text in "dup_[0-9A-Za-z_]{42,44}") {
             if let Some(original) = original_of(&text) {
                 let salt = u64::from_str_radix(&text[31..], 16).expect("hex digits");
                 prop_assert_eq!(duplicate_id(&original, salt), text);

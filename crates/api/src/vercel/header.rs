@@ -66,7 +66,7 @@ fn characters(value: &[u8]) -> usize {
 
 /// The response format for messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AnswerForm {
+pub enum ResponseFormat {
     /// `application/x-ndjson`.
     Lines,
     /// `multipart/mixed`.
@@ -86,7 +86,7 @@ pub enum CursorFallback {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReceiveOptions {
     /// The response format.
-    pub form: AnswerForm,
+    pub form: ResponseFormat,
     /// At most this many.
     pub max_messages: u32,
     /// The lease duration. `None` peeks without leasing.
@@ -116,7 +116,7 @@ impl ReceiveOptions {
 
     /// Parses the headers of a receive by ID, which has no message count or initial position.
     pub fn read_by_id<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Result<Self, InputError> {
-        let form = answer_form(header("accept"))?;
+        let form = response_format(header("accept"))?;
         let visibility = number(&header, VISIBILITY, 0..=VERCEL_VISIBILITY_MAX.as_secs())?;
         let visibility = Duration::from_secs(visibility.unwrap_or(VERCEL_VISIBILITY_DEFAULT.as_secs()));
         let max_concurrency = number(&header, MAX_CONCURRENCY, 1..=NUMBER_MAX)?;
@@ -150,7 +150,7 @@ pub fn client_time<'h>(header: impl Fn(&str) -> Option<&'h [u8]>) -> Option<i64>
 }
 
 /// Selects the response format, preferring multipart. A wildcard is not enough: the client must name a format.
-fn answer_form(accept: Option<&[u8]>) -> Result<AnswerForm, InputError> {
+fn response_format(accept: Option<&[u8]>) -> Result<ResponseFormat, InputError> {
     let text = String::from_utf8_lossy(accept.unwrap_or_default());
     let accepts = |wanted: &str| {
         text.split(',').any(|range| {
@@ -161,9 +161,9 @@ fn answer_form(accept: Option<&[u8]>) -> Result<AnswerForm, InputError> {
         })
     };
     if accepts("multipart/mixed") {
-        Ok(AnswerForm::Parts)
+        Ok(ResponseFormat::Parts)
     } else if accepts("application/x-ndjson") {
-        Ok(AnswerForm::Lines)
+        Ok(ResponseFormat::Lines)
     } else {
         Err(Fault::new("multipart/mixed or application/x-ndjson").at("Accept", &text))
     }
@@ -312,7 +312,7 @@ mod tests {
         };
         let plain = read(&[]).expect("all is left out");
         let expected = ReceiveOptions {
-            form: AnswerForm::Parts,
+            form: ResponseFormat::Parts,
             max_messages: 1,
             visibility: Some(Duration::from_secs(60)),
             max_concurrency: None,
@@ -348,15 +348,15 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_says_what_it_can_read() {
-        let form = |accept: Option<&str>| answer_form(accept.map(str::as_bytes)).ok();
+    fn the_accept_header_must_name_a_format() {
+        let form = |accept: Option<&str>| response_format(accept.map(str::as_bytes)).ok();
         for accept in
             ["multipart/mixed", "application/x-ndjson, Multipart/Mixed;q=0.5", "a/b,multipart/mixed"]
         {
-            assert_eq!(form(Some(accept)), Some(AnswerForm::Parts), "{accept}");
+            assert_eq!(form(Some(accept)), Some(ResponseFormat::Parts), "{accept}");
         }
         for accept in ["application/x-ndjson", "multipart/mixed;q=0,application/x-ndjson;charset=utf-8"] {
-            assert_eq!(form(Some(accept)), Some(AnswerForm::Lines), "{accept}");
+            assert_eq!(form(Some(accept)), Some(ResponseFormat::Lines), "{accept}");
         }
         for accept in [None, Some(""), Some("*/*"), Some("multipart/*"), Some("application/json")] {
             assert_eq!(form(accept), None, "{accept:?}");
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deployment_has_a_name_and_a_client_a_clock() {
+    fn deployment_and_client_time_headers_are_parsed() {
         assert_eq!(deployment(with(&[])), Ok(None));
         assert_eq!(deployment(with(&[("vqs-deployment-id", "dpl_1-A")])), Ok(Some("dpl_1-A")));
         for name in ["", "dpl 1", "dpl/1", "é"] {
@@ -386,7 +386,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_are_read_or_refused(value: Vec<u8>) {
+        fn parsing_any_bytes_never_panics(value: Vec<u8>) {
             let header = |_: &str| Some(&value[..]);
             let _ = (SendHeaders::read(header), ReceiveOptions::read(header), deployment(header), client_time(header));
         }

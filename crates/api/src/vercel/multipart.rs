@@ -65,7 +65,7 @@ pub fn parse<'b>(body: &'b [u8], boundary: &str) -> Result<Vec<Part<'b>>, InputE
         }
         let (headers, from) = read_headers(body, at)?;
         let (until, next) =
-            delimiters.behind(from).ok_or_else(|| malformed("the closing boundary is missing"))?;
+            delimiters.find_after(from).ok_or_else(|| malformed("the closing boundary is missing"))?;
         let payload = body.get(from..until).unwrap_or_default();
         parts.push(Part { headers, payload });
         (at, is_last) = next;
@@ -108,7 +108,7 @@ impl<'b> Delimiters<'b> {
 
     /// Returns the end of the preceding payload and the first delimiter after `from`. An empty payload may
     /// omit the line break before its delimiter.
-    fn behind(&self, from: usize) -> Option<(usize, Delimiter)> {
+    fn find_after(&self, from: usize) -> Option<(usize, Delimiter)> {
         match self.at_line(from) {
             Some(delimiter) => Some((from, delimiter)),
             None => self.search(from),

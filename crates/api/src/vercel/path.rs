@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_region_is_the_last_of_the_prefix_behind_an_r() {
+    fn the_region_is_the_last_prefix_segment_after_r() {
         for (path, region) in [
             ("/r/iad1/api/v3/topic/t", Some("iad1")),
             ("/x/r/fra1/api/v3/topic/t", Some("fra1")),
@@ -96,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_path_is_told_apart_without_fail(prefix in "[/ra-z%]{0,12}", rest in "[/a-z%0-9]{0,60}") {
+        fn splitting_any_path_never_panics(prefix in "[/ra-z%]{0,12}", rest in "[/a-z%0-9]{0,60}") {
             let path = format!("{prefix}/api/v3/topic/{rest}");
             let path = VercelPath::of(&path).expect("it is of this wire");
             let _ = (path.region(), Names::decode(&rest, Some(&rest), &rest), Names::decode("t", None, &rest));

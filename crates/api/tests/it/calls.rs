@@ -172,7 +172,7 @@ fn a_send_has_a_delay() {
 }
 
 #[test]
-fn options_of_a_send_may_stand_in_the_query() {
+fn send_options_can_be_query_parameters() {
     assert_eq!(parse_time_to_live("ttl", "1s"), Ok(limits::TTL_MIN));
     assert_eq!(parse_time_to_live("ttl", "1209600s"), Ok(limits::TTL_MAX));
     assert!(parse_time_to_live("ttl", "0.999s").is_err());
@@ -292,7 +292,7 @@ fn a_purge_has_a_target() {
 }
 
 #[test]
-fn the_form_follows_content_type_then_headers() {
+fn the_format_follows_content_type_then_headers() {
     use SendForm::{Batch, Binary, Native, Structured};
     for (content_type, event_headers, expected) in [
         (Some("application/json"), false, Some(Native)),
@@ -336,7 +336,7 @@ fn leased(event: &Event) -> LeasedMessage<'_> {
 }
 
 #[test]
-fn a_lease_answer_holds_event_lease_and_counts() {
+fn a_lease_response_has_event_lease_and_counts() {
     assert_eq!(render_leased(&[]), r#"{"messages":[]}"#);
     let event = event();
     let expected = concat!(
@@ -349,7 +349,7 @@ fn a_lease_answer_holds_event_lease_and_counts() {
 }
 
 #[test]
-fn data_that_is_elsewhere_is_named_by_its_address() {
+fn a_large_payload_is_replaced_by_its_url() {
     let mut event = event();
     event.data = None;
     let message = LeasedMessage { data_url: Some("/v1/x/data"), ..leased(&event) };
@@ -361,7 +361,7 @@ fn data_that_is_elsewhere_is_named_by_its_address() {
 }
 
 #[test]
-fn a_lease_answer_as_a_batch_holds_the_lease_in_extensions() {
+fn a_batch_lease_response_has_the_lease_in_extensions() {
     assert_eq!(render_leased_batch(&[]), "[]");
     let event = event();
     let text = render_leased_batch(&[leased(&event), leased(&event)]);
@@ -378,7 +378,7 @@ fn a_lease_answer_as_a_batch_holds_the_lease_in_extensions() {
 }
 
 #[test]
-fn the_other_answers_are_lists() {
+fn the_other_responses_are_lists() {
     assert_eq!(render_sent(&["b", "a\""]), r#"{"message_ids":["b","a\""]}"#);
     assert_eq!(render_sent::<&str>(&[]), r#"{"message_ids":[]}"#);
     let stale = [LeaseId { message_id: "m".to_owned(), lease_generation: 3, delivery: None }];

@@ -37,7 +37,7 @@ fn every_page_has_a_code() {
 }
 
 #[test]
-fn every_example_is_what_the_code_says() {
+fn every_example_matches_its_error_code() {
     for code in ErrorCode::all() {
         let text = page(*code);
         let example = text.split("```json\n").nth(1).and_then(|rest| rest.split("```").next());

@@ -246,7 +246,7 @@ fn not_portable() -> [String; 3] {
 }
 
 #[test]
-fn json_that_parsers_do_not_take_is_refused_by_its_path_in_every_json_form() {
+fn non_portable_json_is_rejected_with_its_path_in_every_json_format() {
     let good = r#""id":"1","source":"/s","type":"t""#;
     let standard = |data: &str| format!(r#"{{"specversion":"1.0",{good},"data":{data}}}"#);
     for data in not_portable() {
@@ -269,7 +269,7 @@ fn json_that_parsers_do_not_take_is_refused_by_its_path_in_every_json_form() {
 }
 
 #[test]
-fn json_that_parsers_do_not_take_comes_back_as_base64_if_it_was_sent_as_a_body() {
+fn non_portable_json_sent_in_binary_mode_is_returned_as_base64() {
     let headers = [("ce-specversion", &b"1.0"[..]), ("ce-id", b"1"), ("ce-source", b"/s"), ("ce-type", b"t")];
     for data in not_portable() {
         let event =
@@ -283,7 +283,7 @@ fn json_that_parsers_do_not_take_comes_back_as_base64_if_it_was_sent_as_a_body()
 }
 
 #[test]
-fn time_and_content_type_have_a_shape() {
+fn time_and_content_type_are_validated() {
     let ok = json!({"event_time": "2026-10-07T12:30:00.123456789+02:00", "data_content_type": "text/x; a=b"});
     let event = sylphx::parse(native(ok).as_bytes()).expect("valid");
     assert_eq!(event.text("time"), Some("2026-10-07T12:30:00.123456789+02:00"));
@@ -311,7 +311,7 @@ fn an_event_is_refused_one_byte_beyond_its_limit_and_64_kib_pass() {
 }
 
 #[test]
-fn a_call_takes_1_to_100_events_in_every_form_that_has_many() {
+fn every_multi_event_format_limits_the_number_of_events() {
     let many = |count: usize, event: &str| vec![event; count].join(",");
     for (count, fits) in [(0, false), (1, true), (100, true), (101, false)] {
         let body = format!("{{\"events\":[{}]}}", many(count, &native(json!({}))));

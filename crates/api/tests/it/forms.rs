@@ -118,7 +118,7 @@ proptest! {
     }
 
     #[test]
-    fn our_form_keeps_everything(event in event()) {
+    fn the_native_form_keeps_everything(event in event()) {
         let text = sylphx::render(&event);
         prop_assert_eq!(sylphx::parse(text.as_bytes()), Ok(event));
     }
@@ -141,7 +141,7 @@ proptest! {
     }
 
     #[test]
-    fn a_body_in_binary_mode_is_given_back_equal_by_the_json_forms(
+    fn a_binary_mode_body_round_trips_through_the_json_formats(
         content_type in prop_oneof![Just("application/json"), Just("text/plain"), Just("image/png")],
         body in prop_oneof![json_text().prop_map(String::into_bytes), vec(any::<u8>(), 1..64)],
     ) {

@@ -112,7 +112,7 @@ fn reread(event: &Event) {
 }
 
 #[test]
-fn the_valid_samples_are_each_taken_by_a_parser() {
+fn each_valid_sample_is_accepted_by_a_parser() {
     let takes: [fn(&[u8]) -> bool; 12] = [
         |bytes| SendRequest::parse(SendForm::Native, bytes).is_ok(),
         |bytes| SendRequest::parse(SendForm::Structured, bytes).is_ok(),
@@ -148,17 +148,17 @@ fn deep_nesting_needs_no_stack() {
 
 proptest! {
     #[test]
-    fn any_bytes_are_answered(bytes in vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic(bytes in vec(any::<u8>(), 0..200)) {
         parse_everything(&bytes);
     }
 
     #[test]
-    fn any_json_like_text_is_answered(text in r#"([{}\[\]:,"]|\\u[0-9a-fd]{4}|null|true|-?[0-9]{1,3}|"(events|spec|meta|id|data|leases|delay|triggers)":?){0,40}"#) {
+    fn json_like_text_never_panics(text in r#"([{}\[\]:,"]|\\u[0-9a-fd]{4}|null|true|-?[0-9]{1,3}|"(events|spec|meta|id|data|leases|delay|triggers)":?){0,40}"#) {
         parse_everything(text.as_bytes());
     }
 
     #[test]
-    fn damaged_valid_bodies_are_answered(
+    fn mutated_bodies_never_panic(
         sample in any::<Index>(),
         edits in vec((any::<Index>(), any::<u8>(), 0..3), 1..6),
     ) {
@@ -176,7 +176,7 @@ proptest! {
     }
 
     #[test]
-    fn any_headers_are_answered(
+    fn arbitrary_headers_never_panic(
         headers in vec(("(ce-[a-z]{0,4}|ce-id|ce-source|ce-type|ce-specversion|[a-z-]{0,6})", vec(any::<u8>(), 0..12)), 0..8),
         content_type in proptest::option::of(vec(any::<u8>(), 0..20)),
         body in vec(any::<u8>(), 0..20),

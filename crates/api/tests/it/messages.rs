@@ -39,7 +39,7 @@ fn message() -> Message {
 }
 
 #[test]
-fn a_message_shows_what_applies() {
+fn a_message_has_only_the_fields_that_apply() {
     let expected = concat!(
         r#"{"message_id":"msg_1","queue":"orgs/acme/projects/shop/envs/prod/queues/emails","state":"ready","#,
         r#""event":{"id":"1","source":"/s","type":"t","data":{"a" : 1.0}},"priority":-7,"delivery_count":1,"#,
@@ -71,7 +71,7 @@ fn a_message_shows_what_applies() {
 }
 
 #[test]
-fn data_that_is_elsewhere_has_an_address() {
+fn a_large_payload_has_a_download_url() {
     let event = Event::from_stored(r#"{"id":"1","source":"/s","type":"t"}"#, None).expect("valid");
     let large = Message { event, data_url: Some("/v1/x/data".to_owned()), ..message() };
     let shown: Value = serde_json::from_str(&large.render()).expect("json");
@@ -126,7 +126,7 @@ fn list(parameters: &[(&str, &str)]) -> Result<ListDeadLettersRequest, InputErro
 }
 
 #[test]
-fn a_list_of_dead_letters_has_a_span_and_pages() {
+fn a_dead_letter_list_has_a_time_range_and_pages() {
     let all = list(&[]).expect("valid");
     assert_eq!((all.page_size, all.died, all.after.clone()), (50, TimeSpan::default(), None));
     assert_eq!(list(&[("page_size", "101")]).map(|list| list.page_size), Ok(limits::DEAD_LETTERS_PAGE_MAX));

@@ -94,7 +94,7 @@ fn takes(path: &str, value: Value) -> bool {
 }
 
 #[test]
-fn each_setting_is_taken_at_its_bounds_and_refused_beyond() {
+fn each_setting_is_accepted_at_its_bounds_and_rejected_beyond() {
     for (path, taken, refused) in [
         ("visibility_timeout", [json!("1s"), json!("43200s")], [json!("0.999s"), json!("43200.001s")]),
         ("max_deliveries", [json!(1), json!(100)], [json!(0), json!(101)]),
@@ -218,7 +218,7 @@ fn queue() -> Queue {
 }
 
 #[test]
-fn an_answer_holds_64_bit_integers_as_strings_and_times_in_utc() {
+fn a_response_has_64_bit_integers_as_strings_and_times_in_utc() {
     let answer: Value = serde_json::from_str(&queue().render()).expect("json");
     let (mut spec, _) = full_spec();
     spec["backoff"]["initial"] = json!("0.250s");
@@ -247,7 +247,7 @@ fn an_answer_holds_64_bit_integers_as_strings_and_times_in_utc() {
 }
 
 #[test]
-fn what_was_answered_can_be_sent_back() {
+fn a_response_is_a_valid_request_body() {
     let body = QueueBody::parse(Kind::Queue, queue().render().as_bytes())
         .expect("output-only fields are passed over");
     assert_eq!(body.spec, queue().spec);

@@ -264,7 +264,7 @@ fn every_body_has_its_schema() {
 }
 
 #[test]
-fn what_fits_a_schema_is_taken() {
+fn conforming_bodies_are_accepted() {
     let components = components();
     for (name, parse) in bodies() {
         let schema = resolve(&components[name], &components);
@@ -284,7 +284,7 @@ fn what_fits_a_schema_is_taken() {
 }
 
 #[test]
-fn what_breaks_a_schema_is_refused() {
+fn schema_violations_are_rejected() {
     let components = components();
     let mut tried = 0;
     for (name, parse) in bodies() {

@@ -153,7 +153,7 @@ fn a_topic_and_a_group_have_the_settings_that_concern_them() {
 }
 
 #[test]
-fn a_peek_into_a_topic_knows_two_states() {
+fn a_topic_peek_accepts_two_states() {
     let peek = |body: &[u8]| PeekRequest::parse(Kind::Topic, body);
     let whole = PeekRequest {
         max_messages: 1,

@@ -51,7 +51,7 @@ fn every_setting_is_read_and_all_but_three_are_optional() {
 }
 
 #[test]
-fn each_setting_is_taken_at_its_bounds_and_refused_beyond() {
+fn each_setting_is_accepted_at_its_bounds_and_rejected_beyond() {
     let long = |bytes: usize| json!("t".repeat(bytes));
     let start = |bytes: usize| json!(format!("{}*", "t".repeat(bytes)));
     let target = |bytes: usize| json!(format!("http://h/{}", "p".repeat(bytes - "http://h/".len())));
@@ -84,7 +84,7 @@ fn each_setting_is_taken_at_its_bounds_and_refused_beyond() {
 }
 
 #[test]
-fn what_the_server_adds_is_no_field_of_a_body() {
+fn output_only_fields_are_rejected() {
     for field in ["name", "uid", "deployment", "current", "state", "pushes", "trigger_id"] {
         let error = parse(&with(field, json!("x"))).expect_err(field);
         assert_eq!((error.code, error.field.as_deref()), (ErrorCode::UnknownField, Some(field)));
@@ -126,7 +126,7 @@ fn ids_of_deployments_leave_room_for_those_of_their_triggers() {
 }
 
 #[test]
-fn a_secret_signs_for_a_day_after_its_replacement_unless_told() {
+fn the_rotation_grace_period_defaults_to_a_day() {
     let grace = |body: &str| RotateRequest::parse(body.as_bytes()).map(|request| request.grace.as_secs());
     for (body, seconds) in
         [("", 86_400), ("{}", 86_400), (r#"{"grace":null}"#, 86_400), (r#"{"grace":"0s"}"#, 0)]
@@ -165,7 +165,7 @@ fn trigger() -> Trigger {
 }
 
 #[test]
-fn answers_have_all_their_fields_and_say_null_where_there_is_nothing() {
+fn responses_have_every_field_with_null_for_missing_values() {
     let read = |text: String| serde_json::from_str::<Value>(&text).expect("json");
     let expected = json!({
         "name": "orgs/o/projects/p/envs/e/triggers/dpl_1-1", "trigger_id": "dpl_1-1", "uid": "que_1",
@@ -199,7 +199,7 @@ fn answers_have_all_their_fields_and_say_null_where_there_is_nothing() {
 }
 
 #[test]
-fn a_push_is_told_with_its_outcome() {
+fn a_push_record_includes_its_outcome() {
     let record = PushRecord {
         at: 0,
         message_id: "msg_1".to_owned(),
@@ -223,7 +223,7 @@ fn a_push_is_told_with_its_outcome() {
 }
 
 #[test]
-fn a_secret_is_answered_and_not_printed() {
+fn a_secret_is_in_the_response_but_not_in_debug_output() {
     let secret = SigningSecret { secret: "whsec_c2VjcmV0".to_owned(), since: 0, previous_until: Some(0) };
     let expected = r#"{"secret":"whsec_c2VjcmV0","since":"1970-01-01T00:00:00Z","previous_until":"1970-01-01T00:00:00Z"}"#;
     assert_eq!(secret.render(), expected);

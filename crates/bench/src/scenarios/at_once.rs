@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::times;
 use crate::Options;
-use crate::load::{Reached, SendOptions, Target, closed_loop, fill};
+use crate::load::{LoopResults, SendOptions, Target, closed_loop, fill};
 
 const CALLERS: usize = 16;
 /// The minimum TTL of a message.
@@ -68,7 +68,11 @@ pub(super) async fn run(path: &Path, options: &Options, what: AtOnce) -> anyhow:
 }
 
 /// Runs the concurrent load on a separate queue.
-pub(super) async fn others(target: &Target, warm_up: Duration, measure: Duration) -> anyhow::Result<Reached> {
+pub(super) async fn others(
+    target: &Target,
+    warm_up: Duration,
+    measure: Duration,
+) -> anyhow::Result<LoopResults> {
     let caller = target.clone();
     closed_loop(target, CALLERS, warm_up, measure, move |_, _| {
         let caller = caller.clone();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{figures, times};
 use crate::Options;
-use crate::load::{Reached, SendOptions, Target, closed_loop, fill};
+use crate::load::{LoopResults, SendOptions, Target, closed_loop, fill};
 
 /// The variable that marks the filler process.
 const FILLER: &str = "MILLPOND_BENCH_FILL";
@@ -73,7 +73,7 @@ async fn compare(large: &Target, options: &Options) -> anyhow::Result<Value> {
     Ok(result)
 }
 
-async fn lifecycles(target: &Target, warm_up: Duration, measure: Duration) -> anyhow::Result<Reached> {
+async fn lifecycles(target: &Target, warm_up: Duration, measure: Duration) -> anyhow::Result<LoopResults> {
     let caller = target.clone();
     closed_loop(target, 256, warm_up, measure, move |_, _| {
         let caller = caller.clone();

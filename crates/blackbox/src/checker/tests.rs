@@ -46,14 +46,14 @@ fn ack(generation: u64) -> [What; 2] {
 }
 
 #[test]
-fn a_message_sent_leased_and_acked_is_no_breach() {
+fn a_message_sent_leased_and_acked_is_no_violation() {
     let whats = [&send()[..], &[leased(1)], &ack(1)].concat();
     let totals = Totals { sent: 1, leased: 1, acked: 1, perhaps_acked: 0, stale: 0 };
     assert_eq!(check_all(&whats), (totals, Vec::new()));
 }
 
 #[test]
-fn a_nacked_message_may_come_back_before_its_lease_would_have_ended() {
+fn a_nacked_message_may_be_redelivered_before_its_lease_deadline() {
     let nack = [begun(Settle::Nack, 1), settled(Settle::Nack, 1, false)];
     let whats =
         [&send()[..], &[leased_for(1, 30 * SECOND)], &nack, &[leased_for(2, 30 * SECOND)], &ack(2)].concat();
@@ -61,7 +61,7 @@ fn a_nacked_message_may_come_back_before_its_lease_would_have_ended() {
 }
 
 #[test]
-fn an_unanswered_ack_may_have_happened_or_not() {
+fn an_ack_without_a_response_may_or_may_not_have_applied() {
     let twice = [begun(Settle::Ack, 1), begun(Settle::Ack, 1), settled(Settle::Ack, 1, true)];
     let gone = [&send()[..], &[leased(1)], &twice].concat();
     let (totals, found) = check_all(&gone);
@@ -71,7 +71,7 @@ fn an_unanswered_ack_may_have_happened_or_not() {
 }
 
 #[test]
-fn a_send_without_an_answer_owes_nothing() {
+fn a_send_without_a_response_need_not_be_delivered() {
     assert_eq!(breaches(&send()[..1]), []);
 }
 
@@ -100,13 +100,13 @@ fn canary_an_ack_under_two_leases_is_found() {
 }
 
 #[test]
-fn canary_a_message_held_by_two_is_found() {
+fn canary_overlapping_leases_are_found() {
     let whats = [&send()[..], &[leased_for(1, 30 * SECOND), leased_for(2, 30 * SECOND)], &ack(2)].concat();
     assert_eq!(breaches(&whats), [Breach::HeldTwice { message_id: "m1".to_owned(), generations: [1, 2] }]);
 }
 
 #[test]
-fn canary_a_generation_given_twice_is_found() {
+fn canary_a_reused_generation_is_found() {
     let whats = [&send()[..], &[leased(1), leased(1)], &ack(1)].concat();
     assert_eq!(breaches(&whats), [Breach::GenerationReused { message_id: "m1".to_owned(), generation: 1 }]);
 }
@@ -126,6 +126,6 @@ fn canary_a_send_stored_twice_is_found() {
 }
 
 #[test]
-fn canary_a_message_that_nobody_sent_is_found() {
+fn canary_a_message_that_was_never_sent_is_found() {
     assert_eq!(breaches(&[leased(1)]), [Breach::Phantom { tag: "t1".to_owned() }]);
 }

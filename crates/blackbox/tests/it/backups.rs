@@ -64,7 +64,7 @@ fn drain(client: &mut Client) -> Vec<u64> {
 }
 
 #[test]
-fn a_backup_under_full_load_ends_and_holds_what_was_answered_before() {
+fn a_backup_under_full_load_finishes_and_has_all_earlier_acknowledged_sends() {
     let directory = tempfile::tempdir().expect("a directory");
     let (data, other) = (directory.path().join("data"), directory.path().join("other"));
     let server = Launch::of(&data).start();
@@ -103,7 +103,7 @@ fn a_backup_under_full_load_ends_and_holds_what_was_answered_before() {
 }
 
 #[test]
-fn a_lease_after_a_restore_is_above_the_time_that_is_told() {
+fn lease_generations_after_a_restore_exceed_the_given_time() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     let server = Launch::of(&data).start();

@@ -30,7 +30,7 @@ fn is_empty(directory: &Path) -> bool {
 }
 
 #[test]
-fn every_scenario_runs_on_servers_of_its_own() {
+fn every_scenario_runs_on_temporary_servers() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let path = directory.path().to_str().expect("utf-8");
     let report =
@@ -61,7 +61,7 @@ fn a_running_server_is_measured() {
 }
 
 #[test]
-fn a_table_is_printed_for_people() {
+fn the_default_output_is_a_table() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let output = bench(&["sends", "--own", "--directory", directory.path().to_str().expect("utf-8")]);
     let text = String::from_utf8_lossy(&output.stdout);
@@ -71,7 +71,7 @@ fn a_table_is_printed_for_people() {
 }
 
 #[test]
-fn what_cannot_be_measured_is_said_in_one_line() {
+fn a_failed_benchmark_prints_a_one_line_error() {
     for (arguments, code, words) in [
         (["sends", "--server", "http://127.0.0.1:1"], 1, "cannot connect"),
         (["sends", "--server", "https://localhost"], 1, "expected http://HOST:PORT"),

@@ -20,10 +20,10 @@ const FILE_SYSTEM_MIB: usize = 160;
 const EVENT_BYTES: usize = 100_000;
 const EVENTS_PER_CALL: usize = 10;
 /// Free space is measured each second.
-const PATIENCE_SECONDS: u64 = 10;
+const TIMEOUT_SECONDS: u64 = 10;
 
 #[test]
-fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
+fn sends_are_rejected_while_the_disk_is_full_and_acks_free_space() {
     let volume = Volume::mount();
     let server = volume.serve();
     let mut client = server.client();
@@ -50,7 +50,7 @@ fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
             Ok(_) => break,
             Err(error) => assert_eq!(error.code(), "storage_full", "{error:?}"),
         }
-        assert!(second < PATIENCE_SECONDS, "an empty queue takes no sends");
+        assert!(second < TIMEOUT_SECONDS, "an empty queue takes no sends");
         // The queue is empty, so this waits for a second.
         client.lease(QUEUE, 1, 1).expect("an answer");
     }
@@ -60,7 +60,7 @@ fn sends_are_refused_while_the_disk_is_full_and_acks_make_room() {
 }
 
 #[test]
-fn what_acks_free_is_used_again_without_help_from_outside() {
+fn space_freed_by_acks_is_reused_automatically() {
     let volume = Volume::mount();
     let server = volume.serve();
     let mut client = server.client();
@@ -71,7 +71,7 @@ fn what_acks_free_is_used_again_without_help_from_outside() {
         if send(&mut client).is_ok() {
             break;
         }
-        assert!(second < PATIENCE_SECONDS, "an empty queue takes no sends");
+        assert!(second < TIMEOUT_SECONDS, "an empty queue takes no sends");
         client.lease(QUEUE, 1, 1).expect("an answer");
     }
     let again = fill(&mut client);
@@ -79,7 +79,7 @@ fn what_acks_free_is_used_again_without_help_from_outside() {
 }
 
 #[test]
-fn completions_leave_room_for_purges_also_after_a_restart() {
+fn completions_leave_space_for_purges_even_after_a_restart() {
     let volume = Volume::mount();
     let server = volume.serve();
     let mut client = server.client();

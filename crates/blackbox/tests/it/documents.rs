@@ -20,7 +20,7 @@ const STRICT_CURL: &str = "#!/bin/sh\nexec CURL --fail-with-body --show-error --
 const GROUP_LEASE: &str = r#"{"message_id": "msg_…", "lease_generation": "…", "delivery": "…"}"#;
 
 #[test]
-fn s24_the_lines_of_the_documents_work() {
+fn s24_the_documented_commands_work() {
     let mut shell = Shell::new();
     for (document, commands_min) in [
         ("docs/guides/use-the-http-api.md", 8),
@@ -42,7 +42,7 @@ fn s24_the_lines_of_the_documents_work() {
 }
 
 #[test]
-fn s24_the_lines_that_make_run_prints_work() {
+fn s24_the_commands_that_make_run_prints_work() {
     let shell = Shell::new();
     let address = shell.server.address().to_string();
     let printed = Command::new(root().join("scripts/first-minute")).arg(&address).output().expect("it runs");
@@ -58,7 +58,7 @@ fn s24_the_lines_that_make_run_prints_work() {
 }
 
 #[test]
-fn the_page_on_sylphx_names_the_numbered_tests_that_there_are() {
+fn the_sylphx_page_lists_exactly_the_numbered_tests() {
     let page = fs::read_to_string(root().join("docs/compatibility/sylphx.md")).expect("the page can be read");
     let is_numbered = |name: &str| {
         let number = name.strip_prefix('s').and_then(|rest| rest.split_once('_')).map(|(number, _)| number);

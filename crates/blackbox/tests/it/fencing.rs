@@ -29,7 +29,7 @@ const KILL: Between = |launch, server| {
 };
 
 #[test]
-fn a_lease_that_ran_out_is_stale_before_anyone_else_has_the_message() {
+fn an_expired_lease_is_stale_before_the_message_is_redelivered() {
     for between in [NOTHING, RESTART, KILL] {
         let (_directory, launch, server) = with_a_message();
         let first = take(&mut server.client(), 1);
@@ -64,7 +64,7 @@ fn a_lease_is_stale_once_another_one_has_begun() {
 }
 
 #[test]
-fn a_nacked_lease_is_stale_and_the_next_one_is_another() {
+fn a_nacked_lease_is_stale_and_redelivery_grants_a_new_one() {
     let (_directory, _, server) = with_a_message();
     let mut client = server.client();
     let first = take(&mut client, LONG);
@@ -92,7 +92,7 @@ fn a_restart_keeps_leases() {
 }
 
 #[test]
-fn a_moved_directory_keeps_leases_if_it_is_said_to_be_the_same() {
+fn a_moved_directory_keeps_leases_with_assume_restart() {
     for assumed in [true, false] {
         let (directory, launch, server) = with_a_message_on(Launch::on_files);
         let held = take(&mut server.client(), LONG);

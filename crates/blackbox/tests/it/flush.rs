@@ -17,7 +17,7 @@ const ROUNDS: usize = 10;
 const SENDERS: usize = 4;
 
 #[test]
-fn every_answer_to_a_change_follows_a_flush_of_the_log() {
+fn every_response_to_a_write_follows_a_wal_flush() {
     let steps = traced(|launch| launch);
     let marks = marks();
     assert_eq!(unflushed(&steps, &marks), Vec::<&str>::new());
@@ -77,19 +77,19 @@ fn leases(lease: &Lease) -> Value {
 fn marks() -> Vec<String> {
     let rounds =
         (0..ROUNDS).flat_map(|round| ["send", "lease", "ack"].map(|verb| format!("{verb}-{round}.")));
-    let beside =
+    let concurrent =
         (0..SENDERS).flat_map(|sender| (0..ROUNDS).map(move |round| format!("beside-{sender}-{round}.")));
-    rounds.chain(beside).collect()
+    rounds.chain(concurrent).collect()
 }
 
 /// Returns the requests that were acknowledged without a WAL flush.
 fn unflushed<'a>(steps: &[Step], marks: &'a [String]) -> Vec<&'a str> {
-    let is_unflushed = |mark: &&String| !has_flush(until_answer(steps, mark));
+    let is_unflushed = |mark: &&String| !has_flush(until_response(steps, mark));
     marks.iter().filter(is_unflushed).map(String::as_str).collect()
 }
 
 /// Returns the steps between a request's arrival and its response.
-fn until_answer<'a>(steps: &'a [Step], mark: &str) -> &'a [Step] {
+fn until_response<'a>(steps: &'a [Step], mark: &str) -> &'a [Step] {
     let arrives = |step: &Step| step.received() && step.arguments.contains(&format!("{MARK}: {mark}"));
     let arrival = steps.iter().position(arrives).unwrap_or_else(|| panic!("{mark} is not in the trace"));
     let socket = steps[arrival].arguments.split(',').next().expect("a socket");

@@ -22,9 +22,9 @@ const POLLS: u64 = 10_000;
 const WAITING: usize = 300;
 const MAX_DELIVERIES: u64 = 5;
 /// The maximum nacks per message in a run.
-const GIVEN_BACK_MAX: u64 = 4;
+const NACKS_MAX: u64 = 4;
 /// The maximum number of closed polls that may have had a response in flight.
-const UNDER_WAY_MAX: u64 = 30;
+const IN_FLIGHT_MAX: u64 = 30;
 /// Enough maximum-size events to overflow the socket buffers of a client that does not read.
 const LARGE_EVENTS: usize = 30;
 const LARGE_EVENT_BYTES: usize = 250_000;
@@ -38,19 +38,19 @@ enum HangUp {
 }
 
 #[test]
-fn a_delivery_is_spent_by_a_whole_answer_and_by_nothing_else() {
+fn only_a_complete_response_counts_as_a_delivery() {
     let outcome = run(HangUp::StopSending);
     assert_eq!((outcome.unexplained, outcome.undone), (0, 0), "{outcome:?}");
 }
 
 #[test]
-fn polls_that_close_their_sockets_make_no_dead_letters() {
+fn polls_that_close_their_sockets_cause_no_dead_letters() {
     let outcome = run(HangUp::Close);
-    assert!(outcome.unexplained <= UNDER_WAY_MAX, "{outcome:?}");
+    assert!(outcome.unexplained <= IN_FLIGHT_MAX, "{outcome:?}");
 }
 
 #[test]
-fn an_answer_that_was_cut_off_in_the_middle_spends_nothing() {
+fn a_truncated_response_does_not_count_as_a_delivery() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let server = Launch::of(directory.path()).start();
     let mut client = server.client();
@@ -63,7 +63,7 @@ fn an_answer_that_was_cut_off_in_the_middle_spends_nothing() {
     // One more than the delivery limit.
     for _ in 0..=MAX_DELIVERIES {
         let poll = ask(&server, LARGE_EVENTS);
-        poll.wait_for_answer().expect("it begins");
+        poll.wait_for_response().expect("it begins");
     }
     let mut taken = 0;
     while taken < LARGE_EVENTS {
@@ -96,7 +96,7 @@ fn run(how: HangUp) -> Outcome {
     let server = Launch::of(directory.path()).start();
     let mut client = server.client();
     // Every response that was in flight when a socket closed could be for the same message.
-    let max_deliveries = GIVEN_BACK_MAX + 1 + if how == HangUp::Close { UNDER_WAY_MAX } else { 0 };
+    let max_deliveries = NACKS_MAX + 1 + if how == HangUp::Close { IN_FLIGHT_MAX } else { 0 };
     let spec = json!({"visibility_timeout": "5s", "max_deliveries": max_deliveries});
     client.create_queue(QUEUE, spec).expect("the queue is made");
     let mut crowd = Crowd {
@@ -151,7 +151,7 @@ impl Crowd<'_> {
         }
         for _ in 0..2.min(self.polls.len()) {
             let chosen = self.random.below(self.polls.len() as u64) as usize;
-            if self.polls[chosen].has_answer().expect("the server answers") {
+            if self.polls[chosen].has_response().expect("the server answers") {
                 let mut poll = self.polls.remove(chosen);
                 let response = poll.receive().expect("a whole answer");
                 self.take(&response, true);
@@ -178,7 +178,7 @@ impl Crowd<'_> {
         self.outcome.hung_up += 1;
         let response = match self.how {
             HangUp::StopSending => poll.hang_up(),
-            HangUp::Close => match poll.has_answer().expect("the server answers") {
+            HangUp::Close => match poll.has_response().expect("the server answers") {
                 true => Some(poll.receive().expect("a whole answer")),
                 false => None,
             },
@@ -196,7 +196,7 @@ impl Crowd<'_> {
         let (mut acked, mut nacked) = (Vec::new(), Vec::new());
         for delivery in deliveries(&body) {
             self.note(&delivery);
-            let often = delivery.delivery_count > GIVEN_BACK_MAX;
+            let often = delivery.delivery_count > NACKS_MAX;
             let give_back = !stays && !often && self.random.chance(50);
             if give_back { &mut nacked } else { &mut acked }.push(delivery.lease);
         }

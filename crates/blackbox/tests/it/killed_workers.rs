@@ -21,7 +21,7 @@ const MESSAGES_PER_KILL: u64 = 15;
 const CONCURRENCY: &str = "4";
 
 #[test]
-fn every_message_is_worked_on_however_often_the_worker_is_killed() {
+fn every_message_is_processed_however_often_the_worker_is_killed() {
     let kills = std::env::var("MILLPOND_KILLS").map_or(KILLS, |text| text.parse().expect("a number"));
     let seed = seed();
     eprintln!("MILLPOND_SEED={seed} MILLPOND_KILLS={kills}");

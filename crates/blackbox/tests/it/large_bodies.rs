@@ -161,26 +161,26 @@ fn ack(client: &mut Client, lease: &Lease) {
 }
 
 #[test]
-fn eight_bodies_at_once_take_bounded_memory_and_come_back_whole() {
+fn eight_concurrent_uploads_use_bounded_memory_and_download_intact() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let (server, _) = start(&Launch::on_files(directory.path()));
     let address = server.address();
-    let quiet = beside_small_sends(address, |answered| {
+    let quiet = during_small_sends(address, |answered| {
         assert_eq!(answered.iter().take(QUIET_SENDS).count(), QUIET_SENDS);
     });
     let before = server.peak_memory();
     let begun = Instant::now();
     let mut ids = Vec::new();
-    let beside = beside_small_sends(address, |_| ids = send_all(address));
+    let concurrent = during_small_sends(address, |_| ids = send_all(address));
     let (seconds, peak) = (begun.elapsed().as_secs_f64(), server.peak_memory());
-    let small = quiet.len() + beside.len();
+    let small = quiet.len() + concurrent.len();
     eprintln!(
         "{BODIES} bodies of {} MiB in {seconds:.1} s; memory from {} to {} MiB\nsmall sends, quiet: {}\nsmall sends, beside: {}",
         body_bytes() >> 20,
         before >> 20,
         peak >> 20,
         percentiles(quiet),
-        percentiles(beside),
+        percentiles(concurrent),
     );
     assert!(peak - before <= GROWTH_MAX, "memory grew from {before} to {peak} bytes");
     assert!(small > QUIET_SENDS + BODIES as usize, "only {small} small sends were answered");
@@ -218,7 +218,7 @@ fn send_all(address: SocketAddr) -> Vec<String> {
 
 /// Runs `work` while two clients send small messages, and notifies it of each response. Returns the latencies
 /// of the sends.
-fn beside_small_sends(address: SocketAddr, work: impl FnOnce(Receiver<()>)) -> Vec<Duration> {
+fn during_small_sends(address: SocketAddr, work: impl FnOnce(Receiver<()>)) -> Vec<Duration> {
     let done = &AtomicBool::new(false);
     let (tell, answered) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {
@@ -282,7 +282,7 @@ fn read_all(server: &Server, sent: &[String]) {
 }
 
 #[test]
-fn a_client_that_hangs_up_at_half_leaves_nothing() {
+fn a_disconnect_halfway_through_an_upload_leaves_nothing() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let (server, mut client) = start(&Launch::on_files(directory.path()));
     let connection = begin(server.address(), 1, body_bytes(), body_bytes() / 2).expect("half is sent");
@@ -295,7 +295,7 @@ fn a_client_that_hangs_up_at_half_leaves_nothing() {
 }
 
 #[test]
-fn a_kill_at_nine_tenths_leaves_nothing_and_the_send_can_be_repeated() {
+fn a_kill_late_in_an_upload_leaves_nothing_and_the_send_can_be_retried() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let (server, mut client) = start(&Launch::on_files(directory.path()));
     let most = body_bytes() / 10 * 9;
@@ -321,7 +321,7 @@ fn a_kill_at_nine_tenths_leaves_nothing_and_the_send_can_be_repeated() {
 }
 
 #[test]
-fn a_body_need_not_say_how_long_it_is() {
+fn an_upload_needs_no_content_length() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let (server, mut client) = start(&Launch::of(directory.path()));
     let bytes = (3 << 20) + 1;

@@ -6,7 +6,7 @@ const LEFT_OUT: [&str; 2] =
     [include_str!("../left-out-on-postgres.txt"), include_str!("../needs-namespaces.txt")];
 
 #[test]
-fn every_name_that_is_left_out_is_one_of_a_test_and_says_why() {
+fn every_skip_list_entry_names_a_test_and_gives_a_reason() {
     let own = std::env::current_exe().expect("the path of this test");
     let listed = Command::new(own).arg("--list").output().expect("it can be run");
     let listed = String::from_utf8(listed.stdout).expect("utf-8");

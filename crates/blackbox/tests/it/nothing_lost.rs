@@ -29,7 +29,7 @@ const DRAIN_MAX: Duration = Duration::from_secs(120);
 const RESTART_MAX: Duration = Duration::from_secs(60);
 
 #[test]
-fn every_answered_send_is_acked_once_however_often_the_server_is_killed() {
+fn every_successful_send_is_acked_once_however_often_the_server_is_killed() {
     let kills = std::env::var("MILLPOND_KILLS").map_or(KILLS, |text| text.parse().expect("a number"));
     let seed = seed();
     eprintln!("MILLPOND_SEED={seed} MILLPOND_KILLS={kills}");
@@ -138,7 +138,7 @@ impl Run {
                 (0..=random.below(8)).map(|place| format!("{number}-{call}-{place}")).collect();
             let events: Vec<_> = tags.iter().map(|tag| event(tag, tag)).collect();
             let key = format!("{number}-{call}");
-            let ids = seat.until_answered(|client, journal| {
+            let ids = seat.retry_until_response(|client, journal| {
                 for tag in &tags {
                     journal.note(What::SendBegun { tag: tag.clone() });
                 }
@@ -159,7 +159,7 @@ impl Run {
             let leases = seat.lease(&mut random);
             if self.drains.load(Ordering::SeqCst) {
                 let since = *drain_begun.get_or_insert_with(Instant::now);
-                let counts = seat.until_answered(|client, _| client.counts(QUEUE));
+                let counts = seat.retry_until_response(|client, _| client.counts(QUEUE));
                 if leases.is_empty() && counts == Counts::default() {
                     return seat.journal;
                 }
@@ -176,7 +176,7 @@ impl Run {
 
 impl Seat<'_> {
     /// Retries a request after each restart until it gets a response.
-    fn until_answered<T>(&mut self, mut call: impl FnMut(&mut Client, &mut Journal) -> Called<T>) -> T {
+    fn retry_until_response<T>(&mut self, mut call: impl FnMut(&mut Client, &mut Journal) -> Called<T>) -> T {
         loop {
             match call(&mut self.client, &mut self.journal) {
                 Ok(result) => return result,
@@ -199,7 +199,7 @@ impl Seat<'_> {
     fn lease(&mut self, random: &mut Random) -> Vec<Lease> {
         let (max, wait) = (1 + random.below(12), random.below(2));
         let mut begun = Duration::ZERO;
-        let deliveries = self.until_answered(|client, journal| {
+        let deliveries = self.retry_until_response(|client, journal| {
             begun = journal.now();
             client.lease(QUEUE, max, wait)
         });
@@ -218,7 +218,7 @@ impl Seat<'_> {
             return;
         }
         let stale: HashSet<Lease> = self
-            .until_answered(|client, journal| {
+            .retry_until_response(|client, journal| {
                 for lease in leases {
                     journal.note(What::SettleBegun { lease: lease.clone(), settle });
                 }

@@ -24,7 +24,7 @@ fn count_operations(wanted: impl Fn(&str) -> bool) -> usize {
 }
 
 #[test]
-fn every_answer_is_a_documented_one() {
+fn every_response_is_documented() {
     let project = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join("schemathesis");
     let python = python::install(&project, "schemathesis");
     let directory = tempfile::tempdir().expect("a directory can be made");

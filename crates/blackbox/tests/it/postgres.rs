@@ -39,7 +39,7 @@ const SCHEMA: &str = "millpond";
 /// Longer than any test.
 const LONG: u64 = 3_600;
 /// The long-poll timeout, in seconds, for a message that must arrive.
-const PATIENCE: u64 = 20;
+const WAIT_SECONDS: u64 = 20;
 /// The timeout for something that must eventually happen, long enough for any machine.
 const LATEST: Duration = Duration::from_secs(120);
 
@@ -91,7 +91,7 @@ impl World {
     fn allow_on(&self, client: &mut Client, queue: &str) {
         let allow = format!("select millpond.allow_sql_settle('{queue}'), millpond.send('{queue}', '0')");
         self.session().batch_execute(&allow).expect("it is allowed");
-        let mark = client.lease_one(queue, LONG, PATIENCE).expect("a message comes");
+        let mark = client.lease_one(queue, LONG, WAIT_SECONDS).expect("a message comes");
         assert!(client.ack(queue, &[mark.lease]).expect("it is acked").is_empty());
     }
 }
@@ -100,7 +100,7 @@ impl World {
 #[track_caller]
 fn until<T: PartialEq + std::fmt::Debug>(wanted: &T, mut call: impl FnMut() -> Called<T>) {
     eventually(&format!("the result is {wanted:?}"), || {
-        call().inspect_err(ledger::assert_will_pass).is_ok_and(|result| result == *wanted)
+        call().inspect_err(ledger::assert_retryable).is_ok_and(|result| result == *wanted)
     });
 }
 
@@ -111,7 +111,7 @@ fn send(client: &mut Client, data: &str) {
 
 /// Waits for the next message and leases it.
 fn take(client: &mut Client, lease_seconds: u64) -> Delivery {
-    client.lease_one(QUEUE, lease_seconds, PATIENCE).expect("a message comes")
+    client.lease_one(QUEUE, lease_seconds, WAIT_SECONDS).expect("a message comes")
 }
 
 /// Gets a message over HTTP.

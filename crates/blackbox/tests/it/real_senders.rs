@@ -14,7 +14,7 @@ use crate::python;
 const NODE_MIN: u32 = 20;
 
 #[test]
-fn what_the_cloudevents_sdk_sends_is_what_it_gets_back() {
+fn events_from_the_node_cloudevents_sdk_round_trip() {
     let project = project("node");
     check_node();
     install_for_node(&project);
@@ -28,7 +28,7 @@ fn what_the_cloudevents_sdk_sends_is_what_it_gets_back() {
 }
 
 #[test]
-fn what_the_cloudevents_sdk_for_python_sends_is_what_it_gets_back() {
+fn events_from_the_python_cloudevents_sdk_round_trip() {
     let project = project("python");
     let python = python::install(&project, "real-senders-python");
     let mut tests = Command::new(python);
@@ -40,7 +40,7 @@ fn what_the_cloudevents_sdk_for_python_sends_is_what_it_gets_back() {
 }
 
 #[test]
-fn what_the_cloudevents_sdk_for_rust_sends_is_what_it_gets_back() {
+fn events_from_the_rust_cloudevents_sdk_round_trip() {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut tests = Command::new(cargo);
     tests.args(["test", "--quiet", "--locked", "--manifest-path"]).arg(project("rust").join("Cargo.toml"));

@@ -40,7 +40,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
-fn a_second_server_on_the_same_directory() {
+fn a_second_server_on_the_same_directory_is_rejected() {
     let directory = directory();
     let launch = Launch::on_files(directory.path());
     let first = launch.start();
@@ -51,7 +51,7 @@ fn a_second_server_on_the_same_directory() {
 }
 
 #[test]
-fn a_directory_of_someone_else() {
+fn a_directory_of_another_user_is_rejected() {
     let directory = directory();
     fs::write(directory.path().join("thesis.doc"), "chapter one").expect("it is written");
     let output = Launch::on_files(directory.path()).run();
@@ -62,7 +62,7 @@ fn a_directory_of_someone_else() {
 }
 
 #[test]
-fn a_directory_of_a_later_version() {
+fn a_directory_from_a_later_version_is_rejected() {
     let directory = directory();
     fs::write(directory.path().join("format"), "millpond data directory, sqlite, layout 999\n").expect("ok");
     assert_refused(
@@ -73,7 +73,7 @@ fn a_directory_of_a_later_version() {
 }
 
 #[test]
-fn a_file_in_the_place_of_the_directory() {
+fn a_file_instead_of_a_directory_is_rejected() {
     let directory = directory();
     let file = directory.path().join("data");
     fs::write(&file, "mine").expect("it is written");
@@ -84,7 +84,7 @@ fn a_file_in_the_place_of_the_directory() {
 
 /// Root can write anywhere, so the server runs as the user `nobody`, from a location that this user can read.
 #[test]
-fn a_directory_that_it_may_not_write() {
+fn an_unwritable_directory_is_rejected() {
     let directory = directory();
     let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("ok");
     mode(directory.path(), 0o755);
@@ -106,7 +106,7 @@ fn a_directory_that_it_may_not_write() {
 }
 
 #[test]
-fn a_port_that_is_taken() {
+fn a_port_in_use_is_rejected() {
     let directory = directory();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port is free");
     let address = taken.local_addr().expect("an address").to_string();
@@ -116,7 +116,7 @@ fn a_port_that_is_taken() {
 }
 
 #[test]
-fn an_address_that_others_can_reach() {
+fn a_non_loopback_address_is_rejected() {
     let directory = directory();
     for address in ["0.0.0.0:0", "[::]:0"] {
         let output = Launch::of(directory.path()).listen(address).run();
@@ -127,7 +127,7 @@ fn an_address_that_others_can_reach() {
 }
 
 #[test]
-fn an_option_that_does_not_exist() {
+fn an_unknown_option_is_rejected() {
     let directory = directory();
     let output = Launch::of(directory.path()).argument("--no-such-option").run();
     assert_eq!(output.status.code(), Some(WRONG_USAGE));
@@ -135,7 +135,7 @@ fn an_option_that_does_not_exist() {
 }
 
 #[test]
-fn a_stop_answers_waiting_long_polls_and_exits() {
+fn shutdown_responds_to_waiting_long_polls_and_exits() {
     let directory = directory();
     let launch = Launch::of(directory.path());
     let mut server = launch.start();

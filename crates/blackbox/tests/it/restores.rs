@@ -18,7 +18,7 @@ const LONG: u64 = 3_600;
 /// A restored copy's leases are revoked in the first step after startup, not during it.
 const SOON: u64 = 5;
 const CRASHES: usize = 20;
-const HEALED: &str = "opened a restored copy";
+const RESTORE_LOGGED: &str = "opened a restored copy";
 
 /// A method of backup and restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,7 +65,7 @@ fn two_leases_granted_after_the_copy_are_stale() {
 }
 
 #[test]
-fn a_lease_held_when_the_copy_was_taken_is_over_and_spends_nothing() {
+fn a_lease_in_the_copy_is_revoked_without_counting_a_delivery() {
     for way in EACH {
         // With one delivery allowed, counting the revoked lease would dead-letter the message.
         let mut scenario = Scenario::new(1);
@@ -180,7 +180,7 @@ impl Scenario {
         assert_eq!(good, [], "{way:?}");
         assert_eq!(self.client.counts(QUEUE).expect("counts"), Counts::default(), "{way:?}");
         let log = self.server.take().expect("it runs").stop().log;
-        assert!(log.contains(HEALED), "{way:?}: {log}");
+        assert!(log.contains(RESTORE_LOGGED), "{way:?}: {log}");
     }
 
     /// Returns whether ack, nack and extend each report this lease as stale.

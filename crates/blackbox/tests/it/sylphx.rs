@@ -22,13 +22,13 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 const Q: &str = "/v1/queues/q";
 
 /// A server with the queue `q`.
-struct Bed {
+struct Fixture {
     directory: tempfile::TempDir,
     server: Server,
     client: Client,
 }
 
-impl Bed {
+impl Fixture {
     fn new(spec: Value) -> Self {
         let directory = tempfile::tempdir().expect("a directory can be made");
         let server = Launch::of(directory.path()).start();

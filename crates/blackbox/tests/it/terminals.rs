@@ -45,7 +45,7 @@ fn printed(address: &str) -> String {
 /// Follows the README in a copy of the files that `make run` uses. The two build scripts take minutes and `make test` has
 /// already run them, so they are replaced. The SDK's tests run the TypeScript example.
 #[test]
-fn the_first_minute_of_the_readme_shows_what_it_says() {
+fn the_readme_quick_start_prints_the_documented_output() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let (tree, programs) = (directory.path().join("millpond"), directory.path().join("bin"));
     for made in [&tree.join("scripts"), &tree.join("target/release"), &programs] {
@@ -91,7 +91,7 @@ fn the_first_minute_of_the_readme_shows_what_it_says() {
 }
 
 #[test]
-fn make_run_prints_the_lines_of_the_readme() {
+fn make_run_prints_the_readme_commands() {
     let (pasted, _) = first_minute(&readme());
     let printed = printed("127.0.0.1:9");
     let block = printed.split("\n\n").nth(1).expect("the lines stand between blank ones");
@@ -101,7 +101,7 @@ fn make_run_prints_the_lines_of_the_readme() {
 }
 
 #[test]
-fn the_lines_by_curl_send_lease_and_ack() {
+fn the_curl_commands_send_lease_and_ack() {
     let (_directory, server, mut terminal) = open();
     let printed = printed(&server.address().to_string());
     let lines: Vec<&str> = printed.lines().skip_while(|line| !line.starts_with("curl ")).collect();
@@ -123,7 +123,7 @@ fn the_lines_by_curl_send_lease_and_ack() {
 }
 
 #[test]
-fn a_queue_says_why_as_the_guide_shows() {
+fn queue_why_matches_the_guide() {
     let (_directory, server, mut terminal) = open();
     let guide = include_str!("../../../../docs/guides/diagnose-a-stuck-queue.md");
     let sessions: Vec<&str> = guide.split("```console\n").skip(1).collect();
@@ -145,7 +145,7 @@ fn a_queue_says_why_as_the_guide_shows() {
 }
 
 #[test]
-fn what_cannot_be_taken_back_is_asked_for() {
+fn destructive_commands_ask_for_confirmation() {
     let (_directory, server, mut terminal) = open();
     server.client().create_queue("mail", json!({})).expect("it is made");
     terminal.run("millpond send mail 1 && millpond send mail 2");
@@ -187,7 +187,7 @@ fn what_cannot_be_taken_back_is_asked_for() {
 }
 
 #[test]
-fn a_long_send_shows_how_far_it_is() {
+fn a_long_send_shows_progress() {
     let (directory, server, mut terminal) = open();
     server.client().create_queue("mail", json!({})).expect("it is made");
     let file = directory.path().join("lines.jsonl");
@@ -220,7 +220,7 @@ fn ctrl_c_lets_the_command_of_a_worker_finish() {
 }
 
 #[test]
-fn a_long_drain_shows_how_far_it_is() {
+fn a_long_drain_shows_progress() {
     let (directory, server, mut terminal) = open();
     server.client().create_queue("mail", json!({})).expect("it is made");
     terminal.run("printf '1\\n2\\n3\\n' | millpond send mail -");
@@ -236,7 +236,7 @@ fn a_long_drain_shows_how_far_it_is() {
 }
 
 #[test]
-fn a_long_purge_shows_how_far_it_is() {
+fn a_long_purge_shows_progress() {
     let (_directory, server, mut terminal) = open();
     server.client().create_queue("mail", json!({})).expect("it is made");
     terminal.run("millpond send mail 1");

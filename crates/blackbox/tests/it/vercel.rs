@@ -35,7 +35,7 @@ fn the_client_for_python_sends_polls_and_settles() {
 }
 
 #[test]
-fn the_runtime_cache_is_what_the_client_for_python_and_result_backends_need() {
+fn the_runtime_cache_supports_the_python_client_and_result_backends() {
     let text = python_tests("requirements-workers.txt", "vercel-workers", "cache_test");
     assert!(ran(&text) >= 7, "every test ran: {text}");
 }
@@ -53,7 +53,7 @@ fn dramatiq_works_over_the_client_for_python() {
 }
 
 #[test]
-fn answers_are_those_of_vercels_own_server_but_where_it_is_said() {
+fn responses_match_vercels_own_server_except_where_documented() {
     let project = project("python");
     let python = python::install(&project, "vercel-python");
     let oracle = Oracle::start(&python);

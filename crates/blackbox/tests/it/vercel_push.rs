@@ -10,7 +10,7 @@ use millpond_blackbox::binary;
 use crate::{python, real_senders};
 
 #[test]
-fn handlers_of_the_client_for_node_are_pushed_to() {
+fn node_client_handlers_receive_pushes() {
     let text = node_tests(&["push.test.mjs"]);
     assert!(passed(&text) >= 41, "every test ran: {text}");
 }
@@ -22,20 +22,19 @@ fn both_node_client_versions_settle_pushes_and_receive_redrives() {
 }
 
 #[test]
-fn deployments_of_the_client_for_node_get_what_is_theirs() {
+fn node_client_deployments_receive_their_own_messages() {
     let text = node_tests(&["deployments.test.mjs"]);
     assert!(passed(&text) >= 9, "every test ran: {text}");
 }
 
 #[test]
-fn pushes_go_on_when_either_side_is_killed_and_their_signatures_verify() {
+fn pushes_resume_after_either_side_is_killed_and_their_signatures_verify() {
     let text = node_tests(&["restarts.test.mjs", "signatures.test.mjs"]);
     assert!(passed(&text) >= 9, "every test ran: {text}");
 }
 
 #[test]
-fn no_more_handlers_work_at_once_than_may_and_nothing_acknowledged_comes_again_however_often_either_side_is_killed()
- {
+fn kills_of_either_side_never_exceed_concurrency_or_redeliver_acked_messages() {
     let text = node(&["kills.mjs"]);
     assert!(text.ends_with("all kept\n"), "it came to its end: {text}");
     // Prints the seed and the kill counts.
@@ -43,7 +42,7 @@ fn no_more_handlers_work_at_once_than_may_and_nothing_acknowledged_comes_again_h
 }
 
 #[test]
-fn subscribers_of_the_client_for_python_are_pushed_to() {
+fn python_client_subscribers_receive_pushes() {
     assert!(python_tests("subscribers_test") >= 17, "every test ran");
 }
 
@@ -64,17 +63,17 @@ fn signatures_verify_in_python() {
 }
 
 #[test]
-fn celery_is_pushed_to() {
+fn celery_receives_pushes() {
     assert!(python_tests("celery_test") >= 6, "every test ran");
 }
 
 #[test]
-fn dramatiq_is_pushed_to() {
+fn dramatiq_receives_pushes() {
     assert!(python_tests("dramatiq_test") >= 4, "every test ran");
 }
 
 #[test]
-fn tasks_of_django_are_pushed_to() {
+fn django_tasks_receive_pushes() {
     assert!(python_tests("django_test") >= 4, "every test ran");
 }
 

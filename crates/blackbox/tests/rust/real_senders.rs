@@ -269,22 +269,22 @@ async fn each_comes_back(mode: Mode) {
 }
 
 #[tokio::test]
-async fn what_is_sent_in_binary_mode_is_what_comes_back() {
+async fn binary_mode_events_round_trip() {
     each_comes_back(Mode::Binary).await;
 }
 
 #[tokio::test]
-async fn what_is_sent_in_structured_mode_is_what_comes_back() {
+async fn structured_mode_events_round_trip() {
     each_comes_back(Mode::Structured).await;
 }
 
 #[tokio::test]
-async fn what_is_sent_in_batch_mode_is_what_comes_back() {
+async fn batch_mode_events_round_trip() {
     each_comes_back(Mode::Batch).await;
 }
 
 #[tokio::test]
-async fn a_batch_of_many_is_answered_in_its_order() {
+async fn a_large_batch_returns_ids_in_request_order() {
     let server = Server::new();
     server.json("?queue_id=many", json!({})).await;
     let sent = events();

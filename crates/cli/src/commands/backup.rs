@@ -17,7 +17,7 @@ use crate::output::{Format, Table, print, print_json};
 use crate::{progress, wiring};
 
 /// The interval at which the backup's progress is polled.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 const WHAT: &str = "create a backup";
 
@@ -51,7 +51,7 @@ pub(crate) struct Backup {
 
 /// A finished backup.
 #[derive(Serialize)]
-struct Made {
+struct FinishedBackup {
     directory: String,
     environments: Vec<BackedUpEnvironment>,
 }
@@ -82,7 +82,7 @@ impl Backup {
         Ok(Exit::Done)
     }
 
-    fn of_directory(&self, from: &Path, to: &Path) -> Outcome<Made> {
+    fn of_directory(&self, from: &Path, to: &Path) -> Outcome<FinishedBackup> {
         let failed = |error: StoreError| store_failure(WHAT, &error);
         let directory = wiring::open_directory(from).map_err(failed)?;
         let mut backup = wiring::begin_backup(&directory, to).map_err(|error| {
@@ -118,14 +118,14 @@ impl Backup {
             bar.set_message(name.clone());
             let mut show = |copy: millpond_store::CopyProgress| show(&bar, copy.pages, copy.pages_left);
             backup.copy_closed(name, &mut show).map_err(failed)?;
-            environments.push(told(backup.add(name).map_err(failed)?));
+            environments.push(summary_of(backup.add(name).map_err(failed)?));
         }
         backup.finish().map_err(failed)?;
         bar.finish_and_clear();
-        Ok(Made { directory: to.display().to_string(), environments })
+        Ok(FinishedBackup { directory: to.display().to_string(), environments })
     }
 
-    async fn by_server(&self) -> Outcome<Made> {
+    async fn by_server(&self) -> Outcome<FinishedBackup> {
         let failed = |error: &Error| Failure::call(WHAT, error);
         let client = self.trust.build(Client::builder(&self.server))?;
         let mut backup = client.begin_backup(&self.environments).await.map_err(|error| failed(&error))?;
@@ -135,13 +135,13 @@ impl Backup {
                 bar.set_message(progress.environment.clone());
                 show(&bar, progress.pages, progress.pages_left);
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             backup = client.backup(&backup.name).await.map_err(|error| failed(&error))?;
         }
         bar.finish_and_clear();
         let Answered { directory, environments, error, .. } = backup;
         match error {
-            None => Ok(Made { directory, environments }),
+            None => Ok(FinishedBackup { directory, environments }),
             Some(error) if error.contains(IN_DATABASE) => {
                 Err(Failure::new(Exit::Refused, format!("cannot {WHAT}"), IN_DATABASE).advise(
                     "back up the database with `pg_dump` (the whole database or the schema), pg_basebackup or your provider's backups",
@@ -158,7 +158,7 @@ fn show(bar: &ProgressBar, pages: u64, left: u64) {
     bar.set_position(pages.saturating_sub(left));
 }
 
-fn told(of: BackedUp) -> BackedUpEnvironment {
+fn summary_of(of: BackedUp) -> BackedUpEnvironment {
     BackedUpEnvironment {
         queue_count: of.counts.of(RowKind::Queue),
         delivery_count: of.counts.of(RowKind::Delivery),

@@ -45,7 +45,7 @@ impl ConfigCommand {
         let own = matches.subcommand().and_then(|(_, config)| config.subcommand()).map(|(_, own)| own);
         let mut settings = own.map(settings).unwrap_or_default();
         if let Some(log) = settings.iter_mut().find(|setting| setting.name == "log") {
-            let (name, filter) = command.serve.logging.in_force();
+            let (name, filter) = command.serve.logging.effective_filter();
             log.value = Some(filter);
             if name == RUST_LOG {
                 (log.source, log.variable) = ("environment", RUST_LOG.to_owned());
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_not_shown_wherever_it_stands() {
+    fn a_password_is_masked_in_any_position() {
         for (url, shown) in [
             ("postgres://u:secret@h:1/d?sslmode=require", "postgres://u:***@h:1/d?sslmode=require"),
             ("postgres://u@h/d", "postgres://u@h/d"),

@@ -10,7 +10,7 @@ use millpond_client::{Client, DeadLetterQuery};
 use super::reader::{Reader, ReaderArguments};
 use super::{Common, peek, why};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::tell;
+use crate::output::notice;
 use crate::value;
 
 /// The server's maximum page size for dead letters.
@@ -77,12 +77,12 @@ impl List {
         }
         peek::show_list(&messages, self.common.format.json)?;
         if more {
-            tell("more dead letters exist; raise --max COUNT to list them");
+            notice("more dead letters exist; raise --max COUNT to list them");
         } else if messages.is_empty() && !self.common.format.json {
-            tell_none(&client, &reader).await;
+            report_none(&client, &reader).await;
             if client.diagnose(reader.source()).await.is_ok_and(|found| why::is_dead_letter_queue(&found)) {
                 let words = reader.words();
-                tell(&format!(
+                notice(&format!(
                     "it is a dead-letter queue, where failures wait as ordinary messages: list them with `millpond peek {words}` or `millpond dead errors {words}`"
                 ));
             }
@@ -92,10 +92,10 @@ impl List {
 }
 
 /// Reports that there are no dead letters, and where they go instead.
-async fn tell_none(client: &Client, reader: &Reader) {
-    tell(&format!("no dead letters in {}", reader.called()));
+async fn report_none(client: &Client, reader: &Reader) {
+    notice(&format!("no dead letters in {}", reader.called()));
     if let Some(id) = reader.dead_letter_queue(client).await {
-        tell(&format!(
+        notice(&format!(
             "its failed messages move to the queue {id}: list them with `millpond peek {id}` or `millpond dead errors {id}`"
         ));
     }

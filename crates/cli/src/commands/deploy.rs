@@ -32,7 +32,7 @@ use self::route_override::RouteOverride;
 use super::{Common, npm};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{count_of, print, tell};
+use crate::output::{count_of, notice, print};
 
 /// The server's limit on a deployment ID, in bytes. Trigger IDs are derived from it.
 const DEPLOYMENT_BYTES_MAX: usize = 250;
@@ -150,8 +150,8 @@ impl Deploy {
             dead_letter_queue: self.dead_letter_queue.as_deref(),
         };
         let Found { planned, notes, unsupported } = project.read().await?;
-        notes.iter().for_each(|note| tell(note));
-        unsupported.iter().for_each(|skipped| tell(&format!("warning: {skipped}")));
+        notes.iter().for_each(|note| notice(note));
+        unsupported.iter().for_each(|skipped| notice(&format!("warning: {skipped}")));
         Plan::of(deployment, planned)
     }
 

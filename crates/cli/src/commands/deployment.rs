@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{Common, trigger};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, fields, print, print_json, tell, when};
+use crate::output::{Table, count_of, fields, notice, print, print_json, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DeploymentCommand {
@@ -45,7 +45,7 @@ impl List {
         if self.common.format.json {
             deployments.iter().try_for_each(print_json)?;
         } else if deployments.is_empty() {
-            tell("no deployments");
+            notice("no deployments");
         } else {
             print(&table(&deployments))?;
             deployments.iter().for_each(warn_if_failing);
@@ -95,12 +95,12 @@ fn warn_if_failing(DeploymentStatus { deployment, pushes, .. }: &DeploymentStatu
     let Some(pushes) = pushes.as_ref().filter(|pushes| pushes.failing) else { return };
     let (id, depth) = (&deployment.deployment_id, pushes.retry_depth_max);
     let repeats = format!("its handler returns 2xx, but a message was delivered {depth} times");
-    tell(&format!(
+    notice(&format!(
         "warning: deployment {id} keeps failing: {}",
         pushes.last_error.as_ref().unwrap_or(&repeats)
     ));
     let remedy = if deployment.current { "deploy a fix, or stop it" } else { "stop it" };
-    tell(&format!("  what to do: {remedy} with `millpond deployment remove {id}`"));
+    notice(&format!("  what to do: {remedy} with `millpond deployment remove {id}`"));
 }
 
 #[derive(Debug, Args)]
@@ -179,16 +179,16 @@ impl Remove {
                 }
                 // There is nothing to remove, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::DeploymentNotFound) => {
-                    return self.tell();
+                    return self.report();
                 }
                 Err(error) => return Err(failed(error)),
             }
         }
         client.deployments().delete(&self.deployment, self.allow_missing).await.map_err(failed)?;
-        self.tell()
+        self.report()
     }
 
-    fn tell(&self) -> Outcome {
+    fn report(&self) -> Outcome {
         let answer = json!({ "deployment": self.deployment, "removed": true });
         self.common.format.show(&answer, || format!("removed deployment {}", self.deployment))?;
         Ok(Exit::Done)

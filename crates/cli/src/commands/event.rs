@@ -6,7 +6,7 @@ use millpond_client::{QueueQuery, StoredEvent};
 use super::Common;
 use super::queue::PAGE;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, data_line, fields, tell, when};
+use crate::output::{Table, data_line, fields, notice, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum EventCommand {
@@ -76,7 +76,7 @@ impl List {
         }
         self.common.format.list(&events, &table, "no events")?;
         if !query.page_token.is_empty() {
-            tell("more events may exist; raise --max COUNT to list them");
+            notice("more events may exist; raise --max COUNT to list them");
         }
         Ok(Exit::Done)
     }

@@ -14,7 +14,7 @@ use millpond_store::Snapshots;
 use super::moved::{failure, show};
 use super::offline::{DataLocation, environment_name};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Format, count_of, tell};
+use crate::output::{Format, count_of, notice};
 use crate::progress;
 use crate::serve_arguments::DatabaseArguments;
 
@@ -65,7 +65,7 @@ impl Export {
         if to_stdout {
             let mut stdout = BufWriter::with_capacity(BUFFER_BYTES, io::stdout().lock());
             let moved = self.write(&location, snapshots.as_ref(), &name, &mut stdout)?;
-            tell(&format!("exported {} of {name}", count_of(moved.counts.total(), "row")));
+            notice(&format!("exported {} of {name}", count_of(moved.counts.total(), "row")));
             return Ok(Exit::Done);
         }
         let moved = self.to_file(&location, snapshots.as_ref(), &name)?;

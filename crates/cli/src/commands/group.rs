@@ -13,7 +13,7 @@ use super::reader::Reader;
 use super::{Common, why};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when};
+use crate::output::{Table, count_of, fields, notice, print, print_json, safe, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
@@ -120,7 +120,7 @@ impl List {
         }
         match (self.common.format.json, count) {
             (true, _) => {}
-            (false, 0) => tell(&format!(
+            (false, 0) => notice(&format!(
                 "no groups; the first lease creates one: `millpond lease --topic {} --group GROUP`",
                 self.topic
             )),
@@ -263,7 +263,7 @@ impl Delete {
                 }
                 // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::GroupNotFound) => {
-                    return self.tell();
+                    return self.report();
                 }
                 Err(error) => return Err(self.named.failed("delete", &error)),
             }
@@ -275,10 +275,10 @@ impl Delete {
         };
         let deleted = client.delete_group(topic, group, &how).await;
         deleted.map_err(|error| self.named.failed("delete", &error))?;
-        self.tell()
+        self.report()
     }
 
-    fn tell(&self) -> Outcome {
+    fn report(&self) -> Outcome {
         let Named { group, topic, common } = &self.named;
         let answer = json!({ "topic": topic, "group": group, "deleted": true });
         common.format.show(&answer, || format!("deleted {}", self.named.called()))?;

@@ -7,7 +7,7 @@ use millpond_client::NewKey;
 
 use super::Common;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, tell, when};
+use crate::output::{Table, notice, when};
 use crate::value::duration;
 
 #[derive(Debug, Subcommand)]
@@ -70,12 +70,14 @@ impl Create {
         })?;
         if !self.common.format.json {
             let key = &created.key;
-            tell(&format!("created {} for {}; its secret is shown only once", key.key_id, key.parent));
+            notice(&format!("created {} for {}; its secret is shown only once", key.key_id, key.parent));
         }
         if let Some(parent) = new.parent.filter(|parent| parent.contains("/envs/"))
             && client.list_environments().await.is_ok_and(|names| !names.contains(&parent))
         {
-            tell(&format!("warning: {parent} does not exist; create it with `millpond environment create`"));
+            notice(&format!(
+                "warning: {parent} does not exist; create it with `millpond environment create`"
+            ));
         }
         self.common.format.show(&created, || created.secret.clone())?;
         Ok(Exit::Done)

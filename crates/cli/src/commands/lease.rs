@@ -8,7 +8,7 @@ use millpond_client::{LeaseOptions, LeasedMessage};
 use super::Common;
 use super::reader::{GroupArguments, Reader};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{data_line, print, print_json, safe, tell, when};
+use crate::output::{data_line, notice, print, print_json, safe, when};
 use crate::value;
 
 #[derive(Debug, Args)]
@@ -70,7 +70,7 @@ impl Lease {
             }
         }
         if messages.is_empty() && !self.common.format.json {
-            tell(&format!("nothing to lease; `millpond why {}` explains why", reader.words()));
+            notice(&format!("nothing to lease; `millpond why {}` explains why", reader.words()));
         }
         Ok(Exit::Done)
     }

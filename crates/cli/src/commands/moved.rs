@@ -14,7 +14,7 @@ use crate::output::{Format, fields};
 
 /// The summary of an exported or imported environment.
 #[derive(Serialize)]
-struct Told {
+struct Summary {
     environment: String,
     file: String,
     lines: String,
@@ -26,22 +26,22 @@ pub(super) fn show(format: Format, file: &Path, moved: &Moved) -> Outcome {
     // Output for data that an earlier release could hold still fits that release's schema.
     let counts = moved.counts.iter().filter(|(kind, count)| *kind != RowKind::Record || *count > 0);
     let rows = counts.map(|(kind, count)| (kind.word(), count.to_string()));
-    let told = Told {
+    let summary = Summary {
         environment: moved.environment.clone(),
         file: file.display().to_string(),
         lines: moved.lines.to_string(),
         rows: rows.collect(),
         sha256: moved.sha256.clone(),
     };
-    format.show(&told, || {
+    format.show(&summary, || {
         let count = |kind| moved.counts.of(kind).to_string();
         fields(&[
-            ("environment", told.environment.clone()),
-            ("file", told.file.clone()),
+            ("environment", summary.environment.clone()),
+            ("file", summary.file.clone()),
             ("queues", count(RowKind::Queue)),
             ("deliveries", count(RowKind::Delivery)),
             ("rows", moved.counts.total().to_string()),
-            ("sha256", told.sha256.clone()),
+            ("sha256", summary.sha256.clone()),
         ])
     })?;
     Ok(Exit::Done)

@@ -68,7 +68,7 @@ impl DataLocation {
     pub(crate) fn make(&self) -> Result<Box<dyn StoreFactory>, StoreError> {
         Ok(match self {
             Self::Database(database) => Box::new(wiring::open_database(database)?),
-            Self::Directory(path) => Box::new(wiring::make_directory(path)?),
+            Self::Directory(path) => Box::new(wiring::open_or_create_directory(path)?),
         })
     }
 
@@ -86,7 +86,7 @@ impl DataLocation {
             return store_failure(what, error);
         }
         let failure =
-            Failure::new(Exit::Refused, format!("cannot {what}"), format!("{self}: {}", told(error)));
+            Failure::new(Exit::Refused, format!("cannot {what}"), format!("{self}: {}", with_causes(error)));
         failure.advise(match error.kind {
             StoreErrorKind::Unavailable if error.context.contains("pending SQL command") => {
                 "run `millpond serve` on it until the pending SQL commands are applied, then retry"
@@ -99,7 +99,7 @@ impl DataLocation {
 }
 
 /// Formats an error with its causes.
-fn told(error: &StoreError) -> String {
+fn with_causes(error: &StoreError) -> String {
     let mut why = error.context.clone();
     let mut cause = std::error::Error::source(error);
     while let Some(error) = cause {
@@ -119,7 +119,7 @@ pub(crate) fn of_writer(failure: Failure, error: &StoreError) -> Failure {
 
 /// Converts a data directory's error into a failure. `what` completes "cannot".
 pub(crate) fn store_failure(what: &str, error: &StoreError) -> Failure {
-    let failure = Failure::new(Exit::Refused, format!("cannot {what}"), told(error));
+    let failure = Failure::new(Exit::Refused, format!("cannot {what}"), with_causes(error));
     match error.kind {
         StoreErrorKind::Unavailable if error.context.starts_with("another process serves") => failure.advise(
             "stop the server first, or take an online backup with `millpond backup --server URL`, which \

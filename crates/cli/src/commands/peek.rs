@@ -7,7 +7,7 @@ use millpond_client::inspect::{MessageDetail, PeekQuery};
 use super::reader::ReaderArguments;
 use super::{Common, attempts};
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, abbreviated, data_line, print, print_json, safe, tell, when};
+use crate::output::{Table, abbreviated, data_line, notice, print, print_json, safe, when};
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum State {
@@ -62,7 +62,7 @@ impl Peek {
             page.map_err(|error| Failure::call(&format!("peek at {}", reader.called()), &error))?.messages;
         show_list(&messages, self.common.format.json)?;
         if messages.is_empty() && !self.common.format.json {
-            tell(&format!("no {} messages in {}", state.as_str(), reader.called()));
+            notice(&format!("no {} messages in {}", state.as_str(), reader.called()));
         }
         Ok(Exit::Done)
     }

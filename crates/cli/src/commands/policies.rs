@@ -14,7 +14,7 @@ use crate::value::{self, Assignment};
 
 /// Options of the `create` commands.
 #[derive(Debug, Args)]
-pub(crate) struct Made {
+pub(crate) struct CreateOptions {
     /// Set a policy, such as max_deliveries=5 (see docs/reference/queues.md and docs/reference/topics.md);
     /// can be repeated
     #[arg(long = "set", value_name = "FIELD=VALUE", value_parser = value::assignment)]
@@ -37,7 +37,7 @@ pub(crate) struct Made {
     validate_only: bool,
 }
 
-impl Made {
+impl CreateOptions {
     pub(crate) fn of<Spec: DeserializeOwned>(&self, id: &str) -> Outcome<New<Spec>> {
         let mut spec = Map::new();
         self.set.iter().for_each(|assignment| assignment.apply(&mut spec));
@@ -59,7 +59,7 @@ impl Made {
 
 /// Options of the `update` commands.
 #[derive(Debug, Args)]
-pub(crate) struct Changed {
+pub(crate) struct UpdateOptions {
     /// Set a policy, such as retention=2d (see docs/reference/queues.md and docs/reference/topics.md); can be
     /// repeated
     #[arg(long = "set", value_name = "FIELD=VALUE", value_parser = value::assignment)]
@@ -90,7 +90,7 @@ pub(crate) struct Changed {
     validate_only: bool,
 }
 
-impl Changed {
+impl UpdateOptions {
     /// Rejects an update that changes nothing. `what` completes "cannot".
     pub(crate) fn check(&self, what: &str, example: &str) -> Outcome<()> {
         let nothing = self.set.is_empty() && self.unset.is_empty() && self.labels.is_empty();

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::offline::{environment_name, of_writer, store_failure};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Format, Table, count_of, print, print_json, tell};
+use crate::output::{Format, Table, count_of, notice, print, print_json};
 use crate::value::moment;
 use crate::{progress, wiring};
 
@@ -107,7 +107,7 @@ impl Restore {
                 .detail(known)
                 .advise("choose one of the environments above, or omit --environment for all"));
         }
-        let directory = wiring::make_directory(&self.data_dir)
+        let directory = wiring::open_or_create_directory(&self.data_dir)
             .map_err(|error| of_writer(store_failure(WHAT, &error), &error))?;
         let mut there = Vec::new();
         for name in &names {
@@ -129,7 +129,7 @@ impl Restore {
         bar.finish_and_clear();
         self.report_keys(&unchecked);
         let environments = held.iter().filter(|of| names.contains(&of.environment));
-        self.show(environments.map(|of| told(of, &there)).collect())
+        self.show(environments.map(|of| summary_of(of, &there)).collect())
     }
 
     fn report_keys(&self, unchecked: &[AccessKey]) {
@@ -137,7 +137,7 @@ impl Restore {
             return;
         }
         let keys = count_of(unchecked.len() as u64, "access key");
-        tell(&if self.revoke_unchecked_keys {
+        notice(&if self.revoke_unchecked_keys {
             format!("revoked {keys}:")
         } else {
             format!(
@@ -146,7 +146,7 @@ impl Restore {
                  --revoke-unchecked-keys:"
             )
         });
-        unchecked.iter().for_each(|key| tell(&format!("  {} {}", key.id, key.display_name)));
+        unchecked.iter().for_each(|key| notice(&format!("  {} {}", key.id, key.display_name)));
     }
 
     /// Lists the environments that would be overwritten, and asks for confirmation.
@@ -156,7 +156,7 @@ impl Restore {
         }
         let what = "overwrite existing environments";
         self.confirm.check(what).map_err(|failure| failure.detail(there.to_vec()))?;
-        there.iter().for_each(|name| tell(name));
+        there.iter().for_each(|name| notice(name));
         let count = count_of(there.len() as u64, "environment");
         self.confirm.ask(what, &format!("Replace {count} with the contents of the backup?")).await
     }
@@ -176,7 +176,7 @@ impl Restore {
     }
 }
 
-fn told(of: &BackedUp, there: &[String]) -> RestoredEnvironment {
+fn summary_of(of: &BackedUp, there: &[String]) -> RestoredEnvironment {
     RestoredEnvironment {
         name: of.environment.clone(),
         replaced: there.contains(&of.environment),

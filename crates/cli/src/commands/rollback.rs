@@ -9,7 +9,7 @@ use millpond_client::app::AppVersion;
 use super::{Common, app};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, LIST_VERSIONS, Outcome};
-use crate::output::{safe, tell};
+use crate::output::{notice, safe};
 
 const WHAT: &str = "roll back the app";
 
@@ -80,7 +80,7 @@ impl Rollback {
         };
         let found = found.map_err(|why| refuse(why).advise(LIST_VERSIONS))?;
         if !self.confirm.is_given() {
-            declaration(found).iter().for_each(|line| tell(line));
+            declaration(found).iter().for_each(|line| notice(line));
             let question =
                 format!("Roll back {} from version {current} to {}?", safe(&found.name), found.version);
             self.confirm.ask(WHAT, &question).await?;

@@ -171,7 +171,7 @@ impl Send {
         };
         let ids = send_batch(client, &self.to(), &[event], &self.options(key)).await;
         let ids = ids.map_err(|error| Failure::call(&format!("send to {}", self.called()), &error))?;
-        self.tell(&ids)?;
+        self.report(&ids)?;
         Ok(Exit::Done)
     }
 
@@ -187,7 +187,7 @@ impl Send {
         event.data_content_type.get_or_insert_with(|| "application/octet-stream".to_owned());
         let sent = client.send_large(self.to(), &event, data.into(), &self.options(key)).await;
         let id = sent.map_err(|error| Failure::call(&format!("send to {}", self.called()), &error))?;
-        self.tell(&[id])?;
+        self.report(&[id])?;
         Ok(Exit::Done)
     }
 
@@ -227,7 +227,7 @@ impl Send {
         SendOptions { delay: self.delay, priority: self.priority, ttl: self.ttl, idempotency_key }
     }
 
-    fn tell(&self, ids: &[String]) -> Outcome<()> {
+    fn report(&self, ids: &[String]) -> Outcome<()> {
         for id in ids {
             if self.common.format.json {
                 print_json(&json!({ "message_id": id }))?;

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::Common;
 use super::reader::GroupArguments;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{count_of, tell};
+use crate::output::{count_of, notice};
 use crate::value;
 
 /// The server's limit on the leases in a request.
@@ -76,9 +76,9 @@ impl Nack {
     pub(crate) async fn run(&self) -> Outcome {
         // The error is often a command's output, whose length must not decide whether the nack happens.
         match self.error.as_deref().map(|error| error.trim().len()) {
-            Some(0) => tell("warning: --error is empty, so no error is recorded"),
+            Some(0) => notice("warning: --error is empty, so no error is recorded"),
             Some(bytes) if bytes > ERROR_BYTES_MAX => {
-                tell(&format!(
+                notice(&format!(
                     "warning: --error has {bytes} bytes; only the first {ERROR_BYTES_MAX} are recorded"
                 ));
             }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use super::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{tell, when};
+use crate::output::{notice, when};
 use crate::value::duration;
 
 #[derive(Debug, Subcommand)]
@@ -70,7 +70,7 @@ impl Rotate {
         if !self.common.format.json
             && let Some(until) = secret.previous_until
         {
-            tell(&format!("pushes are also signed with the previous secret until {}", when(until)));
+            notice(&format!("pushes are also signed with the previous secret until {}", when(until)));
         }
         self.common.format.show(&secret, || secret.secret.clone())?;
         Ok(Exit::Done)

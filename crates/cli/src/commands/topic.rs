@@ -4,12 +4,12 @@ use clap::{Args, Subcommand};
 use millpond_client::{Client, DeleteQueue, Error, ErrorCode, QueueQuery, Topic};
 use serde_json::json;
 
-use super::policies::{Changed, Made};
+use super::policies::{CreateOptions, UpdateOptions};
 use super::queue::PAGE;
 use super::{Common, bulk, retry};
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, count_of, fields, print, print_json, safe, tell, when};
+use crate::output::{Table, count_of, fields, notice, print, print_json, safe, when};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
@@ -46,7 +46,7 @@ pub(crate) struct Create {
     topic: String,
 
     #[command(flatten)]
-    made: Made,
+    made: CreateOptions,
 
     #[command(flatten)]
     common: Common,
@@ -106,7 +106,7 @@ impl List {
         }
         match (self.common.format.json, count) {
             (true, _) => {}
-            (false, 0) => tell("no topics; create one with `millpond topic create TOPIC`"),
+            (false, 0) => notice("no topics; create one with `millpond topic create TOPIC`"),
             (false, _) => print(&table.render())?,
         }
         Ok(Exit::Done)
@@ -156,7 +156,7 @@ pub(crate) struct Update {
     topic: String,
 
     #[command(flatten)]
-    changed: Changed,
+    changed: UpdateOptions,
 
     #[command(flatten)]
     common: Common,
@@ -257,7 +257,7 @@ impl Delete {
                 }
                 // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::TopicNotFound) => {
-                    return self.tell();
+                    return self.report();
                 }
                 Err(error) => return Err(failed(error)),
             }
@@ -269,10 +269,10 @@ impl Delete {
             ..DeleteQueue::default()
         };
         client.delete_topic(&self.topic, &how).await.map_err(failed)?;
-        self.tell()
+        self.report()
     }
 
-    fn tell(&self) -> Outcome {
+    fn report(&self) -> Outcome {
         let answer = json!({ "topic": self.topic, "deleted": true });
         self.common.format.show(&answer, || format!("deleted topic {}", self.topic))?;
         Ok(Exit::Done)

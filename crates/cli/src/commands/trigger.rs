@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::Common;
 use crate::confirm::Confirm;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Table, fields, print, print_json, safe, tell, when};
+use crate::output::{Table, fields, notice, print, print_json, safe, when};
 use crate::value::duration;
 
 #[derive(Debug, Subcommand)]
@@ -123,7 +123,7 @@ impl List {
         if self.common.format.json {
             triggers.iter().try_for_each(print_json)?;
         } else if triggers.is_empty() {
-            tell("no triggers; create one with `millpond trigger create`");
+            notice("no triggers; create one with `millpond trigger create`");
         } else {
             print(&table(&triggers))?;
         }
@@ -249,9 +249,9 @@ impl Pushes {
         if self.common.format.json {
             pushes.last.iter().try_for_each(print_json)?;
         } else if pushes.pushes.is_none() {
-            tell("this server is not running this trigger");
+            notice("this server is not running this trigger");
         } else if pushes.last.is_empty() {
-            tell("no pushes since the server started");
+            notice("no pushes since the server started");
         } else {
             print(&table_of_pushes(&pushes.last))?;
         }
@@ -315,16 +315,16 @@ impl Delete {
                 }
                 // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.allow_missing && error.code() == Some(&ErrorCode::TriggerNotFound) => {
-                    return self.tell();
+                    return self.report();
                 }
                 Err(error) => return Err(failed(error)),
             }
         }
         client.triggers().delete(&self.trigger, self.allow_missing).await.map_err(failed)?;
-        self.tell()
+        self.report()
     }
 
-    fn tell(&self) -> Outcome {
+    fn report(&self) -> Outcome {
         let answer = json!({ "trigger": self.trigger, "deleted": true });
         self.common.format.show(&answer, || format!("deleted trigger {}", self.trigger))?;
         Ok(Exit::Done)

@@ -50,7 +50,7 @@ fn alone(words: &[&str]) -> Command {
 }
 
 #[test]
-fn a_first_connection_that_fails_is_said_and_is_no_panic() {
+fn a_failed_first_connection_is_reported_without_a_panic() {
     let guarded = Guarded::start();
     for (url, said) in [
         (guarded.url("nobody:wrong", "pond"), "password authentication failed for user \"nobody\""),
@@ -72,7 +72,7 @@ fn a_first_connection_that_fails_is_said_and_is_no_panic() {
 }
 
 #[test]
-fn a_socket_needs_no_tls_and_a_password_may_stand_where_psql_finds_it() {
+fn a_socket_needs_no_tls_and_passwords_are_found_as_psql_finds_them() {
     let guarded = Guarded::start();
     let passwords = guarded.directory.path().join("passwords");
     fs::write(&passwords, "*:*:pond:keeper:sword\\:fish\n").expect("written");

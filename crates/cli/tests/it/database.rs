@@ -65,7 +65,7 @@ fn an_environment_moves_from_a_directory_to_a_database_and_back() {
 }
 
 #[test]
-fn exactly_one_place_is_named_and_no_password_is_told() {
+fn exactly_one_data_location_is_required_and_no_password_is_printed() {
     let secret = "postgres://user:swordfish@127.0.0.1:1/data";
     let refused = local(&["export", "--to", "-"]).failed(2);
     assert!(refused.contains("neither a directory nor a database"), "{refused}");

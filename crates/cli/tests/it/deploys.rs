@@ -98,7 +98,7 @@ fn services_have_addresses_of_their_own() {
 }
 
 #[test]
-fn what_is_passed_over_is_told() {
+fn skipped_declarations_are_reported() {
     let document = json!({"functions": {"pages/api/[id].ts": {"experimentalTriggers": [
         {"type": "queue/v2beta", "topic": "a"}, {"type": "cron", "schedule": "x"},
     ]}}});
@@ -128,7 +128,7 @@ fn a_deployment_has_a_name() {
 }
 
 #[test]
-fn without_a_terminal_a_deploy_wants_yes() {
+fn a_deploy_requires_the_yes_flag_without_a_terminal() {
     let shop = shop();
     let told = Ran::of(run(deploy(shop.path()).args(APP).args(DEPLOYMENT))).failed(2);
     assert!(
@@ -174,7 +174,7 @@ fn a_project_without_triggers_is_refused() {
 }
 
 #[test]
-fn a_glob_that_means_several_files_is_refused_with_their_names() {
+fn a_glob_that_matches_several_files_is_refused_with_their_names() {
     let trigger = json!([{"type": "queue/v2beta", "topic": "a"}]);
     let document = json!({"functions": {"api/*.ts": {"experimentalTriggers": trigger}}});
     let project = project(&[("vercel.json", &document.to_string()), ("api/a.ts", ""), ("api/b.ts", "")]);
@@ -186,7 +186,7 @@ fn a_glob_that_means_several_files_is_refused_with_their_names() {
 }
 
 #[test]
-fn errors_of_python_are_told_with_what_to_do() {
+fn python_errors_are_reported_with_advice() {
     const SUBSCRIBER: &str = "[[tool.vercel.subscribers]]\nentrypoint = \"worker:app\"\n";
     let failed = |worker: &str, python: &str| {
         let project = project(&[("pyproject.toml", SUBSCRIBER), ("worker.py", worker)]);
@@ -214,7 +214,7 @@ fn errors_of_python_are_told_with_what_to_do() {
 }
 
 #[test]
-fn a_module_that_is_missing_or_leaves_is_told() {
+fn a_module_that_is_missing_or_exits_is_reported() {
     let subscriber = "[[tool.vercel.subscribers]]\nentrypoint = \"jobs.worker\"\n";
     for (worker, said) in [
         (None, "fix the entrypoint: module jobs was not found in "),

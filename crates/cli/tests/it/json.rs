@@ -6,7 +6,7 @@ use crate::process::{Ran, Server, millpond, run};
 use crate::schema;
 
 #[test]
-fn settings_are_told_with_where_they_come_from() {
+fn settings_are_printed_with_their_sources() {
     let mut command = millpond();
     command.args(["config", "print", "--json", "--data-dir", "/srv/pond"]);
     command.env("MILLPOND_LISTEN", "127.0.0.1:9000").env("MILLPOND_ALLOW_HOST", "a.example,b.example");
@@ -44,7 +44,7 @@ fn a_message_is_one_line_whatever_line_breaks_its_data_holds() {
 
 /// Users could not discover a setting that `serve` accepts and `config print` omits.
 #[test]
-fn every_setting_of_the_server_is_told() {
+fn every_server_setting_is_printed() {
     let help = Ran::of(run(millpond().args(["serve", "--help"]))).done();
     let settings =
         schema::check("config-print", &Ran::of(run(millpond().args(["config", "print", "--json"]))).done());
@@ -57,7 +57,7 @@ fn every_setting_of_the_server_is_told() {
 }
 
 #[test]
-fn completions_are_made_for_each_shell() {
+fn completions_are_generated_for_each_shell() {
     for shell in ["bash", "zsh", "fish", "powershell", "elvish"] {
         let script = Ran::of(run(millpond().args(["completions", shell]))).done();
         for word in ["redrive", "idempotency-key", "concurrency"] {
@@ -72,7 +72,7 @@ fn completions_are_made_for_each_shell() {
 }
 
 #[test]
-fn answers_follow_their_schemas() {
+fn json_output_follows_its_schemas() {
     let directory = tempfile::tempdir().expect("a directory");
     let server = Server::start(directory.path());
     assert_eq!(server.json_one("queue-create", &["mail"])["status"]["paused"], false);
@@ -112,7 +112,7 @@ fn answers_follow_their_schemas() {
 }
 
 #[test]
-fn a_measurement_follows_its_schema() {
+fn a_benchmark_report_follows_its_schema() {
     let directory = tempfile::tempdir().expect("a directory");
     let server = Server::start(directory.path());
     let url = format!("http://{}", server.address);

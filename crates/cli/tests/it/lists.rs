@@ -82,7 +82,7 @@ fn a_queue_is_updated_field_by_field() {
 }
 
 #[test]
-fn messages_are_looked_at_without_being_taken() {
+fn messages_are_peeked_without_being_leased() {
     let (_directory, server) = server();
     server.feed(&["send", "mail", "-"], "{\"n\": 1}\n{\"n\": 2}\n").done();
     let peeked = server.json("peek", &["mail"]);
@@ -149,7 +149,7 @@ fn dead_letters_are_moved() {
 }
 
 #[test]
-fn dead_letters_go_back_to_where_they_came_from() {
+fn dead_letters_are_redriven_to_their_source_queues() {
     let (_directory, server) = server();
     server.run(&["queue", "create", "mail-dead"]).done();
     server.run(&["queue", "update", "mail", "--set", "dead_letter_queue=mail-dead"]).done();
@@ -220,7 +220,7 @@ fn bounds_of_a_lease_reach_the_server() {
 }
 
 #[test]
-fn data_is_written_as_it_was_sent_whatever_its_kind() {
+fn every_kind_of_payload_is_printed_as_it_was_sent() {
     let (_directory, server) = server();
     let shown = |id: &str| server.run(&["message", "show", "mail", id, "--data"]).done();
     for data in ["{\"a\":   1}", "gr\u{fc}\u{df}e", ""] {

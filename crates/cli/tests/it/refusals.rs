@@ -14,7 +14,7 @@ fn server() -> (tempfile::TempDir, Server) {
 }
 
 #[test]
-fn without_a_terminal_what_cannot_be_taken_back_wants_yes() {
+fn irreversible_commands_require_the_yes_flag_without_a_terminal() {
     let (_directory, server) = server();
     server.run(&["send", "mail", "1"]).done();
     for arguments in [
@@ -32,7 +32,7 @@ fn without_a_terminal_what_cannot_be_taken_back_wants_yes() {
 }
 
 #[test]
-fn a_queue_that_may_be_missing_and_is_needs_no_yes() {
+fn deleting_a_missing_queue_with_allow_missing_needs_no_confirmation() {
     let (_directory, server) = server();
     let delete = |queue| server.run(&["queue", "delete", queue, "--allow-missing"]);
     assert_eq!(delete("post").done(), "deleted queue post\n");
@@ -41,7 +41,7 @@ fn a_queue_that_may_be_missing_and_is_needs_no_yes() {
 }
 
 #[test]
-fn what_was_settled_before_a_failure_is_told() {
+fn leases_settled_before_a_failure_are_reported() {
     // The first request succeeds and the second fails.
     let listener = TcpListener::bind("127.0.0.1:0").expect("it listens");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
@@ -87,7 +87,7 @@ fn settings_that_serve_would_refuse_are_not_printed() {
 }
 
 #[test]
-fn what_a_server_says_does_nothing_to_the_terminal() {
+fn server_text_is_sanitized_for_the_terminal() {
     let (_directory, server) = server();
     server.run(&["queue", "update", "mail", "--label", "team=\u{9b}2J"]).done();
     let shown = server.run(&["queue", "show", "mail"]).done();
@@ -97,7 +97,7 @@ fn what_a_server_says_does_nothing_to_the_terminal() {
 }
 
 #[test]
-fn a_refusal_of_the_server_is_told_with_its_code_and_what_to_do() {
+fn a_server_error_is_reported_with_its_code_and_advice() {
     let (_directory, server) = server();
     for (arguments, code, advice) in [
         (&["queue", "show", "post"][..], "queue_not_found", "`millpond queue list`"),
@@ -128,7 +128,7 @@ fn a_refusal_of_the_server_is_told_with_its_code_and_what_to_do() {
 }
 
 #[test]
-fn wrong_usage_is_told_before_anything_is_sent() {
+fn usage_errors_are_reported_before_any_request() {
     // No server listens there, so a request would give a different exit code.
     let refused = |arguments: &[&str]| {
         let mut command = millpond();
@@ -194,7 +194,7 @@ fn a_server_that_cannot_be_reached_has_its_own_exit_code() {
 }
 
 #[test]
-fn an_address_of_something_else_is_told() {
+fn a_url_that_is_not_a_millpond_server_is_reported() {
     use std::io::{Read as _, Write as _};
     let listener = TcpListener::bind("127.0.0.1:0").expect("it listens");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
@@ -211,7 +211,7 @@ fn an_address_of_something_else_is_told() {
 }
 
 #[test]
-fn a_reader_that_goes_away_is_no_failure() {
+fn a_closed_stdout_is_not_a_failure() {
     let (_directory, server) = server();
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader);
@@ -248,7 +248,7 @@ fn catches(id: u32, signal: i32) -> bool {
 }
 
 #[test]
-fn what_is_beyond_the_limits_of_an_environment_is_refused() {
+fn requests_over_an_environments_quota_are_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = millpond();
     command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path());

@@ -34,7 +34,7 @@ fn drain(server: &Server) -> Vec<Value> {
 }
 
 #[test]
-fn a_file_is_sent_to_its_end_although_nobody_reads_the_ids() {
+fn a_whole_file_is_sent_even_if_stdout_is_closed() {
     let (directory, server) = server();
     let file = directory.path().join("lines.jsonl");
     std::fs::write(&file, "1\n".repeat(350)).expect("written");
@@ -89,7 +89,7 @@ fn a_line_with_specversion_is_a_whole_event() {
 }
 
 #[test]
-fn with_events_every_line_is_one_and_gets_what_it_lacks() {
+fn the_events_flag_treats_each_line_as_an_event_and_fills_in_defaults() {
     let (_directory, server) = server();
     let lines = "{\"id\": \"a\", \"data\": 1}\n{\"type\": \"own\", \"extensions\": {\"n\": 3}}\n";
     server.feed(&["send", "mail", "-", "--events", "--source", "/given", "--type", "given"], lines).done();
@@ -107,7 +107,7 @@ fn with_events_every_line_is_one_and_gets_what_it_lacks() {
 }
 
 #[test]
-fn data_keeps_its_text() {
+fn a_json_payload_keeps_its_exact_text() {
     let (_directory, server) = server();
     server.feed(&["send", "mail", "-"], " {\"n\":   12345678901234567890.10, \"u\": \"\\u00e4\"} \n").done();
     // Printed JSON is compact, while a command receives the payload exactly as it was sent.
@@ -118,7 +118,7 @@ fn data_keeps_its_text() {
 }
 
 #[test]
-fn large_lines_are_split_into_calls_that_the_server_takes() {
+fn large_lines_are_batched_within_the_request_size_limit() {
     let (_directory, server) = server();
     // Five of 250 KiB exceed the limit on a request, and one of 300 KiB exceeds the limit on a JSON event.
     let text = |kib: usize| format!("\"{}\"\n", "x".repeat(kib << 10));
@@ -128,7 +128,7 @@ fn large_lines_are_split_into_calls_that_the_server_takes() {
 }
 
 #[test]
-fn a_wrong_line_is_named_and_the_send_is_taken_up_again_under_its_key() {
+fn an_invalid_line_is_named_and_the_send_resumes_with_its_key() {
     let (directory, server) = server();
     let file = directory.path().join("lines.jsonl");
     let path = file.to_str().expect("utf-8");
@@ -156,7 +156,7 @@ fn a_wrong_line_is_named_and_the_send_is_taken_up_again_under_its_key() {
 }
 
 #[test]
-fn a_first_line_that_is_wrong_leaves_nothing_to_go_on_with() {
+fn an_invalid_first_line_leaves_nothing_to_resume() {
     let (_directory, server) = server();
     let stderr = server.feed(&["send", "mail", "-"], "\nmail to ada\n2\n").failed(2);
     let line = "cannot send line 2 of stdin: it is not JSON: expected value at column 1\n";
@@ -166,7 +166,7 @@ fn a_first_line_that_is_wrong_leaves_nothing_to_go_on_with() {
 }
 
 #[test]
-fn a_server_that_goes_away_is_told_with_how_to_go_on() {
+fn a_server_outage_is_reported_with_how_to_resume() {
     let (_directory, server) = server();
     let url = format!("http://{}", server.address);
     server.signal(libc::SIGKILL);
@@ -181,7 +181,7 @@ fn a_server_that_goes_away_is_told_with_how_to_go_on() {
 }
 
 #[test]
-fn what_a_slow_producer_has_written_is_sent_before_it_is_done() {
+fn a_slow_producers_records_are_sent_before_its_input_ends() {
     let (_directory, server) = server();
     let mut command = server.command(&["send", "mail", "-", "--json"]);
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
@@ -196,7 +196,7 @@ fn what_a_slow_producer_has_written_is_sent_before_it_is_done() {
 }
 
 #[test]
-fn an_interrupt_is_heard_while_the_input_is_slow() {
+fn an_interrupt_is_handled_while_waiting_for_input() {
     let (_directory, server) = server();
     let mut command = server.command(&["send", "mail", "-", "--json"]);
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();

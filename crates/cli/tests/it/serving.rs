@@ -20,7 +20,7 @@ fn send(server: &Server, id: &str) -> Value {
 }
 
 #[test]
-fn what_was_answered_is_there_after_a_kill() {
+fn acknowledged_writes_survive_a_kill() {
     let directory = directory();
     let server = Server::start(directory.path());
     assert_eq!(server.post("/v1/queues?queue_id=q", &json!({})).0, 200);
@@ -54,7 +54,7 @@ fn both_signals_stop_it_and_end_long_polls() {
 }
 
 #[test]
-fn after_a_stop_leases_and_messages_are_as_they_were() {
+fn leases_and_messages_survive_a_graceful_stop() {
     let directory = directory();
     let server = Server::start(directory.path());
     assert_eq!(server.post("/v1/queues?queue_id=q", &json!({})).0, 200);
@@ -119,7 +119,7 @@ fn a_log_that_cannot_be_written_stops_nothing() {
 }
 
 #[test]
-fn what_cannot_be_said_is_in_the_exit_code() {
+fn the_exit_code_reports_a_failure_that_cannot_be_printed() {
     let directory = directory();
     let serve = || {
         let mut command = millpond();
@@ -138,7 +138,7 @@ fn what_cannot_be_said_is_in_the_exit_code() {
 }
 
 #[test]
-fn a_signal_counts_from_before_the_data_is_touched() {
+fn signal_handlers_are_installed_before_the_data_is_opened() {
     let directory = directory();
     let data = directory.path().join("data");
     let mut command = millpond();
@@ -167,7 +167,7 @@ fn catches(id: i32, signal: i32) -> bool {
 }
 
 #[test]
-fn the_log_is_text_or_json_and_as_loud_as_asked() {
+fn the_log_has_the_configured_format_and_level() {
     for (arguments, variables, lines) in [
         (&[][..], &[][..], 0),
         (&[], &[("RUST_LOG", "info")], 1),
@@ -196,7 +196,7 @@ fn the_log_is_text_or_json_and_as_loud_as_asked() {
 }
 
 #[test]
-fn connections_fit_into_the_descriptors_there_may_be() {
+fn connections_are_capped_by_the_descriptor_limit() {
     let directory = directory();
     let mut command = std::process::Command::new("sh");
     let serve =
@@ -215,7 +215,7 @@ fn connections_fit_into_the_descriptors_there_may_be() {
 }
 
 #[test]
-fn a_low_limit_on_descriptors_is_raised_as_far_as_it_may_be() {
+fn a_low_descriptor_limit_is_raised_to_the_hard_limit() {
     let directory = directory();
     let mut command = std::process::Command::new("sh");
     let serve = "ulimit -S -n 256; exec \"$0\" serve --listen 127.0.0.1:0 --data-dir \"$1\"";
@@ -226,7 +226,7 @@ fn a_low_limit_on_descriptors_is_raised_as_far_as_it_may_be() {
 }
 
 #[test]
-fn the_runtime_cache_is_there_if_it_is_asked_for() {
+fn the_runtime_cache_is_served_if_enabled() {
     let directory = directory();
     let serve = || {
         let mut command = millpond();

@@ -39,7 +39,7 @@ fn a_foreign_directory_is_refused_and_left_alone() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_made_is_refused() {
+fn a_directory_that_cannot_be_created_is_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("file");
     std::fs::write(&file, "").expect("written");
@@ -60,7 +60,7 @@ fn a_port_that_is_taken_is_refused() {
 }
 
 #[test]
-fn wrong_usage_has_its_own_exit_code() {
+fn a_usage_error_has_its_own_exit_code() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     for (arguments, said) in [
@@ -122,7 +122,7 @@ fn an_oidc_issuer_without_a_required_claim_is_warned_of() {
 }
 
 #[test]
-fn a_directory_that_is_named_is_never_passed_over_for_a_database() {
+fn a_database_never_overrides_an_explicit_data_directory() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     let url = "postgres://user:swordfish@127.0.0.1:1/shop";
@@ -161,7 +161,7 @@ fn a_directory_that_is_named_is_never_passed_over_for_a_database() {
 }
 
 #[test]
-fn a_server_says_where_its_data_is() {
+fn a_server_prints_its_data_location() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut command = millpond();
     command.args(["serve", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path());
@@ -175,7 +175,7 @@ fn a_server_says_where_its_data_is() {
 }
 
 #[test]
-fn help_and_version_are_data() {
+fn help_and_version_go_to_stdout() {
     for argument in ["--help", "--version"] {
         let output = run(millpond().arg(argument));
         assert_eq!(output.status.code(), Some(0));
@@ -184,7 +184,7 @@ fn help_and_version_are_data() {
 }
 
 #[test]
-fn a_wrong_common_filter_is_named_as_such() {
+fn an_invalid_rust_log_is_named_in_the_error() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     let output = run(millpond().arg("serve").env("MILLPOND_DATA_DIR", &data).env("RUST_LOG", "=="));

@@ -19,7 +19,7 @@ fn with_group<'a>(verb: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn topics_are_made_listed_changed_and_deleted() {
+fn topics_are_created_listed_updated_and_deleted() {
     let (_directory, server) = server();
     let made =
         server.json_one("topic-create", &["Orders_1", "--set", "retention=2h", "--label", "team=shop"]);
@@ -46,7 +46,7 @@ fn topics_are_made_listed_changed_and_deleted() {
 }
 
 #[test]
-fn groups_are_made_listed_paused_and_deleted() {
+fn groups_are_created_listed_paused_and_deleted() {
     let (_directory, server) = server();
     server.run(&["send", "--topic", "news", "1"]).done();
     let late = server.json_one(
@@ -112,7 +112,7 @@ fn a_message_of_a_topic_is_leased_and_settled_by_hand() {
 }
 
 #[test]
-fn a_worker_of_a_group_gets_the_data_and_knows_whose_it_is() {
+fn a_group_worker_gets_the_payload_and_its_source() {
     let (_directory, server) = server();
     server.run(&["send", "--topic", "news", "[7]"]).done();
     for group in ["one", "two"] {
@@ -134,7 +134,7 @@ fn a_worker_of_a_group_gets_the_data_and_knows_whose_it_is() {
 }
 
 #[test]
-fn what_does_not_go_together_is_a_wrong_usage() {
+fn conflicting_options_are_a_usage_error() {
     for arguments in [
         &["lease", "--topic", "t"][..],
         &["lease", "--group", "g"],

@@ -29,7 +29,7 @@ fn create<'a>(id: &'a str, group: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 }
 
 #[test]
-fn triggers_are_made_listed_shown_and_deleted() {
+fn triggers_are_created_listed_shown_and_deleted() {
     let (_directory, server) = server();
     server.run(&["queue", "create", "dead"]).done();
     let policies = [

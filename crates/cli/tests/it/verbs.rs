@@ -33,7 +33,7 @@ fn a_message_is_sent_leased_and_acked() {
 }
 
 #[test]
-fn what_is_leased_in_json_is_settled_by_a_pipe() {
+fn json_lease_output_can_be_piped_to_a_settlement() {
     let (_directory, server) = with_queue();
     let lines = "1\n2\n3\n";
     server.feed(&["send", "mail", "-"], lines).done();
@@ -52,7 +52,7 @@ fn what_is_leased_in_json_is_settled_by_a_pipe() {
 }
 
 #[test]
-fn a_queue_is_made_with_its_policies_and_shown_with_them() {
+fn a_queue_is_created_and_shown_with_its_policies() {
     let (_directory, server) = server();
     let made = server.json_one(
         "queue-create",
@@ -94,7 +94,7 @@ fn a_queue_is_made_with_its_policies_and_shown_with_them() {
 }
 
 #[test]
-fn a_paused_queue_says_how_to_go_on() {
+fn a_paused_queue_gets_advice_on_resuming() {
     let (_directory, server) = with_queue();
     server.run(&["send", "mail", "1"]).done();
     server.run(&["queue", "pause", "mail"]).done();
@@ -108,7 +108,7 @@ fn a_paused_queue_says_how_to_go_on() {
 }
 
 #[test]
-fn why_tells_of_dead_letters_beside_what_waits() {
+fn why_reports_dead_letters_as_well_as_waiting_messages() {
     let (_directory, server) = server();
     server.run(&["queue", "create", "mail", "--set", "max_deliveries=1"]).done();
     server.feed(&["send", "mail", "-"], "1\n2\n").done();
@@ -134,7 +134,7 @@ fn why_tells_of_dead_letters_beside_what_waits() {
 }
 
 #[test]
-fn destructive_verbs_do_what_they_say_with_yes() {
+fn destructive_commands_run_with_the_yes_flag() {
     let (_directory, server) = with_queue();
     server.feed(&["send", "mail", "-"], "1\n2\n3\n").done();
     assert_eq!(server.run(&["queue", "purge", "mail", "--yes"]).done(), "removed 3 messages\n");

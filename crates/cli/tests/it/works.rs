@@ -68,7 +68,7 @@ fn text_and_bytes_arrive_as_they_were_sent() {
 }
 
 #[test]
-fn a_command_that_fails_has_its_message_come_back() {
+fn a_failed_commands_message_is_redelivered() {
     let (_directory, server) = server(&["--set", "max_deliveries=3"]);
     server.feed(&["send", "mail", "-"], "1\n2\n").done();
     // The first message fails twice, then both succeed.
@@ -87,7 +87,7 @@ fn a_command_that_fails_has_its_message_come_back() {
 }
 
 #[test]
-fn a_drain_ends_only_when_nothing_is_left_not_even_delayed() {
+fn a_drain_waits_for_delayed_messages() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
     server.run(&["send", "mail", "2", "--delay", "1.5s"]).done();
@@ -108,7 +108,7 @@ fn with_json_stdout_holds_nothing_but_json() {
 }
 
 #[test]
-fn a_command_that_leaves_its_data_unread_is_done_all_the_same() {
+fn a_command_can_succeed_without_reading_its_payload() {
     let (_directory, server) = server(&[]);
     // More than a pipe holds.
     server.feed(&["send", "mail", "-"], &format!("\"{}\"\n", "x".repeat(200 << 10))).done();
@@ -204,7 +204,7 @@ fn the_first_signal_lets_the_command_finish() {
 }
 
 #[test]
-fn the_second_signal_ends_the_command_and_its_message_comes_back() {
+fn the_second_signal_terminates_the_command_and_returns_its_message() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
     // Both the shell and its child are terminated.
@@ -220,7 +220,7 @@ fn the_second_signal_ends_the_command_and_its_message_comes_back() {
 }
 
 #[test]
-fn what_a_command_has_started_is_killed_although_its_shell_ends_at_once() {
+fn a_commands_children_are_killed_even_if_its_shell_exits_at_once() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
     // Children inherit an ignored signal, while the outer shell exits at the first SIGTERM.
@@ -236,7 +236,7 @@ fn what_a_command_has_started_is_killed_although_its_shell_ends_at_once() {
 }
 
 #[test]
-fn a_third_signal_waits_for_nothing() {
+fn a_third_signal_exits_immediately() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
     let exec = "trap '' TERM; echo begun; sleep 120; echo outlived it";
@@ -254,7 +254,7 @@ fn a_third_signal_waits_for_nothing() {
 }
 
 #[test]
-fn a_signal_is_heard_while_the_server_does_not_answer() {
+fn a_signal_is_handled_while_the_server_is_unresponsive() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("it listens");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     for (more, code) in [(&[][..], 0), (&["--drain"], 130)] {
@@ -269,7 +269,7 @@ fn a_signal_is_heard_while_the_server_does_not_answer() {
 }
 
 #[test]
-fn a_hangup_means_nothing_to_a_worker_that_was_started_to_outlive_it() {
+fn a_worker_under_nohup_ignores_sighup() {
     let (directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
     let gate = directory.path().join("gate");
@@ -290,7 +290,7 @@ fn a_hangup_means_nothing_to_a_worker_that_was_started_to_outlive_it() {
 }
 
 #[test]
-fn a_machine_that_can_run_nothing_gives_its_messages_back_and_stops() {
+fn a_worker_that_cannot_run_commands_returns_its_messages_and_stops() {
     let (_directory, server) = server(&["--set", "max_deliveries=2"]);
     server.feed(&["send", "mail", "-"], "1\n2\n3\n").done();
     let mut command = server.command(&work("true", &["--drain"]));
@@ -306,7 +306,7 @@ fn a_machine_that_can_run_nothing_gives_its_messages_back_and_stops() {
 }
 
 #[test]
-fn the_work_is_done_although_nobody_reads_of_it() {
+fn messages_are_processed_even_if_the_output_is_closed() {
     let (_directory, server) = server(&[]);
     server.feed(&["send", "mail", "-"], "1\n2\n3\n").done();
     let (reader, writer) = std::io::pipe().expect("a pipe");
@@ -339,7 +339,7 @@ fn full_pipe() -> (std::io::PipeReader, std::io::PipeWriter, usize) {
 }
 
 #[test]
-fn leases_are_extended_while_nobody_reads_the_output() {
+fn leases_are_extended_while_the_output_is_blocked() {
     let options = ["--set", "visibility_timeout=4s", "--set", "max_deliveries=1"];
     let (_directory, server) = server(&options);
     server.feed(&["send", "mail", "-"], "0\n12\n").done();
@@ -359,7 +359,7 @@ fn leases_are_extended_while_nobody_reads_the_output() {
 }
 
 #[test]
-fn a_command_knows_nothing_of_another_message() {
+fn a_command_inherits_no_variables_of_another_message() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
     let mut command = server.command(&work("env | grep -c 'outer message' || true", &["--drain"]));
@@ -371,7 +371,7 @@ fn a_command_knows_nothing_of_another_message() {
 }
 
 #[test]
-fn a_command_whose_lease_is_lost_is_ended() {
+fn a_command_whose_lease_is_lost_is_terminated() {
     let (_directory, server) = server(&["--set", "visibility_timeout=15s"]);
     server.run(&["send", "mail", "1"]).done();
     let exec = "echo $MILLPOND_MESSAGE_ID@$MILLPOND_LEASE_GENERATION; exec tail -f /dev/null";
@@ -398,7 +398,7 @@ fn a_slow_command_keeps_its_message() {
 }
 
 #[test]
-fn a_paused_queue_is_told_by_a_drain() {
+fn a_drain_reports_a_paused_queue() {
     let (_directory, server) = server(&[]);
     server.run(&["send", "mail", "1"]).done();
     server.run(&["queue", "pause", "mail"]).done();

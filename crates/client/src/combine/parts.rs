@@ -71,7 +71,7 @@ impl Part for Events {
         }
         if ids.len() != parts.iter().map(|part| part.count).sum::<usize>() {
             let error = serde_json::Error::invalid_length(ids.len(), &"one message ID for each event");
-            return Err(client.misunderstood(&error));
+            return Err(client.malformed_response(&error));
         }
         let mut ids = ids.into_iter();
         Ok(parts.iter().map(|part| ids.by_ref().take(part.count).collect()).collect())

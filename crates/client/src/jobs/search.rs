@@ -7,7 +7,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::{Job, JobReference, JobState, Jobs};
-use crate::call::{BULK_ANSWER_MAX, Call, encode};
+use crate::call::{BULK_RESPONSE_TIMEOUT, Call, encode};
 use crate::diagnosis::MessageDiagnosis;
 use crate::error::Error;
 use crate::wire;
@@ -147,13 +147,13 @@ impl Jobs {
 
     /// Deletes all jobs in these states and returns their number. An interrupted purge may be partial.
     pub async fn purge(&self, queue: &str, states: &[JobState]) -> Result<u64, Error> {
-        let call = self.verb(queue, "purge", &json!({ "states": states })).within(BULK_ANSWER_MAX);
+        let call = self.verb(queue, "purge", &json!({ "states": states })).within(BULK_RESPONSE_TIMEOUT);
         Ok(self.at_most_once::<Purged>(call).await?.deleted_count)
     }
 
     /// Replaces the queued jobs of a dead-letter queue with new jobs. An interrupted redrive may be partial.
     pub async fn redrive(&self, queue: &str, redrive: &JobRedrive) -> Result<JobsRedriven, Error> {
-        self.at_most_once(self.verb(queue, "redrive", redrive).within(BULK_ANSWER_MAX)).await
+        self.at_most_once(self.verb(queue, "redrive", redrive).within(BULK_RESPONSE_TIMEOUT)).await
     }
 
     async fn related(&self, queue: &str, id: &str, relation: &str) -> Result<Vec<JobReference>, Error> {

@@ -156,8 +156,8 @@ impl Jobs {
     /// Leases jobs by descending priority, then in creation order.
     pub async fn fetch(&self, queue: &str, options: &FetchOptions) -> Result<Vec<Job>, Error> {
         let call = self.verb(queue, "fetch", &Fetch { include_metadata: true, options, numbered: None });
-        let wait = options.wait.unwrap_or_default().min(crate::call::BULK_ANSWER_MAX);
-        Ok(self.at_most_once::<Fetched>(call.within(Client::patience(wait))).await?.jobs)
+        let wait = options.wait.unwrap_or_default().min(crate::call::BULK_RESPONSE_TIMEOUT);
+        Ok(self.at_most_once::<Fetched>(call.within(Client::long_poll_timeout(wait))).await?.jobs)
     }
 
     /// Sends one fetch request, without retries.

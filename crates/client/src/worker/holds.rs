@@ -15,7 +15,7 @@ use crate::message::Lease;
 /// The maximum number of leases in one request.
 pub(super) const LEASES_PER_CALL_MAX: usize = 100;
 /// The minimum delay before a failed extension is retried.
-const RENEW_AGAIN_MIN: Duration = Duration::from_millis(100);
+const RENEW_RETRY_MIN: Duration = Duration::from_millis(100);
 
 /// One lease.
 #[derive(Debug)]
@@ -131,7 +131,7 @@ impl Holds {
     /// Schedules a retry of a failed extension. `asked` is the server's `Retry-After`, which is capped at
     /// half of the remaining time so that the retry happens before the lease expires.
     pub(super) fn not_renewed(&mut self, leases: &[Lease], now: Instant, asked: Duration) {
-        let pause = (self.timeout / 12).max(RENEW_AGAIN_MIN);
+        let pause = (self.timeout / 12).max(RENEW_RETRY_MIN);
         for lease in leases {
             if let Some(hold) = self.holds.get_mut(lease)
                 && hold.state == HoldState::Renewing
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_extended_at_a_third_of_its_timeout_again_and_again() {
+    fn a_lease_is_extended_every_third_of_its_timeout() {
         let (mut holds, lost, begin) = held();
         assert_eq!(holds.next_at(), Some(after(begin, 4)));
         assert!(holds.take_due(begin).is_empty());
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_are_nearly_due_go_along() {
+    fn nearly_due_leases_join_an_extension() {
         let (mut holds, _, begin) = held();
         holds.add(lease(2), after(begin, 1));
         holds.add(lease(3), after(begin, 2));
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn an_extension_that_fails_is_tried_again_until_the_lease_runs_out() {
+    fn a_failed_extension_is_retried_until_the_lease_expires() {
         let (mut holds, lost, begin) = held();
         holds.take_due(after(begin, 4));
         assert_eq!(holds.next_at(), Some(after(begin, 12)), "it may hang");
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_asks_for_a_pause_gets_it_as_far_as_the_lease_allows() {
+    fn retry_after_is_honoured_as_far_as_the_lease_allows() {
         let (mut holds, _, begin) = held();
         for (asked, renew_at) in [(0, 5), (2, 6), (60, 8)] {
             holds.take_due(after(begin, 4).max(holds.next_at().expect("it is held")));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_can_last_no_longer_is_held_to_its_end() {
+    fn a_lease_at_its_maximum_duration_is_held_until_it_expires() {
         let (mut holds, lost, begin) = held();
         holds.take_due(after(begin, 4));
         holds.not_renewable(&[lease(1)]);
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_being_settled_is_neither_extended_nor_taken_for_lost() {
+    fn a_lease_being_settled_is_neither_extended_nor_reported_lost() {
         let (mut holds, lost, begin) = held();
         holds.take_due(after(begin, 4));
         assert!(holds.settling(&lease(1)));

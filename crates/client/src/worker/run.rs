@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::holds::{Holds, LEASES_PER_CALL_MAX};
-use super::patience;
 use super::settlement::{Ended, Settled, Settlement};
-use super::standing::Standing;
+use super::source_status::SourceStatus;
+use super::timeouts;
 use super::{Delivery, Nack, Tally, WAIT, Worker, WorkerEvent};
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
@@ -30,7 +30,7 @@ const EMPTY_WAIT: Duration = Duration::from_secs(1);
 type Call<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// The result of a lease request.
-enum Took {
+enum LeaseResult {
     Messages(Vec<LeasedMessage>),
     /// No messages arrived. The fields describe the queue.
     Nothing {
@@ -64,7 +64,7 @@ struct Run<'a> {
     /// The `Retry-After` of the last failed lease request.
     retry_after: Duration,
     failing_since: Option<Instant>,
-    told_paused: bool,
+    reported_paused: bool,
     /// Whether the worker has stopped leasing.
     stopping: bool,
     failure: Option<Error>,
@@ -85,7 +85,7 @@ where
         biased;
         () = stop.cancelled() => return Ok(Tally::default()),
         () = worker.abandon.cancelled() => return Ok(Tally::default()),
-        standing = Standing::of(&worker.client, &worker.source) => standing?,
+        standing = SourceStatus::of(&worker.client, &worker.source) => standing?,
     };
     let own = standing.visibility_timeout.unwrap_or(VISIBILITY_TIMEOUT);
     let mut run = Run {
@@ -101,7 +101,7 @@ where
         failures: 0,
         retry_after: Duration::ZERO,
         failing_since: None,
-        told_paused: false,
+        reported_paused: false,
         stopping: false,
         failure: None,
         tally: Tally::default(),
@@ -127,7 +127,7 @@ impl Run<'_> {
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), Nack>> + Send + 'static,
     {
-        let mut taking: Option<Call<Took>> = None;
+        let mut taking: Option<Call<LeaseResult>> = None;
         let mut settle: Option<Call<Settled>> = None;
         let mut renewals: JoinSet<Renewal> = JoinSet::new();
         let stop = self.stop.clone();
@@ -166,13 +166,13 @@ impl Run<'_> {
                     }
                 }
                 Some(Ok(renewal)) = renewals.join_next() => self.renewed(renewal, &mut renewals),
-                () = at(next_at) => self.told_lost(Instant::now()),
+                () = at(next_at) => self.report_expired(Instant::now()),
             }
         }
     }
 
     /// Returns a request that leases as many messages as can be started at once.
-    fn take(&self) -> Option<Call<Took>> {
+    fn take(&self) -> Option<Call<LeaseResult>> {
         let busy = self.running.len() + self.ended.len() + self.settling;
         let free = self.worker.concurrency.saturating_sub(busy);
         if self.stopping || free == 0 {
@@ -196,7 +196,7 @@ impl Run<'_> {
             }
             match take_once(&client, &source, &options, ask_if_empty).await {
                 Ok(took) => took,
-                Err(error) => Took::Failed(error),
+                Err(error) => LeaseResult::Failed(error),
             }
         }))
     }
@@ -212,27 +212,27 @@ impl Run<'_> {
         }
     }
 
-    fn took<F, Fut>(&mut self, took: Took, function: &Arc<F>)
+    fn took<F, Fut>(&mut self, took: LeaseResult, function: &Arc<F>)
     where
         F: Fn(Delivery) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), Nack>> + Send + 'static,
     {
-        if let Took::Failed(error) = took {
+        if let LeaseResult::Failed(error) = took {
             return self.not_taken(error);
         }
         (self.failures, self.retry_after, self.failing_since) = (0, Duration::ZERO, None);
         match took {
-            Took::Failed(_) => {}
-            Took::Nothing { empty, paused } => {
+            LeaseResult::Failed(_) => {}
+            LeaseResult::Nothing { empty, paused } => {
                 self.idle = self.idle.saturating_add(1);
                 self.stopping |= empty;
-                if paused && !self.told_paused {
-                    self.told_paused = true;
+                if paused && !self.reported_paused {
+                    self.reported_paused = true;
                     self.tell(WorkerEvent::Paused);
                 }
             }
-            Took::Messages(messages) => {
-                (self.idle, self.told_paused) = (0, false);
+            LeaseResult::Messages(messages) => {
+                (self.idle, self.reported_paused) = (0, false);
                 for message in messages {
                     if self.stop.is_cancelled() {
                         self.give_back(message.lease);
@@ -271,7 +271,7 @@ impl Run<'_> {
         self.failures = self.failures.saturating_add(1);
         self.retry_after = error.retry_after().unwrap_or_default();
         let since = *self.failing_since.get_or_insert_with(Instant::now);
-        let gives_up = self.worker.give_up_after.is_some_and(|patience| since.elapsed() >= patience);
+        let gives_up = self.worker.give_up_after.is_some_and(|timeout| since.elapsed() >= timeout);
         if gives_up || !error.is_retryable() {
             self.stopping = true;
             self.failure.get_or_insert(error);
@@ -374,7 +374,7 @@ impl Run<'_> {
 
     fn extend(&self, leases: Vec<Lease>, renewals: &mut JoinSet<Renewal>) {
         let begun = Instant::now();
-        let within = patience::of_extension(self.holds.left(&leases, begun));
+        let within = timeouts::of_extension(self.holds.left(&leases, begun));
         let timeout = self.holds.timeout();
         let (client, source) = (self.worker.client.clone(), self.worker.source.clone());
         renewals.spawn(async move {
@@ -409,7 +409,7 @@ impl Run<'_> {
         }
     }
 
-    fn told_lost(&mut self, now: Instant) {
+    fn report_expired(&mut self, now: Instant) {
         let lost = self.holds.run_out(now);
         self.lost(&lost);
     }
@@ -432,16 +432,16 @@ async fn take_once(
     source: &Source,
     options: &LeaseOptions,
     ask_if_empty: bool,
-) -> Result<Took, Error> {
+) -> Result<LeaseResult, Error> {
     let messages = client.lease(source, options).await?;
     if !messages.is_empty() {
-        return Ok(Took::Messages(messages));
+        return Ok(LeaseResult::Messages(messages));
     }
     if !ask_if_empty {
-        return Ok(Took::Nothing { empty: false, paused: false });
+        return Ok(LeaseResult::Nothing { empty: false, paused: false });
     }
-    let Standing { unfinished_count, paused, .. } = Standing::of(client, source).await?;
-    Ok(Took::Nothing { empty: unfinished_count == 0, paused })
+    let SourceStatus { unfinished_count, paused, .. } = SourceStatus::of(client, source).await?;
+    Ok(LeaseResult::Nothing { empty: unfinished_count == 0, paused })
 }
 
 /// Awaits the request in flight, or waits forever if there is none.

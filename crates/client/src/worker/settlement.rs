@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::{Nack, WorkerEvent, patience};
+use super::{Nack, WorkerEvent, timeouts};
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
 use crate::message::{Lease, LeasedMessage};
@@ -72,7 +72,7 @@ impl Settlement {
             group.iter().filter_map(|ended| Some(ended.result.as_ref().err()?.reason.as_str())).collect();
         let mut failures = 0;
         loop {
-            let within = patience::of_settling(until.saturating_duration_since(Instant::now()));
+            let within = timeouts::of_settling(until.saturating_duration_since(Instant::now()));
             // Only the first attempt leases, since each lost response would hide more messages until their
             // leases expire.
             let result = match (verdict, refill.take()) {

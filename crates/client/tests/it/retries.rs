@@ -21,7 +21,7 @@ async fn send(client: &Client) -> Result<Vec<String>, Error> {
 }
 
 #[tokio::test]
-async fn one_send_keeps_one_key_through_all_its_tries() {
+async fn a_send_keeps_its_idempotency_key_across_retries() {
     let lines = vec![Line::HangUp, problem(503, "outcome_unknown", true), sent()];
     let server = Scripted::start(lines).await;
     assert_eq!(send(&server.client).await.expect("it is sent"), ["msg_1"]);
@@ -44,7 +44,7 @@ async fn two_sends_have_two_keys() {
 }
 
 #[tokio::test]
-async fn every_call_that_changes_something_carries_a_key_and_no_other_does() {
+async fn only_mutating_requests_carry_an_idempotency_key() {
     let answer = |body: &str| Line::Answer(200, "", body.to_owned());
     let stale = r#"{"stale_leases": []}"#;
     let lines = vec![
@@ -76,7 +76,7 @@ async fn every_call_that_changes_something_carries_a_key_and_no_other_does() {
 }
 
 #[tokio::test]
-async fn three_tries_are_made_and_the_last_error_is_told() {
+async fn the_last_error_is_returned_after_three_attempts() {
     let lines = vec![problem(503, "storage_unavailable", true); 3];
     let server = Scripted::start(lines).await;
     let error = send(&server.client).await.expect_err("refused");
@@ -86,7 +86,7 @@ async fn three_tries_are_made_and_the_last_error_is_told() {
 }
 
 #[tokio::test]
-async fn a_refusal_for_good_is_not_tried_again() {
+async fn a_permanent_error_is_not_retried() {
     for (status, code) in [(404, "queue_not_found"), (429, "queue_limit"), (500, "internal")] {
         let server = Scripted::start(vec![problem(status, code, false)]).await;
         let error = send(&server.client).await.expect_err("refused");
@@ -96,7 +96,7 @@ async fn a_refusal_for_good_is_not_tried_again() {
 }
 
 #[tokio::test]
-async fn a_proxy_that_is_busy_is_asked_again_and_its_pages_are_told() {
+async fn a_busy_proxy_is_retried_and_its_error_pages_are_reported() {
     let busy = Line::Answer(502, "retry-after: 0\r\n", "<h1>Bad gateway</h1>".to_owned());
     let server = Scripted::start(vec![busy.clone(), sent()]).await;
     assert!(send(&server.client).await.is_ok());
@@ -111,7 +111,7 @@ async fn a_proxy_that_is_busy_is_asked_again_and_its_pages_are_told() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_not_what_was_promised_is_an_error() {
+async fn a_malformed_response_is_an_error() {
     let server = Scripted::start(vec![Line::Answer(200, "", "<html>".to_owned())]).await;
     let error = send(&server.client).await.expect_err("not understood");
     assert!(matches!(&error, Error::Unexpected { status: 200, .. }), "{error:?}");
@@ -119,7 +119,7 @@ async fn an_answer_that_is_not_what_was_promised_is_an_error() {
 }
 
 #[tokio::test]
-async fn a_server_that_is_not_there_is_told_apart_from_one_that_does_not_answer() {
+async fn an_unreachable_server_is_distinguished_from_an_unresponsive_one() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("it listens");
     let url = format!("http://{}", listener.local_addr().expect("an address"));
     drop(listener);

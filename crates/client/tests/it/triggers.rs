@@ -11,7 +11,7 @@ fn trigger(topic: &str) -> NewTrigger {
 }
 
 #[tokio::test]
-async fn triggers_are_made_listed_and_deleted() {
+async fn triggers_are_created_listed_and_deleted() {
     let server = Server::with_queue(NewQueue::default()).await;
     let triggers = server.client.triggers();
     let whole = NewTrigger {
@@ -52,7 +52,7 @@ async fn triggers_are_made_listed_and_deleted() {
 }
 
 #[tokio::test]
-async fn deployments_are_put_listed_and_removed() {
+async fn deployments_are_created_listed_and_removed() {
     let server = Server::start().await;
     let deployments = server.client.deployments();
     let two = [trigger("a"), trigger("b")];
@@ -75,7 +75,7 @@ async fn deployments_are_put_listed_and_removed() {
 }
 
 #[tokio::test]
-async fn a_secret_is_made_shown_and_replaced() {
+async fn a_signing_secret_is_created_read_and_rotated() {
     let server = Server::start().await;
     let client = &server.client;
     let first = client.signing_secret().await.expect("a secret");

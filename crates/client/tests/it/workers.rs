@@ -41,7 +41,7 @@ async fn unfinished(server: &Server) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_message_is_done_once_and_no_more_run_at_once_than_allowed() {
+async fn every_message_is_processed_once_within_the_concurrency_limit() {
     let server = Server::with_queue(NewQueue::default()).await;
     send(&server, 250).await;
     let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
@@ -78,7 +78,7 @@ async fn every_message_is_done_once_and_no_more_run_at_once_than_allowed() {
 }
 
 #[tokio::test]
-async fn what_fails_or_panics_comes_back_and_its_reason_is_told() {
+async fn a_failure_or_panic_is_reported_and_its_message_is_redelivered() {
     let server = Server::with_queue(NewQueue::default()).await;
     send(&server, 3).await;
     let reasons = Arc::new(Mutex::new(Vec::new()));
@@ -112,7 +112,7 @@ async fn what_fails_or_panics_comes_back_and_its_reason_is_told() {
 }
 
 #[tokio::test]
-async fn a_slow_function_keeps_its_message() {
+async fn a_slow_handler_keeps_its_lease() {
     let server = Server::with_queue(short_leases()).await;
     send(&server, 2).await;
     let (renewals, renewed) = watch::channel(0);
@@ -142,7 +142,7 @@ async fn a_slow_function_keeps_its_message() {
 }
 
 #[tokio::test]
-async fn a_function_is_told_that_its_lease_is_lost() {
+async fn a_handler_is_notified_when_its_lease_is_lost() {
     let server = Server::with_queue(short_leases()).await;
     send(&server, 1).await;
     let client = server.client.clone();
@@ -165,7 +165,7 @@ async fn a_function_is_told_that_its_lease_is_lost() {
 }
 
 #[tokio::test]
-async fn what_was_settled_too_late_is_told_as_lost() {
+async fn a_late_settlement_is_reported_as_lost() {
     let server = Server::with_queue(NewQueue::default()).await;
     send(&server, 1).await;
     let client = server.client.clone();
@@ -186,7 +186,7 @@ async fn what_was_settled_too_late_is_told_as_lost() {
 }
 
 #[tokio::test]
-async fn a_stop_lets_what_runs_finish_and_takes_nothing_more() {
+async fn a_stop_lets_running_handlers_finish_and_ends_leasing() {
     let server = Server::with_queue(NewQueue::default()).await;
     send(&server, 5).await;
     let stop = CancellationToken::new();
@@ -212,7 +212,7 @@ async fn a_stop_lets_what_runs_finish_and_takes_nothing_more() {
 }
 
 #[tokio::test]
-async fn what_was_taken_and_not_begun_is_given_back_at_once() {
+async fn leased_messages_that_have_not_started_are_returned_at_once() {
     let server = Server::with_queue(NewQueue::default()).await;
     send(&server, 10).await;
     let stop = CancellationToken::new();
@@ -235,7 +235,7 @@ async fn what_was_taken_and_not_begun_is_given_back_at_once() {
 }
 
 #[tokio::test]
-async fn a_worker_that_waits_is_stopped_at_once() {
+async fn an_idle_worker_stops_at_once() {
     let server = Server::with_queue(NewQueue::default()).await;
     let stop = CancellationToken::new();
     let run = tokio::spawn({
@@ -308,7 +308,7 @@ async fn a_worker_outlives_a_restart_of_the_server() {
 }
 
 #[tokio::test]
-async fn a_worker_gives_up_when_it_was_told_to() {
+async fn a_worker_gives_up_after_the_configured_time() {
     let server = Server::with_queue(short_leases()).await;
     let (address, url) = (server.address.clone(), server.client.url().to_owned());
     let client = millpond_client::Client::builder(url).retry(RetryPolicy::never()).build().expect("a client");
@@ -337,7 +337,7 @@ async fn a_worker_gives_up_when_it_was_told_to() {
 }
 
 #[tokio::test]
-async fn a_queue_that_is_not_there_ends_the_worker() {
+async fn a_missing_queue_stops_the_worker() {
     let server = Server::start().await;
     let run = || worker(&server).run(CancellationToken::new(), async |_| Ok(()));
     let error = run().await.expect_err("it is not there");

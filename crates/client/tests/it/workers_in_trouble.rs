@@ -68,7 +68,7 @@ fn watch_renewals() -> (impl Fn(WorkerEvent<'_>) + Send + Sync + 'static, watch:
 }
 
 #[tokio::test]
-async fn leases_and_extensions_name_the_timeout_by_which_they_are_counted() {
+async fn leases_and_extensions_send_the_workers_visibility_timeout() {
     let server = server("1s", 1, |_, _| Reaction::Ok(STALE_NONE.to_owned())).await;
     let (observer, renewed) = watch_renewals();
     let stop = CancellationToken::new();
@@ -91,7 +91,7 @@ async fn leases_and_extensions_name_the_timeout_by_which_they_are_counted() {
 }
 
 #[tokio::test]
-async fn a_lease_that_can_last_no_longer_does_not_take_others_with_it() {
+async fn a_lease_at_its_maximum_duration_does_not_block_other_extensions() {
     let react = |verb: &str, body: &str| {
         if verb == "extend" && body.contains(r#""msg_1""#) {
             return Reaction::Refuse(400, "invalid_field", "");
@@ -152,7 +152,7 @@ async fn an_extension_that_hangs_leaves_time_for_another() {
 }
 
 #[tokio::test]
-async fn a_message_counts_once_although_the_server_took_its_ack_after_all() {
+async fn a_message_reported_lost_counts_once_even_if_its_ack_succeeds() {
     let react = |verb: &str, _: &str| match verb {
         "extend" => Reaction::Refuse(503, "storage_unavailable", ""),
         _ => Reaction::Ok(STALE_NONE.to_owned()),
@@ -183,7 +183,7 @@ async fn a_message_counts_once_although_the_server_took_its_ack_after_all() {
 }
 
 #[tokio::test]
-async fn a_pause_that_the_server_asks_for_is_kept() {
+async fn the_worker_honours_retry_after() {
     // Client retries are off, because they would honour `Retry-After` in the worker's place.
     let mut refused = 0;
     let server = Reacting::start(move |line, _| match line.rsplit_once(':') {
@@ -230,7 +230,7 @@ async fn a_pause_that_the_server_asks_for_is_kept() {
 }
 
 #[tokio::test]
-async fn a_stop_is_heard_before_the_queue_was_read() {
+async fn a_stop_interrupts_the_initial_read_of_the_queue() {
     let asked = Arc::new(Notify::new());
     let tell = Arc::clone(&asked);
     let server = Reacting::start(move |_, _| {
@@ -247,7 +247,7 @@ async fn a_stop_is_heard_before_the_queue_was_read() {
 }
 
 #[tokio::test]
-async fn a_run_that_is_abandoned_ends_at_once_and_drops_its_functions() {
+async fn an_abandoned_run_ends_at_once_and_drops_its_handlers() {
     let asked = Arc::new(Notify::new());
     let tell = Arc::clone(&asked);
     // One message's settlement hangs, and the other's handler runs forever.
@@ -276,7 +276,7 @@ async fn a_run_that_is_abandoned_ends_at_once_and_drops_its_functions() {
 }
 
 #[tokio::test]
-async fn a_server_that_rejects_errors_gets_the_nack_without() {
+async fn a_nack_is_resent_without_its_error_if_the_server_rejects_that() {
     let react = |_: &str, body: &str| match body.contains(r#""error""#) {
         true => Reaction::Refuse(400, "unknown_field", ""),
         false => Reaction::Ok(STALE_NONE.to_owned()),

@@ -13,7 +13,7 @@ use crate::command::{BeginUpload, WaiterId};
 use crate::limits;
 use crate::outcome::{Effect, Outcome, Rejection};
 use crate::stamp::Stamp;
-use crate::state::{Core, InLine, Totals};
+use crate::state::{Core, Totals, WaitingUpload};
 
 impl Core {
     pub(super) fn begin_upload(&mut self, begin: &BeginUpload, stamp: &Stamp) -> Result<Outcome, Stop> {
@@ -43,7 +43,7 @@ impl Core {
             return Err(self.too_many_bytes().into());
         }
         let deadline = stamp.now.plus(begin.wait);
-        self.uploads.line.push_back(InLine { waiter: begin.waiter, deadline, bytes });
+        self.uploads.line.push_back(WaitingUpload { waiter: begin.waiter, deadline, bytes });
         self.deadlines.insert((deadline, begin.waiter));
         Ok(Outcome::Waiting)
     }
@@ -64,8 +64,8 @@ impl Core {
     }
 
     /// Starts waiting uploads in order, for as long as they fit the byte limit.
-    pub(super) fn serve_line(&mut self, stamp: &Stamp) {
-        while let Some(&InLine { waiter, deadline, bytes }) = self.uploads.line.front()
+    pub(super) fn start_waiting_uploads(&mut self, stamp: &Stamp) {
+        while let Some(&WaitingUpload { waiter, deadline, bytes }) = self.uploads.line.front()
             && self.fits(bytes)
         {
             self.uploads.line.pop_front();
@@ -76,13 +76,13 @@ impl Core {
     }
 
     /// Removes an upload request from the wait queue. Returns whether it was waiting.
-    pub(super) fn leave_line(&mut self, id: WaiterId, stamp: &Stamp) -> bool {
+    pub(super) fn remove_waiting_upload(&mut self, id: WaiterId, stamp: &Stamp) -> bool {
         let Some(place) = self.uploads.line.iter().position(|one| one.waiter == id) else { return false };
         if let Some(gone) = self.uploads.line.remove(place) {
             self.deadlines.remove(&(gone.deadline, id));
         }
         // It may have been blocking the requests behind it.
-        self.serve_line(stamp);
+        self.start_waiting_uploads(stamp);
         true
     }
 }

@@ -8,7 +8,7 @@ use crate::state::Core;
 impl Core {
     pub(super) fn cancel_upload(&mut self, upload: UploadId, stamp: &Stamp) -> Outcome {
         self.drop_upload(upload);
-        self.serve_line(stamp);
+        self.start_waiting_uploads(stamp);
         Outcome::Done
     }
 
@@ -17,6 +17,6 @@ impl Core {
         while let Some(upload) = self.uploads.first_stalled(stamp.now) {
             self.drop_upload(upload);
         }
-        self.serve_line(stamp);
+        self.start_waiting_uploads(stamp);
     }
 }

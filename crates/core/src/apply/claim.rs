@@ -19,13 +19,13 @@ use crate::state::Core;
 use crate::time::Timestamp;
 
 /// The interval at which an expired lease is rechecked while an open transaction holds it.
-pub(super) const LOOK_AGAIN_AFTER: Duration = Duration::from_secs(1);
+pub(super) const CLAIM_RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Recheck times are rounded down to a multiple of this, so that one store call covers many leases.
-const LOOK_TOGETHER: Duration = Duration::from_millis(250);
+const CLAIM_RECHECK_GRANULARITY: Duration = Duration::from_millis(250);
 
 /// Returns when a lease that an open transaction holds is checked again.
-pub(super) fn next_look(now: Timestamp) -> Timestamp {
-    now.plus(LOOK_AGAIN_AFTER).floor(LOOK_TOGETHER)
+pub(super) fn next_claim_check(now: Timestamp) -> Timestamp {
+    now.plus(CLAIM_RECHECK_INTERVAL).floor(CLAIM_RECHECK_GRANULARITY)
 }
 
 impl Core {
@@ -81,7 +81,7 @@ impl Core {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         let reader = self.reader_of(row.queue);
         self.claims.note_held(key, reader, row.due_at);
-        row.due_at = next_look(stamp.now);
+        row.due_at = next_claim_check(stamp.now);
         self.write_row(row);
     }
 

@@ -128,7 +128,7 @@ impl Core {
         for lane in self.lanes(group, None) {
             let last = self.log_of(lane.log).map(|(_, last)| last).unwrap_or_default();
             if last > LogNumber::default() {
-                self.make_cursor(group, lane.log, last, stamp);
+                self.create_cursor(group, lane.log, last, stamp);
             }
         }
     }

@@ -27,7 +27,7 @@ impl Core {
         }
         self.erase_row(row.sequence, true);
         if number != QueueNumber::NONE {
-            self.batch.stirred.push(number);
+            self.batch.queues_to_serve.push(number);
         }
         Ok(Outcome::MessageDeleted)
     }

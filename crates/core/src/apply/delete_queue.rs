@@ -52,20 +52,20 @@ impl Core {
     /// Deletes a queue, topic, group or partition with all its parts. Only its own row is written: the parts
     /// of a deleted parent count as deleted, and are swept from the store in steps, like their messages.
     pub(super) fn forget_queue(&mut self, number: QueueNumber) {
-        for part in self.household(number) {
+        for part in self.with_dependents(number) {
             self.forget_part(part);
         }
         self.touch_queue(number);
         // Deleting a partition ends its groups' leases and pending reads, which may unblock their waiters.
         if let Some(Role::Partition { topic }) = self.queues.get(&number).map(|queue| queue.row.role) {
-            self.batch.stirred.push(topic);
+            self.batch.queues_to_serve.push(topic);
         }
     }
 
     fn forget_part(&mut self, number: QueueNumber) {
         let not_before = self.next_commit();
         let Some(row) = self.queues.get(&number).map(|queue| queue.row.clone()) else { return };
-        self.leave_name(&row);
+        self.unindex_name(&row);
         self.forget_jobs_of(number, &row.name);
         self.forget_batches_of(number);
         let Some(queue) = self.queues.get_mut(&number) else { return };
@@ -75,9 +75,9 @@ impl Core {
         queue.overdue.clear();
         let wake = queue.next_wake.take();
         let waiters = queue.waiters.drain();
-        let mut sequences: Vec<_> = queue.ready.reset_to_nothing().map(|key| key.sequence).collect();
-        sequences.extend(queue.delayed.reset_to_nothing().map(|key| key.sequence));
-        sequences.extend(queue.leased.reset_to_nothing().map(|key| key.sequence));
+        let mut sequences: Vec<_> = queue.ready.reset_to_empty().map(|key| key.sequence).collect();
+        sequences.extend(queue.delayed.reset_to_empty().map(|key| key.sequence));
+        sequences.extend(queue.leased.reset_to_empty().map(|key| key.sequence));
         match &mut queue.part {
             Part::Log(log) => sequences.extend(log.clear()),
             Part::Cursor(cursor) => cursor.reset_page(),

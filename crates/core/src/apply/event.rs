@@ -21,7 +21,7 @@ impl Core {
             Some(idempotency) => self.dispatch_event_once(command, idempotency, stamp),
             None => self.dispatch_event(command, stamp),
         };
-        self.serve_stirred(stamp);
+        self.serve_changed_queues(stamp);
         match done {
             Ok(outcome) => Ok(outcome),
             Err(Stop::Rejected(rejection)) => Ok(EventRejection::Common(rejection).into()),

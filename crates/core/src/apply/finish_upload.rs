@@ -35,7 +35,7 @@ impl Core {
                 self.make_message(upload, queue, send, stamp)
             }
         };
-        self.serve_line(stamp);
+        self.start_waiting_uploads(stamp);
         Ok(Outcome::Sent(sent))
     }
 
@@ -43,7 +43,7 @@ impl Core {
         let none = Sent { ids: Vec::new(), repeated: false };
         let chunks = self.uploads.chunks_of(&id);
         let Some(&upload) = self.uploads.open(&id) else { return none };
-        let entered = self.draw_sequence();
+        let entered = self.allocate_sequence();
         let (Some(queue), Some(message)) = (self.queues.get_mut(&number), send.messages.first()) else {
             return none;
         };

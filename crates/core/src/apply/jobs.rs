@@ -102,9 +102,9 @@ impl Core {
             }
             if let Task::Due(queue) = task {
                 self.refresh_wake(queue);
-                self.jobs.stir(queue);
+                self.jobs.recheck_waiters(queue);
             }
-            self.serve_stirred(stamp);
+            self.serve_changed_queues(stamp);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Leases messages, long-polling if too few are ready.
 //!
-//! Every change to a queue is followed by [`Core::serve_stirred`], which serves waiting requests in order.
+//! Every change to a queue is followed by [`Core::serve_changed_queues`], which serves waiting requests in order.
 //! The same code therefore assigns a message whether it arrives before or after the request.
 //!
 //! For a group, `min_messages` and the start of `max_wait` consider all its ready messages, even if the
@@ -72,7 +72,7 @@ impl Core {
             return Ok(Outcome::Leased(grants));
         }
         let at_once = lease.wait.is_zero() || lease.reading.look;
-        if at_once && !self.may_gain(number, &waiter.reading) {
+        if at_once && !self.may_get_messages(number, &waiter.reading) {
             return Ok(Outcome::Leased(Vec::new()));
         }
         self.wait(number, lease.waiter, waiter, at_once);
@@ -122,7 +122,7 @@ impl Core {
     }
 
     pub(super) fn cancel_wait(&mut self, id: WaiterId, stamp: &Stamp) -> Outcome {
-        if !self.leave_line(id, stamp) {
+        if !self.remove_waiting_upload(id, stamp) {
             self.take_waiter(id);
             self.browses.remove(&id);
             self.cancel_fetch(id);
@@ -142,25 +142,25 @@ impl Core {
     }
 
     /// Returns whether a page read in flight, or unprocessed due rows, may still yield messages for a request.
-    fn may_gain(&self, number: QueueNumber, reading: &Reading) -> bool {
+    fn may_get_messages(&self, number: QueueNumber, reading: &Reading) -> bool {
         let Some(queue) = self.queues.get(&number) else { return false };
         if queue.group().is_some() {
-            return self.group_may_gain(number, reading);
+            return self.group_may_get_messages(number, reading);
         }
         if queue.row.paused_at.is_some() || queue.room() == 0 {
             return false;
         }
         let unread = |complete: bool, len: usize| !complete && len == 0;
-        self.restir.contains(&number)
+        self.serve_next_batch.contains(&number)
             || !queue.ready.is_complete()
             || unread(queue.delayed.is_complete(), queue.delayed.len())
             || unread(queue.leased.is_complete(), queue.leased.len())
     }
 
     /// Serves the waiters of every queue that changed.
-    pub(crate) fn serve_stirred(&mut self, stamp: &Stamp) {
-        while let Some(number) = self.batch.stirred.pop() {
-            self.jobs.stir(number);
+    pub(crate) fn serve_changed_queues(&mut self, stamp: &Stamp) {
+        while let Some(number) = self.batch.queues_to_serve.pop() {
+            self.jobs.recheck_waiters(number);
             for reader in self.readers_of(number) {
                 self.serve(reader, stamp);
             }
@@ -169,8 +169,8 @@ impl Core {
 
     /// Defers a queue to the next tick, because this batch has reached its work limit.
     pub(super) fn serve_again(&mut self, number: QueueNumber) {
-        if !self.restir.contains(&number) {
-            self.restir.push(number);
+        if !self.serve_next_batch.contains(&number) {
+            self.serve_next_batch.push(number);
         }
     }
 
@@ -193,7 +193,7 @@ impl Core {
             let grants = self.try_grant(number, &waiter, stamp);
             if grants.is_empty() {
                 // The candidates had expired. Retry with the rest, unless this batch has reached its work limit.
-                if self.restir.contains(&number) {
+                if self.serve_next_batch.contains(&number) {
                     break;
                 }
                 continue;
@@ -213,7 +213,7 @@ impl Core {
         let mut without = BTreeSet::new();
         loop {
             let queue = self.queues.get(&number);
-            let first = queue.and_then(|queue| queue.waiters.first_but(&without));
+            let first = queue.and_then(|queue| queue.waiters.first_except(&without));
             let Some((id, kind)) = first else { return };
             let waiter = self.queues.get(&number).and_then(|queue| queue.waiters.get(id)).cloned();
             let Some(waiter) = waiter else { return };
@@ -233,7 +233,7 @@ impl Core {
         if self.queues.get(&number).is_none_or(|queue| queue.waiters.is_empty()) {
             return;
         }
-        let something = self.has_something(number, now);
+        let something = self.has_leasable_message(number, now);
         let Some(queue) = self.queues.get_mut(&number) else { return };
         let grantable = queue.row.paused_at.is_none() && something;
         queue.waiters.watch(grantable, now);
@@ -247,8 +247,8 @@ impl Core {
         self.watch_fill(number, now);
         let Some(queue) = self.queues.get_mut(&number) else { return };
         while queue.waiters.filled_at().is_some_and(|filled| filled <= now) {
-            queue.waiters.settle_first_filled();
-            self.batch.stirred.push(number);
+            queue.waiters.end_first_max_wait();
+            self.batch.queues_to_serve.push(number);
         }
     }
 
@@ -256,7 +256,7 @@ impl Core {
     fn answer_overdue(&mut self, number: QueueNumber) {
         let Some(queue) = self.queues.get(&number) else { return };
         let reading = |id: &WaiterId| queue.waiters.get(*id).map(|waiter| &waiter.reading);
-        let gains = |id: &WaiterId| reading(id).is_some_and(|reading| self.may_gain(number, reading));
+        let gains = |id: &WaiterId| reading(id).is_some_and(|reading| self.may_get_messages(number, reading));
         let over: Vec<WaiterId> = queue.overdue.iter().filter(|id| !gains(id)).copied().collect();
         for id in over {
             if self.take_waiter(id).is_some() {
@@ -268,16 +268,16 @@ impl Core {
 
     /// Handles a waiter's timeout. A lease request gets the available messages, or an empty response.
     pub(super) fn end_wait(&mut self, id: WaiterId, stamp: &Stamp) {
-        if self.leave_line(id, stamp) {
+        if self.remove_waiting_upload(id, stamp) {
             let outcome = Outcome::Rejected(self.too_many_bytes());
             self.batch.effects.push(Effect::Answered { waiter: id, outcome });
             return;
         }
         let Some(&number) = self.waiting_in.get(&id) else { return };
         let Some(queue) = self.queues.get_mut(&number) else { return };
-        queue.waiters.settle_for_less(id);
+        queue.waiters.accept_partial_batch(id);
         queue.overdue.insert(id);
-        self.batch.stirred.push(number);
+        self.batch.queues_to_serve.push(number);
     }
 
     /// Grants up to `max_messages` leases, or none if fewer than `min_messages` are available. Removes the

@@ -67,7 +67,7 @@ impl Core {
             if waiter.reading.look {
                 self.show(&pick, stamp.now)
             } else {
-                self.hand_out(number, pick, until, stamp)
+                self.lease_to_group(number, pick, until, stamp)
             }
         });
         let grants: Vec<_> = grants.collect();
@@ -102,7 +102,7 @@ impl Core {
     }
 
     /// Leases a message to a group.
-    pub(super) fn hand_out(
+    pub(super) fn lease_to_group(
         &mut self,
         group: QueueNumber,
         pick: Pick,
@@ -154,7 +154,7 @@ impl Core {
     /// Builds a group's first delivery of a message.
     pub(super) fn first_delivery(&mut self, cursor: QueueNumber, message: &DeliveryRow) -> DeliveryRow {
         DeliveryRow {
-            sequence: self.draw_sequence(),
+            sequence: self.allocate_sequence(),
             message: message.sequence,
             queue: cursor,
             entered: Sequence(message.log_number().0),
@@ -192,10 +192,10 @@ impl Core {
     pub(super) fn cursor_of(&mut self, group: QueueNumber, lane: Lane, stamp: &Stamp) -> QueueNumber {
         let known = self.queues.get(&group).and_then(QueueState::group);
         let known = known.and_then(|group| group.cursors.get(&lane.log).copied());
-        known.unwrap_or_else(|| self.make_cursor(group, lane.log, LogNumber::default(), stamp))
+        known.unwrap_or_else(|| self.create_cursor(group, lane.log, LogNumber::default(), stamp))
     }
 
-    pub(super) fn make_cursor(
+    pub(super) fn create_cursor(
         &mut self,
         group: QueueNumber,
         log: QueueNumber,
@@ -260,7 +260,7 @@ impl Core {
 
     /// Returns whether page reads in flight, or unprocessed due rows, may still yield messages for a group
     /// request with these options.
-    pub(super) fn group_may_gain(&self, number: QueueNumber, reading: &Reading) -> bool {
+    pub(super) fn group_may_get_messages(&self, number: QueueNumber, reading: &Reading) -> bool {
         let Some(group) = self.queues.get(&number) else { return false };
         if group.row.paused_at.is_some() || self.group_room(number, reading.in_flight_max) == 0 {
             return false;
@@ -273,12 +273,14 @@ impl Core {
         };
         let lanes = self.lanes_read(number, reading);
         let mut parts = lanes.iter().flat_map(|lane| [Some(lane.log), lane.cursor]).flatten();
-        self.restir.contains(&number)
-            || parts.any(|part| self.restir.contains(&part) || self.queues.get(&part).is_some_and(unread))
+        self.serve_next_batch.contains(&number)
+            || parts.any(|part| {
+                self.serve_next_batch.contains(&part) || self.queues.get(&part).is_some_and(unread)
+            })
     }
 
     /// Returns whether a queue or group has a cached ready message that its limits allow it to lease.
-    pub(super) fn has_something(&self, number: QueueNumber, now: Timestamp) -> bool {
+    pub(super) fn has_leasable_message(&self, number: QueueNumber, now: Timestamp) -> bool {
         let Some(queue) = self.queues.get(&number) else { return false };
         if queue.group().is_none() {
             return queue.room() > 0 && queue.ready.first().is_some();

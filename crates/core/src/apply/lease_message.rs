@@ -4,7 +4,7 @@
 //! progress, pause, the group's limits, run count.
 
 use crate::apply::Stop;
-use crate::apply::claim::LOOK_AGAIN_AFTER;
+use crate::apply::claim::CLAIM_RECHECK_INTERVAL;
 use crate::apply::create_queue::check_duration;
 use crate::apply::lease::check_reading;
 use crate::change::{Claim, ProgressKey, RowKey};
@@ -46,7 +46,7 @@ impl Core {
         if !self.run_due_for(number, stamp) {
             self.serve_again(number);
         }
-        let row = self.visible_by_now(row);
+        let row = self.promote_if_delayed(row);
         let pick = match self.progress_with(lane, &row)? {
             None => {
                 self.polled(number, stamp.now);
@@ -54,7 +54,7 @@ impl Core {
             }
             Some(None) => return Err(Rejection::AlreadySettled { message }.into()),
             Some(Some(own)) if self.is_reserved(&own, stamp.now) => {
-                return Ok(Outcome::Leased(vec![self.hand_over(own, lease, stamp)]));
+                return Ok(Outcome::Leased(vec![self.transfer_reserved_lease(own, lease, stamp)]));
             }
             Some(Some(own)) => {
                 self.polled(number, stamp.now);
@@ -70,7 +70,7 @@ impl Core {
             Picked::Fresh(row) => Pick { what: self.take_ahead(number, lane, *row, stamp)?, ..pick },
             Picked::Again(_) => pick,
         };
-        Ok(Outcome::Leased(self.hand_out(number, pick, until, stamp).into_iter().collect()))
+        Ok(Outcome::Leased(self.lease_to_group(number, pick, until, stamp).into_iter().collect()))
     }
 
     /// Returns whether a request can reach a message of the group's topic.
@@ -98,7 +98,7 @@ impl Core {
     }
 
     /// Promotes a message whose delay has ended, so that it is in the log before it is leased.
-    fn visible_by_now(&mut self, row: DeliveryRow) -> DeliveryRow {
+    fn promote_if_delayed(&mut self, row: DeliveryRow) -> DeliveryRow {
         if row.state == DeliveryState::Delayed {
             self.promote(row.sequence);
         }
@@ -143,7 +143,7 @@ impl Core {
                     None => return Err(Stop::Needs(vec![RowKey::Claim(key)])),
                     Some(Claim::Free) => {}
                     Some(Claim::Held | Claim::Settled) => {
-                        let until = stamp.now.plus(LOOK_AGAIN_AFTER);
+                        let until = stamp.now.plus(CLAIM_RECHECK_INTERVAL);
                         return Err(Rejection::MessageLeased { message, until }.into());
                     }
                 }
@@ -168,7 +168,12 @@ impl Core {
 
     /// Transfers a reserved lease to the client that fetches the message. It is the same lease, and counts as
     /// one delivery.
-    fn hand_over(&mut self, mut row: DeliveryRow, lease: &LeaseMessage, stamp: &Stamp) -> Grant {
+    fn transfer_reserved_lease(
+        &mut self,
+        mut row: DeliveryRow,
+        lease: &LeaseMessage,
+        stamp: &Stamp,
+    ) -> Grant {
         // A peek holds no lease, so it reports the current time.
         let leased_at = if lease.reading.look { stamp.now } else { row.leased_at };
         if !lease.reading.look {

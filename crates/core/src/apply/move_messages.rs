@@ -42,7 +42,7 @@ impl Core {
             self.redrive_row(row, target, stamp);
             moved.push((message, target));
         }
-        self.batch.stirred.push(number);
+        self.batch.queues_to_serve.push(number);
         Ok(Outcome::Moved { moved, skipped })
     }
 

@@ -58,7 +58,7 @@ impl Core {
         send.messages = fresh.iter().copied().map(message).collect();
         let plan = SendPlan::Fresh { queue: topic, send: &send };
         self.check_quotas(std::slice::from_ref(&plan), Totals::default())?;
-        let ids = self.carry_out_send(plan, stamp).ids;
+        let ids = self.execute_send(plan, stamp).ids;
         for (event, id) in fresh.into_iter().zip(&ids) {
             self.remember_event(topic, event, *id);
         }

@@ -76,9 +76,9 @@ impl Core {
             queue.row.purged_through = through;
             bytes += std::mem::take(&mut queue.counters.waiting_bytes);
             if !planted!(PurgeMissesWindow) {
-                sequences.extend(queue.ready.reset_to_nothing().map(|key| key.sequence));
+                sequences.extend(queue.ready.reset_to_empty().map(|key| key.sequence));
             }
-            sequences.extend(queue.delayed.reset_to_nothing().map(|key| key.sequence));
+            sequences.extend(queue.delayed.reset_to_empty().map(|key| key.sequence));
             if let Part::Log(log) = &mut queue.part {
                 sequences.extend(log.clear());
                 self.batch.logs_cleared.push(number);
@@ -97,7 +97,7 @@ impl Core {
         self.rows.release_gone(&sequences);
         self.touch_queue(number);
         self.sweeps.begin_purged(number, states, not_before);
-        self.batch.stirred.push(number);
+        self.batch.queues_to_serve.push(number);
         self.refresh_wake(number);
         messages
     }

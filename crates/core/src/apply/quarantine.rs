@@ -63,7 +63,7 @@ impl Core {
 
     fn quarantine_message(&mut self, mut row: DeliveryRow, queue: Box<str>, stamp: &Stamp) {
         let is_deleted = self.queues.get(&row.queue).is_none_or(|queue| queue.row.deleted);
-        if is_deleted || self.leaves_for_good(&row, stamp.now) {
+        if is_deleted || self.erase_if_purged_or_expired(&row, stamp.now) {
             return;
         }
         self.record_attempt(&row, AttemptOutcome::Damaged, stamp.now);

@@ -83,7 +83,7 @@ impl Core {
         let family = queue.and_then(QueueState::log).map(|log| &log.family);
         let groups = family.into_iter().flat_map(|family| family.groups.values()).filter(move |group| {
             let unused = |group: &QueueState| {
-                group.waiters.is_empty() && now.since(seen(group)) > after && !self.is_fed(group)
+                group.waiters.is_empty() && now.since(seen(group)) > after && !self.has_trigger(group)
             };
             self.queues.get(group).is_some_and(unused)
         });

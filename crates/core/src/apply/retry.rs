@@ -40,19 +40,19 @@ impl Core {
     /// Ends an unsuccessful attempt. The delivery must be leased or rescheduled.
     pub(super) fn end_attempt(&mut self, sequence: Sequence, ended: Ended, stamp: &Stamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
-        if self.leaves_for_good(&row, stamp.now) {
+        if self.erase_if_purged_or_expired(&row, stamp.now) {
             return;
         }
         if !row.is_rescheduled() {
             self.count_attempt(&mut row, ended, stamp.now);
         }
-        self.retry_or_put_out(row, ended, stamp);
+        self.retry_or_dead_letter(row, ended, stamp);
     }
 
     /// Counts a group's extended lease as a failed attempt, and delays its message until the lease's deadline.
     pub(super) fn reschedule(&mut self, sequence: Sequence, now: Timestamp) {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
-        if self.leaves_for_good(&row, now) {
+        if self.erase_if_purged_or_expired(&row, now) {
             return;
         }
         self.count_attempt(&mut row, Ended::Nacked(None), now);
@@ -97,11 +97,11 @@ impl Core {
         row.failure_count += u32::from(spends);
     }
 
-    fn retry_or_put_out(&mut self, mut row: DeliveryRow, ended: Ended, stamp: &Stamp) {
+    fn retry_or_dead_letter(&mut self, mut row: DeliveryRow, ended: Ended, stamp: &Stamp) {
         let Some(queue) = self.queues.get(&row.queue) else { return };
         let spec = &queue.row.spec;
         if let Some(reason) = out_of_attempts(&row, spec) {
-            self.put_out(row, reason, stamp);
+            self.dead_letter_or_drop(row, reason, stamp);
             return;
         }
         let wait = match ended {
@@ -115,7 +115,7 @@ impl Core {
     }
 
     /// Deletes a message that was purged or expired while leased. Returns whether it did.
-    pub(super) fn leaves_for_good(&mut self, row: &DeliveryRow, now: Timestamp) -> bool {
+    pub(super) fn erase_if_purged_or_expired(&mut self, row: &DeliveryRow, now: Timestamp) -> bool {
         let Some(queue) = self.queues.get_mut(&row.queue) else { return false };
         let purged = row.entered <= queue.row.purged_through;
         let expired = row.expires_at <= now;
@@ -133,7 +133,7 @@ impl Core {
 
     /// Applies the `at_limit` policy to a delivery that is out of attempts. Cannot fail: a paused or full
     /// dead-letter queue still accepts it.
-    fn put_out(&mut self, mut row: DeliveryRow, reason: DeadReason, stamp: &Stamp) {
+    fn dead_letter_or_drop(&mut self, mut row: DeliveryRow, reason: DeadReason, stamp: &Stamp) {
         self.note_finished(&row, row.order_at, stamp.now);
         let Some(queue) = self.queues.get_mut(&row.queue) else { return };
         queue.counters.total_dead += 1;
@@ -199,7 +199,7 @@ impl Core {
     /// cover. A group's purges go by offset, so its delivery takes an unused one if its own is covered.
     pub(super) fn enter_again(&mut self, row: &DeliveryRow) -> Sequence {
         let Some(queue) = self.queues.get(&row.queue) else { return row.entered };
-        let Role::Cursor { log, .. } = queue.row.role else { return self.draw_sequence() };
+        let Role::Cursor { log, .. } = queue.row.role else { return self.allocate_sequence() };
         if row.entered > queue.row.purged_through.max(queue.row.dead_purged_through) {
             return row.entered;
         }
@@ -211,12 +211,12 @@ impl Core {
 
     /// Moves a delivery to another queue. It keeps its ID, and its attempt counts are reset.
     pub(crate) fn move_row(&mut self, mut row: DeliveryRow, target: QueueNumber, now: Timestamp) {
-        let entered = self.draw_sequence();
+        let entered = self.allocate_sequence();
         let Some(queue) = self.queues.get_mut(&target) else { return };
         queue.counters.total_sent += 1;
         let spec = &queue.row.spec;
         row.queue = target;
-        start_afresh(&mut row, spec, entered, now);
+        reset_attempts(&mut row, spec, entered, now);
         row.expires_at = retained_until(&row, spec, now);
         self.note_restarted(&row);
         self.write_row(row);
@@ -224,7 +224,7 @@ impl Core {
 
     /// Copies a group's dead letter into a queue as a new message. The original stays in its topic.
     fn copy_out(&mut self, row: DeliveryRow, target: QueueNumber, stamp: &Stamp) {
-        let sequence = self.draw_sequence();
+        let sequence = self.allocate_sequence();
         self.batch.copies.push(MessageCopy { from: row.message, to: sequence });
         let copy = DeliveryRow {
             sequence,
@@ -251,7 +251,7 @@ impl Core {
         if self.queues.get(&row.queue).is_none_or(|queue| queue.row.deleted) {
             return false;
         }
-        if self.leaves_for_good(&row, now) {
+        if self.erase_if_purged_or_expired(&row, now) {
             return true;
         }
         row.delivery_count = row.delivery_count.saturating_sub(1);
@@ -288,10 +288,10 @@ impl Core {
             return true;
         }
         let claims = self.is_settled_by_sql(number);
-        if claims && !self.leases_wait && !self.end_claimed(number, stamp) {
+        if claims && !self.defer_leases && !self.end_claimed(number, stamp) {
             return false;
         }
-        let leases = !claims && !self.leases_wait;
+        let leases = !claims && !self.defer_leases;
         loop {
             let Some(queue) = self.queues.get(&number) else { return true };
             let due = |key: Option<&crate::row::DueKey>| key.filter(|key| key.due_at <= stamp.now).copied();
@@ -336,7 +336,7 @@ impl Core {
         let Some(mut row) = self.rows.live(sequence).cloned() else { return };
         let Some(queue) = self.queues.get(&row.queue) else { return };
         row.state = DeliveryState::Ready;
-        take_place(&mut row, &queue.row.spec);
+        set_ready_order(&mut row, &queue.row.spec);
         self.write_row(row);
     }
 }
@@ -364,25 +364,25 @@ fn out_of_attempts(row: &DeliveryRow, spec: &QueueSpec) -> Option<DeadReason> {
 
 /// Makes a delivery ready and resets its attempt counts. The generation is kept, so an old lease cannot match
 /// a new one.
-pub(super) fn start_afresh(row: &mut DeliveryRow, spec: &QueueSpec, entered: Sequence, now: Timestamp) {
+pub(super) fn reset_attempts(row: &mut DeliveryRow, spec: &QueueSpec, entered: Sequence, now: Timestamp) {
     row.entered = entered;
     row.state = DeliveryState::Ready;
     row.delivery_count = 0;
     row.failure_count = 0;
     row.lost_lease_count = 0;
     row.due_at = now;
-    take_place(row, spec);
+    set_ready_order(row, spec);
 }
 
 fn make_available(row: &mut DeliveryRow, spec: &QueueSpec, at: Timestamp, wait: Duration) {
     row.hold = Hold::Granted;
     row.due_at = at.plus(wait);
-    take_place(row, spec);
+    set_ready_order(row, spec);
     row.state = if wait.is_zero() { DeliveryState::Ready } else { DeliveryState::Delayed };
 }
 
 /// Sets a delivery's sort key in the ready index. `due_at` must be the time at which it becomes ready.
-pub(super) fn take_place(row: &mut DeliveryRow, spec: &QueueSpec) {
+pub(super) fn set_ready_order(row: &mut DeliveryRow, spec: &QueueSpec) {
     row.retried = spec.fresh_first && row.delivery_count > 0;
     row.order_at = match spec.order {
         Order::Visible => row.due_at,

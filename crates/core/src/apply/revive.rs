@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use crate::apply::Stop;
-use crate::apply::retry::start_afresh;
+use crate::apply::retry::reset_attempts;
 use crate::command::Revive;
 use crate::id::MessageId;
 use crate::limits;
@@ -49,7 +49,7 @@ impl Core {
         let before = row.entered;
         let entered = self.enter_again(&row);
         let Some(queue) = self.queues.get(&row.queue) else { return };
-        start_afresh(&mut row, &queue.row.spec, entered, now);
+        reset_attempts(&mut row, &queue.row.spec, entered, now);
         if planted!(ReviveKeepsEntered) {
             row.entered = before;
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 
-use crate::apply::retry::take_place;
+use crate::apply::retry::set_ready_order;
 use crate::apply::send::first_delivery;
 use crate::change::MessageCopy;
 use crate::id::{QueueNumber, Sequence};
@@ -145,7 +145,7 @@ impl Core {
         let now = self.environment.stamp;
         for number in &fan_out.queues {
             self.batch.routed.add(Totals { messages: 1, bytes: fan_out.size_bytes });
-            let sequence = self.draw_sequence();
+            let sequence = self.allocate_sequence();
             let Some(queue) = self.queues.get_mut(number).filter(|queue| !queue.row.deleted) else {
                 continue;
             };
@@ -160,7 +160,7 @@ impl Core {
             row.expires_at = spec.retention.map_or(Timestamp::NEVER, |retention| {
                 arrives_at.plus(retention).max(self.jump.keep_until(now.plus(retention)))
             });
-            take_place(&mut row, spec);
+            set_ready_order(&mut row, spec);
             queue.note_sent(now);
             match content {
                 Some(content) => self.batch.messages.push((sequence, Arc::clone(content), row.chunks)),

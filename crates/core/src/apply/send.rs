@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::apply::Stop;
 use crate::apply::create_queue::check_duration;
 use crate::apply::idempotency::check_key;
-use crate::apply::retry::take_place;
+use crate::apply::retry::set_ready_order;
 use crate::change::RowKey;
 use crate::command::{NewMessage, Send};
 use crate::id::{LeaseGeneration, QueueNumber, Sequence};
@@ -46,7 +46,7 @@ impl Core {
     pub(super) fn send(&mut self, send: &Send, stamp: &Stamp) -> Result<Outcome, Stop> {
         let plan = self.plan_send(send, Form::Whole, stamp)?;
         self.check_quotas(std::slice::from_ref(&plan), Totals::default())?;
-        Ok(Outcome::Sent(self.carry_out_send(plan, stamp)))
+        Ok(Outcome::Sent(self.execute_send(plan, stamp)))
     }
 
     /// Checks these sends against the environment's quotas. `freed` is released in the same commit.
@@ -154,7 +154,7 @@ impl Core {
     }
 
     /// Executes a validated send. Cannot fail.
-    pub(super) fn carry_out_send(&mut self, plan: SendPlan<'_>, stamp: &Stamp) -> Sent {
+    pub(super) fn execute_send(&mut self, plan: SendPlan<'_>, stamp: &Stamp) -> Sent {
         let (number, send) = match plan {
             SendPlan::Repeated(sent) => return sent,
             SendPlan::Fresh { queue, send } => (queue, send),
@@ -167,7 +167,7 @@ impl Core {
         let seed = mix(stamp.entropy ^ first.0);
         let mut ids = Vec::with_capacity(send.messages.len());
         for message in &send.messages {
-            let sequence = self.draw_sequence();
+            let sequence = self.allocate_sequence();
             let Some(queue) = self.queues.get_mut(&number) else { continue };
             let mut row = new_row(message, queue, sequence, nonce(seed, sequence.0), stamp.now, self.jump);
             row.chunks = u32::from(message.content.data.held().len() > self.settings.inline_bytes);
@@ -302,7 +302,7 @@ pub(super) fn new_row(
         expires_at: life.map_or(Timestamp::NEVER, |life| jump.keep_until(now.plus(life))),
         ..first_delivery(queue.number(), sequence, nonce, now)
     };
-    take_place(&mut row, spec);
+    set_ready_order(&mut row, spec);
     row
 }
 

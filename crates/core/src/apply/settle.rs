@@ -22,7 +22,7 @@ use crate::outcome::{Outcome, Rejection, Stale, WhyStale, show_duration};
 use crate::planted;
 use crate::row::{DeliveryRow, DeliveryState, Hold, Role};
 use crate::stamp::Stamp;
-use crate::state::{Beside, Core, Fate, Named, QueueState, Totals};
+use crate::state::{Core, Fate, Named, QueueState, SqlSettlement, Totals};
 use crate::time::Timestamp;
 
 impl Core {
@@ -55,7 +55,7 @@ impl Core {
         check_shared_keys(&settle.sends)?;
         let plan = |send| self.plan_send(send, Form::Whole, stamp);
         let plans: Vec<_> = settle.sends.iter().map(plan).collect::<Result<_, Stop>>()?;
-        self.know_who_holds(settle.settlements.iter().map(|settlement| &settlement.lease), stamp.now)?;
+        self.demand_expired_claims(settle.settlements.iter().map(|settlement| &settlement.lease), stamp.now)?;
         let stale = self.stale_leases(&settle.settlements, stamp.now)?;
         if !stale.is_empty()
             && (settle.require == Require::All || !plans.is_empty())
@@ -72,7 +72,7 @@ impl Core {
             return Err(Rejection::LeaseStale { stale }.into());
         }
         let stale: Vec<_> = stale.into_iter().chain(held).collect();
-        Ok(self.carry_out_settle(settle, &stale, plans, stamp))
+        Ok(self.execute_settle(settle, &stale, plans, stamp))
     }
 
     /// Returns the leases that this request would end without an ack, but that a SQL transaction is settling.
@@ -102,7 +102,7 @@ impl Core {
         if wanted.is_empty() { Ok(held) } else { Err(Stop::Needs(wanted)) }
     }
 
-    fn carry_out_settle(
+    fn execute_settle(
         &mut self,
         settle: &Settle,
         stale: &[Stale],
@@ -113,10 +113,10 @@ impl Core {
         for settlement in &settle.settlements {
             let delivery = settlement.lease.delivery;
             let last = self.last_asked(delivery);
-            if comes_late(settlement, last) || !done.insert(settlement.lease) {
+            if is_out_of_order(settlement, last) || !done.insert(settlement.lease) {
                 continue;
             }
-            if self.is_settled_beside(settlement) {
+            if self.was_settled_from_sql(settlement) {
                 if !matches!(settlement.action, SettleAction::Extend(_)) {
                     self.claims.forget_settled(LeaseKey::named(&settlement.lease));
                 }
@@ -131,7 +131,7 @@ impl Core {
             }
             self.note_asked(delivery, settlement.holder.asked_at.or(last));
         }
-        let sent = plans.into_iter().map(|plan| self.carry_out_send(plan, stamp)).collect();
+        let sent = plans.into_iter().map(|plan| self.execute_send(plan, stamp)).collect();
         let in_order = settle
             .settlements
             .iter()
@@ -194,8 +194,8 @@ impl Core {
                 }
                 SettleAction::EndCall | SettleAction::Reserve => None,
             });
-            let Some(row) = row.filter(|row| self.suits(row, settlement)) else {
-                if self.is_settled_beside(settlement) {
+            let Some(row) = row.filter(|row| self.matches_partition(row, settlement)) else {
+                if self.was_settled_from_sql(settlement) {
                     continue;
                 }
                 let why = self.why_stale(settlement, number, now);
@@ -212,10 +212,10 @@ impl Core {
     /// Returns whether the holder already settled the lease from SQL, and this settlement does not contradict
     /// that. A worker does not know that its handler did so, and acks or nacks as usual. That succeeds once
     /// and changes nothing.
-    fn is_settled_beside(&self, settlement: &Settlement) -> bool {
+    fn was_settled_from_sql(&self, settlement: &Settlement) -> bool {
         let key = LeaseKey::named(&settlement.lease);
         match settlement.action {
-            SettleAction::Ack => self.claims.settled(key) == Some(Beside::Completed),
+            SettleAction::Ack => self.claims.settled(key) == Some(SqlSettlement::Completed),
             SettleAction::Extend(_) => self.claims.settled(key).is_some(),
             SettleAction::Nack(_) => {
                 self.claims.settled(key).is_some() || self.claims.get(key) == Some(Claim::Settled)
@@ -232,7 +232,7 @@ impl Core {
     ) -> Result<(), Rejection> {
         let timeout = self.lease_timeout(row.queue, timeout);
         let requested = now.plus(timeout);
-        if requested <= longest_hold(row) {
+        if requested <= max_lease_deadline(row) {
             return Ok(());
         }
         if row.is_progress() {
@@ -243,7 +243,7 @@ impl Core {
     }
 
     /// Returns whether a delivery belongs to the partition that the holder names.
-    fn suits(&self, row: &DeliveryRow, settlement: &Settlement) -> bool {
+    fn matches_partition(&self, row: &DeliveryRow, settlement: &Settlement) -> bool {
         let Some(partition) = &settlement.holder.partition else { return true };
         let Some(Role::Cursor { log, .. }) = self.queues.get(&row.queue).map(|queue| queue.row.role) else {
             return false;
@@ -263,7 +263,8 @@ impl Core {
             return WhyStale::Acked;
         }
         let row = self.rows.live(delivery).filter(|row| row.message_id() == message);
-        let own = row.filter(|row| self.is_cursor_of(row.queue, number) && self.suits(row, settlement));
+        let own =
+            row.filter(|row| self.is_cursor_of(row.queue, number) && self.matches_partition(row, settlement));
         match own {
             // A peek holds no lease.
             None if generation == LeaseGeneration::default() => WhyStale::Returned,
@@ -297,7 +298,7 @@ impl Core {
 
     /// Requests the claims of leases that have just expired, to learn whether an open transaction holds them.
     /// Claiming them is harmless, because they are about to end anyway.
-    pub(super) fn know_who_holds<'a>(
+    pub(super) fn demand_expired_claims<'a>(
         &self,
         leases: impl Iterator<Item = &'a LeaseRef>,
         now: Timestamp,
@@ -322,7 +323,7 @@ impl Core {
                 && row.message_id() == lease.message
                 && (row.lease_generation == lease.generation || planted!(AckWithoutGeneration))
                 && row.lease_generation >= self.environment.leases_void_below
-                && (row.due_at > now || self.claims.is_anothers(LeaseKey::of(row)))
+                && (row.due_at > now || self.claims.is_claimed_by_transaction(LeaseKey::of(row)))
         })
     }
 
@@ -397,7 +398,7 @@ impl Core {
         if !missing.is_empty() {
             return Err(Stop::Needs(missing));
         }
-        self.know_who_holds(std::iter::once(lease), stamp.now)?;
+        self.demand_expired_claims(std::iter::once(lease), stamp.now)?;
         Ok(Outcome::LeaseHeld(self.held(lease, number, stamp.now).map(|row| row.due_at)))
     }
 
@@ -410,7 +411,7 @@ impl Core {
 
 /// Returns whether a settlement arrived out of order: after one that its holder sent later, by the holder's
 /// clock. An ack is never late.
-fn comes_late(settlement: &Settlement, last: Option<Timestamp>) -> bool {
+fn is_out_of_order(settlement: &Settlement, last: Option<Timestamp>) -> bool {
     let late = settlement.holder.asked_at.zip(last).is_some_and(|(asked_at, last)| last > asked_at);
     settlement.action != SettleAction::Ack && late
 }
@@ -435,6 +436,6 @@ fn check_shared_keys(sends: &[Send]) -> Result<(), Rejection> {
 
 /// Returns the latest possible deadline of a lease: `LEASE_MAX` after the grant in a queue, or the message's
 /// expiry in a group.
-pub(super) fn longest_hold(row: &DeliveryRow) -> Timestamp {
+pub(super) fn max_lease_deadline(row: &DeliveryRow) -> Timestamp {
     if row.is_progress() { row.expires_at } else { row.leased_at.plus(limits::LEASE_MAX) }
 }

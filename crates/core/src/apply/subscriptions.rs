@@ -56,7 +56,7 @@ impl Core {
         }
         let row = Arc::new(row);
         if !put.validate_only {
-            self.draw_sequence();
+            self.allocate_sequence();
             self.batch.records.insert(RecordKey::Subscription(put.id.clone()));
             self.subscriptions.put(Arc::clone(&row));
         }

@@ -18,9 +18,9 @@ use std::time::Duration;
 
 use crate::apply::Stop;
 use crate::apply::jobs::error_in;
-use crate::apply::retry::{Ended, take_place};
+use crate::apply::retry::{Ended, set_ready_order};
 use crate::apply::send::{Form, check_message, first_delivery, new_row};
-use crate::apply::settle::longest_hold;
+use crate::apply::settle::max_lease_deadline;
 use crate::change::{Claim, LeaseKey, RowKey};
 use crate::command::{CreateQueue, LeaseRef, MessageRef, Start};
 use crate::external::{External, ExternalAction, ExternalCommand, ExternalSend, ExternalSettle};
@@ -32,7 +32,7 @@ use crate::remembered::{Remembered, SentIds};
 use crate::row::{DeadLetter, DeadReason, DedupKey, DedupRow, DeliveryState, Role};
 use crate::spec::QueueSpec;
 use crate::stamp::Stamp;
-use crate::state::{Beside, Core};
+use crate::state::{Core, SqlSettlement};
 use crate::time::Timestamp;
 
 /// The minimum time for which a rejected message can be looked up.
@@ -101,7 +101,7 @@ impl Core {
             return self.keep_refused(send, name, DeadReason::Deduplicated, number, stamp);
         }
         let message = send.message;
-        let entered = self.draw_sequence();
+        let entered = self.allocate_sequence();
         let Some(queue) = self.queues.get_mut(&number) else { return };
         let mut row = new_row(&send.content, queue, message.sequence, message.nonce, stamp.now, self.jump);
         row.sent_at = message.sent_at;
@@ -113,7 +113,7 @@ impl Core {
         let waits = visible_at > stamp.now && (send.visible_at.is_some() || !delay.is_zero());
         row.due_at = if waits { visible_at } else { stamp.now };
         row.state = if waits { DeliveryState::Delayed } else { DeliveryState::Ready };
-        take_place(&mut row, &queue.row.spec);
+        set_ready_order(&mut row, &queue.row.spec);
         queue.note_sent(stamp.now);
         self.batch.messages.push((message.sequence, Arc::clone(&send.content.content), row.chunks));
         self.write_row(row);
@@ -181,7 +181,7 @@ impl Core {
         stamp: &Stamp,
     ) {
         let keep = self.queues.get(&number).map(|queue| queue.row.spec.finished_retention);
-        let entered = self.draw_sequence();
+        let entered = self.allocate_sequence();
         let message = send.message;
         let mut row = crate::row::DeliveryRow::refused(message, &send.content, entered);
         row.chunks = u32::from(send.content.content.data.held().len() > self.settings.inline_bytes);
@@ -206,13 +206,13 @@ impl Core {
             match &settle.action {
                 ExternalAction::Complete { .. } => {
                     self.ack(delivery, stamp.now);
-                    self.claims.note_settled(key, Beside::Completed);
+                    self.claims.note_settled(key, SqlSettlement::Completed);
                 }
                 ExternalAction::Fail { delay, output } => {
                     let delay = delay.map(|delay| delay.min(limits::DELAY_MAX));
                     let errors = output.iter().map(|output| (delivery, error_in(output).into())).collect();
                     self.reporting(errors, |core| core.end_attempt(delivery, Ended::Nacked(delay), stamp));
-                    self.claims.note_settled(key, Beside::Failed);
+                    self.claims.note_settled(key, SqlSettlement::Failed);
                 }
             }
         }
@@ -223,7 +223,7 @@ impl Core {
     fn take_extension(&mut self, queue: &str, lease: &LeaseRef, by: Duration, now: Timestamp) {
         let Some(number) = self.number_of(queue) else { return };
         let Some(row) = self.held(lease, number, now) else { return };
-        let by = by.min(longest_hold(row).since(now));
+        let by = by.min(max_lease_deadline(row).since(now));
         if (limits::LEASE_MIN..=limits::LEASE_MAX).contains(&by) {
             self.extend(lease.delivery, Some(by), now);
         }
@@ -254,7 +254,7 @@ impl Core {
             row.dead_letter = Some(Box::new(dead_letter));
             self.write_row(row);
         }
-        self.batch.stirred.push(number);
+        self.batch.queues_to_serve.push(number);
     }
 
     pub(super) fn allow_settle(&mut self, name: &str, now: Timestamp) {

@@ -28,9 +28,9 @@ impl Core {
         self.retire(stamp);
         self.continue_fan_outs();
         self.drop_stalled_uploads(stamp);
-        self.remove_owed_chunks();
-        let again = std::mem::take(&mut self.restir);
-        self.batch.stirred.extend(again);
+        self.remove_orphaned_chunks();
+        let again = std::mem::take(&mut self.serve_next_batch);
+        self.batch.queues_to_serve.extend(again);
         self.start_sweeps(stamp.now);
         Outcome::Done
     }

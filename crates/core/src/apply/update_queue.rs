@@ -68,7 +68,7 @@ impl Core {
             self.follow(part);
         }
         self.touch_queue(number);
-        self.batch.stirred.push(number);
+        self.batch.queues_to_serve.push(number);
     }
 }
 

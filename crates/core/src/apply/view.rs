@@ -143,7 +143,7 @@ impl Core {
             return Some(if waits { waiting } else { Why::Delivering });
         }
         // The current deployment pushes unpartitioned messages, if the group has any trigger.
-        let current = self.triggers.current().filter(|_| self.is_fed(group));
+        let current = self.triggers.current().filter(|_| self.has_trigger(group));
         let owners: Option<Vec<_>> = ready.iter().map(|log| self.partition_of(*log).or(current)).collect();
         let deployment = owners?.first().copied()?;
         Some(Why::NoDeployment { deployment: deployment.into() })

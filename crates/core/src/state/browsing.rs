@@ -188,12 +188,12 @@ impl Core {
         });
         (browsing.source, browsing.after) = (source, browsing.browse.after.max(from).max(passed));
         let limit = browsing.browse.limit;
-        self.read_on(waiter, browsing, limit);
+        self.read_next_page(waiter, browsing, limit);
         None
     }
 
     /// Requests the next page.
-    fn read_on(&mut self, waiter: WaiterId, browsing: Browsing, limit: usize) {
+    fn read_next_page(&mut self, waiter: WaiterId, browsing: Browsing, limit: usize) {
         let scan = browsing.scan(limit);
         self.batch.scans.push(WantedScan { ticket: ScanTicket::Browse(waiter), scan });
         self.browses.insert(waiter, browsing);
@@ -218,7 +218,7 @@ impl Core {
         stamp: &Stamp,
     ) -> Option<Outcome> {
         let last = page.deliveries.last().map(Cursor::of).filter(|_| !page.end);
-        let rows = self.lay_over(page, &browsing, last);
+        let rows = self.overlay_page(page, &browsing, last);
         let queue = self.queues.get(&browsing.source.queue);
         let cursor = browsing.source.cursor.and_then(|cursor| self.queues.get(&cursor));
         let is_wanted = |row: &DeliveryRow| {
@@ -234,7 +234,7 @@ impl Core {
             || browsing.found.len() > browsing.fitting(&browsing.found, bytes);
         if !is_full && behind.is_some() {
             browsing.after = behind;
-            self.read_on(waiter, browsing, self.page_rows(false));
+            self.read_next_page(waiter, browsing, self.page_rows(false));
             return None;
         }
         browsing.merge(behind.is_some(), bytes);
@@ -242,7 +242,7 @@ impl Core {
     }
 
     /// Returns a page's rows in order, with newer in-memory changes applied.
-    fn lay_over(
+    fn overlay_page(
         &self,
         page: Page,
         browsing: &Browsing,

@@ -158,7 +158,7 @@ impl Core {
         let now = self.environment.stamp;
         for queue in self.queues.values() {
             let number = queue.number();
-            if self.more_due || self.restir.contains(&number) || queue.row.paused_at.is_some() {
+            if self.more_due || self.serve_next_batch.contains(&number) || queue.row.paused_at.is_some() {
                 continue;
             }
             for (id, waiter) in queue.waiters.iter() {
@@ -222,13 +222,13 @@ impl Core {
 
     /// Returns the number of pending per-queue sweeps.
     #[must_use]
-    pub fn owed_walks(&self) -> usize {
-        self.sweeps.owed_walks()
+    pub fn pending_sweeps(&self) -> usize {
+        self.sweeps.pending_sweeps()
     }
 }
 
 fn check_counts(name: &str, known: &CountersRow, counted: &CountersRow) -> Result<(), Violation> {
-    for (what, known, counted) in known.beside(counted) {
+    for (what, known, counted) in known.compare_with(counted) {
         demand!(known == counted, "queue {name} counts {known} {what}, a scan finds {counted}");
     }
     Ok(())

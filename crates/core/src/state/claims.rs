@@ -17,7 +17,7 @@ const SETTLED_MAX: usize = 10_000;
 
 /// How a lease was settled from SQL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Beside {
+pub(crate) enum SqlSettlement {
     Completed,
     Failed,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Claims {
     /// Expired leases that a transaction holds, each with its queue or group and its expiry time.
     held: BTreeMap<LeaseKey, (QueueNumber, Timestamp)>,
     /// Leases recently settled from SQL that their holders have not yet acked or nacked through the API.
-    settled: BTreeMap<LeaseKey, Beside>,
+    settled: BTreeMap<LeaseKey, SqlSettlement>,
     /// The keys of `settled`, in eviction order.
     settled_order: VecDeque<LeaseKey>,
 }
@@ -74,7 +74,7 @@ impl Claims {
     }
 
     /// Returns whether a transaction has claimed the lease, even if its recheck is not scheduled yet.
-    pub(crate) fn is_anothers(&self, key: LeaseKey) -> bool {
+    pub(crate) fn is_claimed_by_transaction(&self, key: LeaseKey) -> bool {
         self.is_held(key) || self.of_due(key).is_some_and(|claim| claim != Claim::Free)
     }
 
@@ -85,7 +85,7 @@ impl Claims {
     }
 
     /// Records an applied settlement from SQL.
-    pub(crate) fn note_settled(&mut self, key: LeaseKey, how: Beside) {
+    pub(crate) fn note_settled(&mut self, key: LeaseKey, how: SqlSettlement) {
         self.settled.insert(key, how);
         self.settled_order.push_back(key);
         if self.settled_order.len() > SETTLED_MAX
@@ -101,7 +101,7 @@ impl Claims {
     }
 
     /// Returns how a lease was recently settled from SQL, unless its holder has since settled it through the API.
-    pub(crate) fn settled(&self, key: LeaseKey) -> Option<Beside> {
+    pub(crate) fn settled(&self, key: LeaseKey) -> Option<SqlSettlement> {
         self.settled.get(&key).copied()
     }
 

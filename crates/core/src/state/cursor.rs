@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_become_one_run_and_others_do_not() {
+    fn only_adjacent_offsets_merge_into_one_run() {
         let mut cursor = Cursor::default();
         for number in [5, 7, 9, 10] {
             take(&mut cursor, number);
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_forgets_the_runs_it_passed_but_not_those_behind_the_start() {
+    fn advancing_removes_passed_runs_but_keeps_those_before_the_start() {
         let mut cursor = Cursor::default();
         for number in [2, 11, 13, 20] {
             take(&mut cursor, number);

@@ -86,7 +86,7 @@ impl Core {
     }
 
     /// Adds a resource to the name indexes.
-    pub(super) fn enter_name(&mut self, row: &QueueRow) {
+    pub(super) fn index_name(&mut self, row: &QueueRow) {
         match (row.role, Named::of(&row.name)) {
             (Role::Queue, Some(Named::Queue(id))) => {
                 self.names.insert(id.into(), row.number);
@@ -114,7 +114,7 @@ impl Core {
     }
 
     /// Removes a resource from the name indexes.
-    pub(crate) fn leave_name(&mut self, row: &QueueRow) {
+    pub(crate) fn unindex_name(&mut self, row: &QueueRow) {
         match (row.role, Named::of(&row.name)) {
             (Role::Queue, Some(Named::Queue(id))) => {
                 self.names.remove(id);
@@ -143,12 +143,12 @@ impl Core {
     }
 
     /// Returns a resource followed by the groups, partitions and cursors that are deleted with it.
-    pub(crate) fn household(&self, number: QueueNumber) -> Vec<QueueNumber> {
+    pub(crate) fn with_dependents(&self, number: QueueNumber) -> Vec<QueueNumber> {
         let mut all = vec![number];
         let Some(queue) = self.queues.get(&number) else { return all };
         if let Some(log) = queue.log() {
             let groups = log.family.groups.values().copied();
-            all.extend(groups.flat_map(|group| self.household(group)));
+            all.extend(groups.flat_map(|group| self.with_dependents(group)));
             all.extend(log.family.partitions.values().copied());
         }
         if let Some(group) = queue.group() {
@@ -277,7 +277,7 @@ impl Core {
             .filter(|(first, _)| *first > position)
             .map(|(first, last)| log.live_within(first, last))
             .sum();
-        log.live_behind(position, last, all) - taken
+        log.live_after(position, last, all) - taken
     }
 
     /// Returns the logs in which a group has ready messages.

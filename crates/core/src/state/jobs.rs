@@ -37,7 +37,7 @@ pub(crate) struct Jobs {
     pub(crate) resumed_at: Timestamp,
     /// Why each queue's last fetch found nothing although jobs were ready.
     pub(crate) held_back: BTreeMap<QueueNumber, JobWhy>,
-    pub(crate) answers: Vec<(WaiterId, JobOutcome)>,
+    pub(crate) outcomes: Vec<(WaiterId, JobOutcome)>,
     /// The work of [`Task::Expire`].
     pub(crate) expiring: Vec<Sequence>,
     /// The work of [`Task::Undo`].
@@ -72,7 +72,7 @@ impl Jobs {
     }
 
     /// Schedules a recheck of a queue's waiting fetches and watches.
-    pub(crate) fn stir(&mut self, queue: QueueNumber) {
+    pub(crate) fn recheck_waiters(&mut self, queue: QueueNumber) {
         if self.fetches_on(queue).next().is_some() {
             self.tasks.add(Task::Serve(queue));
         }
@@ -122,7 +122,7 @@ impl Jobs {
     pub(crate) fn end_deadline(&mut self, at: Timestamp, queue: QueueNumber, call: WaiterId) {
         self.deadlines.remove(&(at, queue, call));
         self.roster.reservations.remove(&(queue, at, call));
-        self.stir(queue);
+        self.recheck_waiters(queue);
     }
 
     pub(crate) fn end_fetch(&mut self, queue: QueueNumber, id: WaiterId) {
@@ -133,7 +133,7 @@ impl Jobs {
 
     pub(crate) fn answer(&mut self, id: WaiterId, outcome: JobOutcome) {
         if self.calls.remove(&id).is_some() {
-            self.answers.push((id, outcome));
+            self.outcomes.push((id, outcome));
         }
     }
 
@@ -186,7 +186,7 @@ impl Core {
 
     /// Returns the outcomes of job commands, to be released once the batch is durable.
     pub fn take_job_outcomes(&mut self) -> Vec<(WaiterId, JobOutcome)> {
-        std::mem::take(&mut self.jobs.answers)
+        std::mem::take(&mut self.jobs.outcomes)
     }
 
     /// Returns the rows that job work needs, and the number to pass to [`Core::job_rows_read`].
@@ -243,7 +243,7 @@ impl Core {
             self.jobs.roster.pollers.remove(&queue);
             self.forget_holders_in(queue);
         }
-        self.jobs.stir(queue);
+        self.jobs.recheck_waiters(queue);
         self.jobs.statistics.forget(queue);
         if was_job_queue || self.is_sampled(queue) {
             self.jobs.deleted_queues.insert(queue);

@@ -275,7 +275,7 @@ impl Core {
         cursor.known = cursor.known.max(if page.end { last.max(from) } else { last });
         cursor.page.extend(page.deliveries);
         cursor.drop_before(position);
-        self.batch.stirred.push(number);
+        self.batch.queues_to_serve.push(number);
     }
 }
 

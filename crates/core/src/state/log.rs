@@ -158,7 +158,7 @@ impl Log {
     }
 
     /// Counts the live messages after `position`, from the nearer end. `all` is the log's total.
-    pub(crate) fn live_behind(&self, position: LogNumber, last: LogNumber, all: u64) -> u64 {
+    pub(crate) fn live_after(&self, position: LogNumber, last: LogNumber, all: u64) -> u64 {
         let at = place_of(position).0;
         let begins = self.segments.first_key_value().map_or(at, |(index, _)| *index);
         if at.saturating_sub(begins) < place_of(last).0.saturating_sub(at) {
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_live_is_counted_exactly_at_every_edge_of_segments_and_words() {
+    fn live_counts_are_exact_at_segment_and_word_boundaries() {
         let numbers: Vec<u64> = (1..=3_000).filter(|number| number % 7 != 0).collect();
         let log = log_of(numbers.iter().copied());
         let edges =
@@ -223,7 +223,7 @@ mod tests {
             let behind = numbers.iter().filter(|number| **number > position).count() as u64;
             let all = numbers.len() as u64;
             assert_eq!(
-                log.live_behind(LogNumber(position), LogNumber(3_000), all),
+                log.live_after(LogNumber(position), LogNumber(3_000), all),
                 behind,
                 "behind {position}"
             );
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_is_written_once_a_batch_and_removed_with_its_last_message() {
+    fn a_segment_is_written_once_per_batch_and_removed_with_its_last_message() {
         let mut log = log_of([1, 2, 1_025]);
         let (put, removed) = log.take_touched(QueueNumber(5));
         assert_eq!(put.iter().map(|row| row.index).collect::<Vec<_>>(), [0, 1]);
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_leave_memory_but_not_beyond_one_that_has_to_stay() {
+    fn trimming_evicts_the_oldest_and_stops_at_one_that_must_stay() {
         let mut log = log_of([1, 2, 3, 4, 5]);
         assert_eq!(log.trim(1, |sequence| sequence == Sequence(103)), [Sequence(101), Sequence(102)]);
         assert_eq!((log.from(), log.tail_len()), (LogNumber(2), 3));

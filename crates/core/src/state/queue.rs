@@ -62,7 +62,7 @@ impl QueueState {
             counters.ready = 0;
         }
         fn window<K: OrderKey>(count: u64) -> Window<K> {
-            if count == 0 { Window::of_nothing() } else { Window::unread() }
+            if count == 0 { Window::new_empty() } else { Window::unread() }
         }
         let seen = counters.consumer_seen_at;
         let part = match row.role {
@@ -73,9 +73,9 @@ impl QueueState {
         };
         Self {
             part,
-            ready: if row.role.is_log() { Window::of_nothing() } else { window(counters.ready) },
+            ready: if row.role.is_log() { Window::new_empty() } else { window(counters.ready) },
             delayed: window(counters.delayed),
-            leased: if planted!(LeaseEndLost) { Window::of_nothing() } else { window(counters.leased) },
+            leased: if planted!(LeaseEndLost) { Window::new_empty() } else { window(counters.leased) },
             consumption: Consumption { total: counters.total_delivered, recent: 0 },
             waiters: Waiters::default(),
             overdue: BTreeSet::new(),

@@ -69,9 +69,9 @@ impl ScanTicket {
 
 /// A pending sweep of one queue.
 #[derive(Debug)]
-struct OwedSweep {
+struct QueueSweep {
     queue: QueueNumber,
-    kind: OwedKind,
+    kind: QueueSweepKind,
     /// The states left to scan, starting with the current one.
     states: Vec<DeliveryState>,
     after_ready: Option<ReadyKey>,
@@ -83,7 +83,7 @@ struct OwedSweep {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum OwedKind {
+enum QueueSweepKind {
     /// The rows of a purged or deleted queue.
     Gone,
     /// The leases in a restored copy.
@@ -94,7 +94,7 @@ enum OwedKind {
 pub(crate) struct Sweeps {
     pub(crate) expiry: TimedSweep,
     dedup: TimedSweep,
-    owed: VecDeque<OwedSweep>,
+    owed: VecDeque<QueueSweep>,
     owed_scanning: bool,
     /// Whether void leases remain that cannot end until claimed. Until the next opening, their generation
     /// identifies them.
@@ -154,7 +154,7 @@ impl Sweeps {
     fn begin(
         &mut self,
         queue: QueueNumber,
-        kind: OwedKind,
+        kind: QueueSweepKind,
         states: &[DeliveryState],
         not_before: CommitSequence,
     ) {
@@ -169,7 +169,7 @@ impl Sweeps {
             return;
         }
         let states = states.to_vec();
-        self.owed.push_back(OwedSweep {
+        self.owed.push_back(QueueSweep {
             queue,
             kind,
             states,
@@ -181,7 +181,7 @@ impl Sweeps {
     }
 
     pub(crate) fn begin_gone(&mut self, queue: QueueNumber) {
-        self.begin(queue, OwedKind::Gone, &ALL_STATES, CommitSequence::default());
+        self.begin(queue, QueueSweepKind::Gone, &ALL_STATES, CommitSequence::default());
     }
 
     /// Schedules a sweep of the purged rows in these states.
@@ -191,18 +191,18 @@ impl Sweeps {
         states: &[DeliveryState],
         not_before: CommitSequence,
     ) {
-        self.begin(queue, OwedKind::Gone, states, not_before);
+        self.begin(queue, QueueSweepKind::Gone, states, not_before);
     }
 
     pub(crate) fn begin_deleted(&mut self, queue: QueueNumber, not_before: CommitSequence) {
-        self.begin(queue, OwedKind::Gone, &ALL_STATES, not_before);
+        self.begin(queue, QueueSweepKind::Gone, &ALL_STATES, not_before);
     }
 
     pub(crate) fn begin_void(&mut self, queue: QueueNumber) {
-        self.begin(queue, OwedKind::Void, &[DeliveryState::Leased], CommitSequence::default());
+        self.begin(queue, QueueSweepKind::Void, &[DeliveryState::Leased], CommitSequence::default());
     }
 
-    pub(crate) fn owed_walks(&self) -> usize {
+    pub(crate) fn pending_sweeps(&self) -> usize {
         self.owed.len()
     }
 
@@ -299,7 +299,7 @@ impl Core {
             self.batch.scans.push(WantedScan { ticket: ScanTicket::Uploads, scan });
         }
         if let Some(owed) = sweeps.owed.front_mut()
-            && !self.leases_wait
+            && !self.defer_leases
             && !sweeps.owed_scanning
             && owed.not_before <= settled
             && let Some(&state) = owed.states.first()
@@ -347,7 +347,7 @@ impl Core {
         match ticket {
             ScanTicket::Window { queue, state, era } => {
                 self.absorb_window(queue, state, era, page);
-                self.batch.stirred.push(queue);
+                self.batch.queues_to_serve.push(queue);
             }
             ScanTicket::Expiry => self.absorb_expired(page, stamp.now),
             ScanTicket::DedupExpiry => self.absorb_expired_dedup(page, stamp.now),
@@ -356,7 +356,7 @@ impl Core {
             ScanTicket::Uploads => self.absorb_uploads(page),
             ScanTicket::Log { cursor, era } => self.absorb_log(cursor, era, page),
         }
-        self.serve_stirred(stamp);
+        self.serve_changed_queues(stamp);
     }
 
     fn absorb_window(&mut self, number: QueueNumber, state: DeliveryState, era: u32, page: Page) {
@@ -405,8 +405,8 @@ impl Core {
             in_logs.extend(current.and_then(|row| self.place_in_log(row)));
             self.expire_row(sequence, now);
             self.rows.cache(sequence);
-            if self.batch.stirred.last() != Some(&queue) {
-                self.batch.stirred.push(queue);
+            if self.batch.queues_to_serve.last() != Some(&queue) {
+                self.batch.queues_to_serve.push(queue);
             }
         }
         self.note_expired_in_logs(in_logs);
@@ -471,8 +471,8 @@ impl Core {
             let sequence = row.sequence;
             self.rows.admit(sequence, Some(row));
             match kind {
-                OwedKind::Gone => self.remove_gone(number, sequence),
-                OwedKind::Void => self.sweeps.void_left |= !self.end_void_lease(sequence, stamp.now),
+                QueueSweepKind::Gone => self.remove_gone(number, sequence),
+                QueueSweepKind::Void => self.sweeps.void_left |= !self.end_void_lease(sequence, stamp.now),
             }
             self.rows.cache(sequence);
         }
@@ -492,12 +492,12 @@ impl Core {
         }
     }
 
-    fn finish_owed(&mut self, number: QueueNumber, kind: OwedKind) {
+    fn finish_owed(&mut self, number: QueueNumber, kind: QueueSweepKind) {
         if self.sweeps.owed.iter().any(|owed| owed.queue == number && owed.kind == kind) {
             return;
         }
         match kind {
-            OwedKind::Gone => {
+            QueueSweepKind::Gone => {
                 let Some(queue) = self.queues.get_mut(&number) else { return };
                 if queue.row.deleted {
                     self.queues.remove(&number);
@@ -508,8 +508,8 @@ impl Core {
                     self.touch_queue(number);
                 }
             }
-            OwedKind::Void => {
-                let any_left = self.sweeps.owed.iter().any(|owed| owed.kind == OwedKind::Void);
+            QueueSweepKind::Void => {
+                let any_left = self.sweeps.owed.iter().any(|owed| owed.kind == QueueSweepKind::Void);
                 if !any_left && !self.sweeps.void_left {
                     self.environment.leases_void_below = crate::id::LeaseGeneration::default();
                     self.batch.environment_touched = true;

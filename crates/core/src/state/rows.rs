@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_that_was_read_and_let_go_of_again_is_not_known_to_be_none() {
+    fn an_evicted_group_delivery_is_not_cached_as_absent() {
         let mut rows = Rows::default();
         let key = ProgressKey { cursor: QueueNumber(7), message: Sequence(3) };
         rows.admit(Sequence(9), Some(progress()));

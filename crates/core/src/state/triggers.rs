@@ -91,7 +91,7 @@ impl Triggers {
     }
 
     /// Iterates over a group's triggers that match a topic.
-    pub(crate) fn feeding<'a>(
+    pub(crate) fn matching_triggers<'a>(
         &'a self,
         topic: &'a str,
         group: &str,
@@ -114,7 +114,9 @@ impl Triggers {
         let deployment = partition.or(self.current.as_deref());
         let own = |row: &&'a TriggerRow| deployment.is_some() && row.deployment.as_deref() == deployment;
         let common = |row: &&'a TriggerRow| row.deployment.is_none();
-        self.feeding(topic, group).find(own).or_else(|| self.feeding(topic, group).find(common))
+        self.matching_triggers(topic, group)
+            .find(own)
+            .or_else(|| self.matching_triggers(topic, group).find(common))
     }
 
     pub(crate) fn trouble(&self, id: &str) -> Option<&Trouble> {
@@ -165,20 +167,21 @@ impl Core {
     }
 
     /// Returns whether a group has a trigger.
-    pub(crate) fn is_fed(&self, group: &QueueState) -> bool {
-        group_parts(&group.row).is_some_and(|(topic, id)| self.triggers.feeding(topic, id).next().is_some())
+    pub(crate) fn has_trigger(&self, group: &QueueState) -> bool {
+        group_parts(&group.row)
+            .is_some_and(|(topic, id)| self.triggers.matching_triggers(topic, id).next().is_some())
     }
 
     /// Returns a group's limit on concurrent leases, from its own limits and those of its triggers.
     pub(crate) fn group_limit(&self, group: &QueueState) -> u64 {
         let parts = group_parts(&group.row);
-        let triggers = parts.into_iter().flat_map(|(topic, id)| self.triggers.feeding(topic, id));
+        let triggers = parts.into_iter().flat_map(|(topic, id)| self.triggers.matching_triggers(topic, id));
         let limits = triggers.filter_map(|row| row.spec.max_concurrency);
         limits.map(u64::from).fold(group.leased_limit(), u64::min)
     }
 
     /// Returns whether any topic matches a trigger.
-    pub(crate) fn has_fed_topics(&self) -> bool {
+    pub(crate) fn has_triggered_topics(&self) -> bool {
         !self.triggers.is_empty() && self.topics.keys().any(|topic| self.triggers.any_for_topic(topic))
     }
 
@@ -206,7 +209,7 @@ impl Core {
             for cursor in self.followers(group) {
                 self.follow(cursor);
             }
-            self.batch.stirred.push(group);
+            self.batch.queues_to_serve.push(group);
         }
     }
 

@@ -46,7 +46,7 @@ enum Kind {
     Gone,
     Open(OpenUpload),
     /// The chunks are orphaned and await deletion.
-    Owed,
+    Orphaned,
 }
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ struct Loose {
 
 /// A request that is waiting to begin an upload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct InLine {
+pub(crate) struct WaitingUpload {
     pub(crate) waiter: WaiterId,
     pub(crate) deadline: Timestamp,
     /// The bytes that it will reserve.
@@ -89,7 +89,7 @@ pub(crate) struct Uploads {
     /// The bytes reserved by open uploads.
     reserved: u64,
     /// The waiting requests, in arrival order.
-    pub(crate) line: VecDeque<InLine>,
+    pub(crate) line: VecDeque<WaitingUpload>,
 }
 
 impl Uploads {
@@ -98,7 +98,7 @@ impl Uploads {
         Self {
             loose: BTreeMap::new(),
             unsettled: VecDeque::new(),
-            owed: if planted!(UploadNotSwept) { Window::of_nothing() } else { Window::unread() },
+            owed: if planted!(UploadNotSwept) { Window::new_empty() } else { Window::unread() },
             free: BTreeSet::new(),
             credit: 0,
             pins: BTreeMap::new(),
@@ -168,7 +168,7 @@ impl Uploads {
         let loose = self.loose.get(&sequence);
         !pinned
             && self.owed.contains(&sequence)
-            && loose.is_some_and(|loose| matches!(loose.kind, Kind::Owed) && !loose.touched)
+            && loose.is_some_and(|loose| matches!(loose.kind, Kind::Orphaned) && !loose.touched)
     }
 
     /// Starts reading the next page if no cached chunks are left to delete.
@@ -192,7 +192,7 @@ fn stalls_at(upload: &OpenUpload) -> Timestamp {
 impl Core {
     /// Starts an upload. Nothing is stored until its first chunk.
     pub(crate) fn open_upload(&mut self, reserved: u64, stamp: &Stamp) -> UploadId {
-        let sequence = self.draw_sequence();
+        let sequence = self.allocate_sequence();
         let nonce_seed = mix(stamp.entropy ^ sequence.0);
         let upload = OpenUpload {
             nonce: nonce(nonce_seed, sequence.0),
@@ -242,21 +242,21 @@ impl Core {
         self.uploads.close(upload, id.sequence);
         match self.uploads.chunks_of(&id) {
             0 => drop(self.uploads.loose.remove(&id.sequence)),
-            chunks => self.owe_chunks(id.sequence, chunks),
+            chunks => self.orphan_chunks(id.sequence, chunks),
         }
     }
 
     /// Schedules chunks for deletion.
-    pub(crate) fn owe_chunks(&mut self, sequence: Sequence, chunks: u32) {
+    pub(crate) fn orphan_chunks(&mut self, sequence: Sequence, chunks: u32) {
         let changed_in = self.next_commit();
         let loose = self.uploads.loose.entry(sequence).or_insert(Loose {
             chunks,
-            kind: Kind::Owed,
+            kind: Kind::Orphaned,
             stored: false,
             touched: false,
             changed_in,
         });
-        loose.kind = Kind::Owed;
+        loose.kind = Kind::Orphaned;
         self.uploads.owed.insert(sequence);
         self.uploads.credit = self.uploads.credit.saturating_add(chunks.min(CREDIT_PER_MESSAGE));
         self.touch_upload(sequence);
@@ -274,7 +274,7 @@ impl Core {
     }
 
     /// Deletes orphaned chunks, up to the per-batch limit plus the accumulated credit.
-    pub(crate) fn remove_owed_chunks(&mut self) {
+    pub(crate) fn remove_orphaned_chunks(&mut self) {
         let most = self.settings.chunks_per_batch;
         let base = if self.busy { most / 4 } else { most }.max(1);
         let mut left = base.saturating_add(std::mem::take(&mut self.uploads.credit));
@@ -322,7 +322,7 @@ impl Core {
         for UploadRow { sequence, chunks } in page.uploads {
             if !self.uploads.knows(sequence) {
                 let changed_in = CommitSequence::default();
-                let loose = Loose { chunks, kind: Kind::Owed, stored: true, touched: false, changed_in };
+                let loose = Loose { chunks, kind: Kind::Orphaned, stored: true, touched: false, changed_in };
                 self.uploads.loose.insert(sequence, loose);
                 self.uploads.owed.insert(sequence);
             }
@@ -352,11 +352,11 @@ impl Core {
                 self.uploads.free.insert(sequence);
             }
         }
-        self.cut_owed();
+        self.trim_orphaned();
     }
 
     /// Trims the window of orphaned chunks to its size.
-    fn cut_owed(&mut self) {
+    fn trim_orphaned(&mut self) {
         let entries = self.settings.window_entries;
         if self.uploads.owed.len() <= entries.saturating_mul(2) {
             return;
@@ -385,7 +385,7 @@ impl Core {
             let goes = match loose.kind {
                 Kind::Gone => true,
                 Kind::Open(_) => false,
-                Kind::Owed => !self.uploads.owed.contains(&sequence),
+                Kind::Orphaned => !self.uploads.owed.contains(&sequence),
             };
             if goes {
                 self.uploads.owed.forget_aside(&sequence);

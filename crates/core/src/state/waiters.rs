@@ -25,28 +25,28 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    fn wanting(&self) -> Wanting {
+    fn wanting(&self) -> WaiterKind {
         (self.min_messages, self.reading.clone())
     }
 
     /// Returns whether it can accept a partial batch before its deadline.
-    fn is_patient(&self) -> bool {
+    fn has_max_wait(&self) -> bool {
         self.min_messages > 1 && self.asked_at.plus(self.fills_for) < self.deadline
     }
 }
 
 /// A waiter's `min_messages` and read options. If one waiter cannot be served, neither can others of its kind.
-pub(crate) type Wanting = (u32, Reading);
+pub(crate) type WaiterKind = (u32, Reading);
 
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
     by_id: BTreeMap<WaiterId, Waiter>,
     /// The waiters of each kind.
-    by_kind: BTreeMap<Wanting, BTreeSet<WaiterId>>,
+    by_kind: BTreeMap<WaiterKind, BTreeSet<WaiterId>>,
     /// When messages became available, which starts the `max_wait` of batch waiters.
-    something_since: Option<Timestamp>,
+    available_since: Option<Timestamp>,
     /// The batch waiters that arrived before messages were available, by `max_wait`.
-    patient: BTreeSet<(Duration, WaiterId)>,
+    early_waiters: BTreeSet<(Duration, WaiterId)>,
     /// The batch waiters that arrived later, by the end of their `max_wait`.
     late: BTreeSet<(Timestamp, WaiterId)>,
 }
@@ -65,7 +65,7 @@ impl Waiters {
     }
 
     /// Returns the oldest waiter whose kind is not in `without`, with its kind.
-    pub(crate) fn first_but(&self, without: &BTreeSet<Wanting>) -> Option<(WaiterId, Wanting)> {
+    pub(crate) fn first_except(&self, without: &BTreeSet<WaiterKind>) -> Option<(WaiterId, WaiterKind)> {
         let kinds = self.by_kind.iter().filter(|(kind, _)| !without.contains(*kind));
         let (id, kind) = kinds.filter_map(|(kind, bucket)| Some((*bucket.first()?, kind))).min()?;
         Some((id, kind.clone()))
@@ -73,10 +73,10 @@ impl Waiters {
 
     pub(crate) fn add(&mut self, id: WaiterId, waiter: Waiter) {
         self.by_kind.entry(waiter.wanting()).or_default().insert(id);
-        if waiter.is_patient() && self.something_since.is_some() {
+        if waiter.has_max_wait() && self.available_since.is_some() {
             self.late.insert((waiter.asked_at.plus(waiter.fills_for), id));
-        } else if waiter.is_patient() {
-            self.patient.insert((waiter.fills_for, id));
+        } else if waiter.has_max_wait() {
+            self.early_waiters.insert((waiter.fills_for, id));
         }
         self.by_id.insert(id, waiter);
     }
@@ -95,20 +95,20 @@ impl Waiters {
                 self.by_kind.remove(&kind);
             }
         }
-        self.patient.remove(&(waiter.fills_for, id));
+        self.early_waiters.remove(&(waiter.fills_for, id));
         self.late.remove(&(waiter.asked_at.plus(waiter.fills_for), id));
     }
 
     /// Records whether any message is available to lease.
     pub(crate) fn watch(&mut self, something: bool, now: Timestamp) {
         if something {
-            self.something_since.get_or_insert(now);
+            self.available_since.get_or_insert(now);
             return;
         }
-        self.something_since = None;
+        self.available_since = None;
         for (_, id) in std::mem::take(&mut self.late) {
             if let Some(waiter) = self.by_id.get(&id) {
-                self.patient.insert((waiter.fills_for, id));
+                self.early_waiters.insert((waiter.fills_for, id));
             }
         }
     }
@@ -119,15 +119,15 @@ impl Waiters {
     }
 
     fn first_filled(&self) -> Option<(Timestamp, WaiterId)> {
-        let since = self.something_since?;
-        let early = self.patient.first().map(|(fills_for, id)| (since.plus(*fills_for), *id));
+        let since = self.available_since?;
+        let early = self.early_waiters.first().map(|(fills_for, id)| (since.plus(*fills_for), *id));
         [early, self.late.first().copied()].into_iter().flatten().min()
     }
 
     /// Makes the waiter whose `max_wait` ends first accept a partial batch.
-    pub(crate) fn settle_first_filled(&mut self) {
+    pub(crate) fn end_first_max_wait(&mut self) {
         if let Some((_, id)) = self.first_filled() {
-            self.settle_for_less(id);
+            self.accept_partial_batch(id);
         }
     }
 
@@ -136,7 +136,7 @@ impl Waiters {
     }
 
     /// Makes a waiter accept a partial batch. It keeps its place ahead of later waiters.
-    pub(crate) fn settle_for_less(&mut self, id: WaiterId) {
+    pub(crate) fn accept_partial_batch(&mut self, id: WaiterId) {
         let Some(waiter) = self.by_id.get(&id).cloned() else { return };
         self.unlist(id, &waiter);
         self.add(id, Waiter { min_messages: 1, ..waiter });
@@ -156,7 +156,7 @@ impl Waiters {
 
     pub(crate) fn drain(&mut self) -> Vec<(WaiterId, Waiter)> {
         self.by_kind.clear();
-        self.patient.clear();
+        self.early_waiters.clear();
         self.late.clear();
         std::mem::take(&mut self.by_id).into_iter().collect()
     }
@@ -179,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_waiter_neither_holds_back_nor_is_passed_for_ever() {
+    fn a_batch_waiter_neither_blocks_others_nor_starves() {
         let mut waiters = Waiters::default();
         waiters.add(WaiterId(1), waiter(100));
         waiters.add(WaiterId(2), waiter(1));
         waiters.add(WaiterId(3), waiter(1));
         assert_eq!(waiters.first_served_by(1), Some(WaiterId(2)));
         assert_eq!(waiters.first_served_by(100), Some(WaiterId(1)));
-        waiters.settle_for_less(WaiterId(1));
+        waiters.accept_partial_batch(WaiterId(1));
         assert_eq!(waiters.first_served_by(1), Some(WaiterId(1)));
         waiters.remove(WaiterId(1));
         waiters.remove(WaiterId(2));
@@ -194,26 +194,26 @@ mod tests {
         assert_eq!(waiters.first_served_by(0), None);
     }
     #[test]
-    fn a_patient_waiter_has_waited_long_enough_since_it_came_or_something_did() {
+    fn max_wait_starts_at_the_later_of_arrival_and_the_first_message() {
         let at = |millis| Timestamp::from_millis(millis);
-        let patient = |asked_at, fills_for| Waiter {
+        let early_waiters = |asked_at, fills_for| Waiter {
             fills_for: Duration::from_millis(fills_for),
             asked_at: at(asked_at),
             deadline: at(100_000),
             ..waiter(9)
         };
         let mut waiters = Waiters::default();
-        waiters.add(WaiterId(1), patient(0, 50));
-        waiters.add(WaiterId(2), patient(0, 20));
+        waiters.add(WaiterId(1), early_waiters(0, 50));
+        waiters.add(WaiterId(2), early_waiters(0, 20));
         assert_eq!(waiters.filled_at(), None);
         waiters.watch(true, at(10));
         assert_eq!(waiters.filled_at(), Some(at(30)));
-        waiters.add(WaiterId(3), patient(12, 5));
+        waiters.add(WaiterId(3), early_waiters(12, 5));
         assert_eq!(waiters.filled_at(), Some(at(17)));
         waiters.watch(true, at(15));
-        waiters.settle_first_filled();
+        waiters.end_first_max_wait();
         assert_eq!((waiters.first_served_by(1), waiters.filled_at()), (Some(WaiterId(3)), Some(at(30))));
-        waiters.add(WaiterId(4), patient(20, 5));
+        waiters.add(WaiterId(4), early_waiters(20, 5));
         waiters.watch(false, at(22));
         assert_eq!(waiters.filled_at(), None);
         waiters.watch(true, at(40));

@@ -74,7 +74,7 @@ pub(crate) struct Window<K> {
 
 impl<K: OrderKey> Window<K> {
     /// Creates the window of an index that is empty in the store.
-    pub(crate) fn of_nothing() -> Self {
+    pub(crate) fn new_empty() -> Self {
         Self {
             inside: BTreeSet::new(),
             aside: BTreeSet::new(),
@@ -89,7 +89,7 @@ impl<K: OrderKey> Window<K> {
 
     /// Creates the window of an index that has not been read yet.
     pub(crate) fn unread() -> Self {
-        Self { edge: Edge::Start, ..Self::of_nothing() }
+        Self { edge: Edge::Start, ..Self::new_empty() }
     }
 
     /// Loads the stored low-water mark.
@@ -260,7 +260,7 @@ impl<K: OrderKey> Window<K> {
     }
 
     /// Empties the window because the whole index was deleted, and returns its keys.
-    pub(crate) fn reset_to_nothing(&mut self) -> impl Iterator<Item = K> + use<K> {
+    pub(crate) fn reset_to_empty(&mut self) -> impl Iterator<Item = K> + use<K> {
         let inside = std::mem::take(&mut self.inside);
         let aside = std::mem::take(&mut self.aside);
         self.edge = Edge::End;
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_inserted_behind_the_edge_while_a_page_is_read_comes_inside_with_it() {
+    fn a_key_inserted_beyond_the_edge_during_a_read_is_merged_with_the_page() {
         let mut window = Window::unread();
         assert_eq!(window.begin_scan(), Some((None, 0)));
         window.insert(5);
@@ -308,8 +308,8 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_window_knows_only_what_it_kept() {
-        let mut window = Window::of_nothing();
+    fn a_trimmed_window_covers_only_the_keys_it_kept() {
+        let mut window = Window::new_empty();
         for key in 0..10 {
             window.insert(key);
         }
@@ -319,8 +319,8 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_rises_now_and_then_and_falls_at_once() {
-        let mut window = Window::of_nothing();
+    fn the_low_water_mark_rises_periodically_and_falls_immediately() {
+        let mut window = Window::new_empty();
         for key in 1..=2 * PACE {
             window.insert(key);
         }
@@ -338,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_an_unread_order_only_falls() {
+    fn the_low_water_mark_of_an_unread_index_only_falls() {
         let mut window = Window::unread();
         window.begin_at(100);
         window.insert(150);
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_inserted_before_the_first_page_stays_until_that_has_come() {
+    fn a_key_inserted_before_the_first_page_is_kept_until_the_page_arrives() {
         let mut window = Window::unread();
         window.begin_at(100);
         window.insert(40);
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_an_order_that_is_known_up_to_an_edge_never_passes_it() {
+    fn the_low_water_mark_never_passes_the_edge() {
         let mut window = Window::unread();
         window.advance(Some(10), false);
         window.insert(10);
@@ -385,10 +385,10 @@ mod tests {
     }
 
     #[test]
-    fn a_page_asked_for_before_a_reset_is_ignored() {
+    fn a_page_requested_before_a_reset_is_ignored() {
         let mut window = Window::<u32>::unread();
         let (_, era) = window.begin_scan().expect("unread");
-        assert_eq!(window.reset_to_nothing().count(), 0);
+        assert_eq!(window.reset_to_empty().count(), 0);
         assert!(!window.end_scan(era));
         assert!(window.is_complete());
     }

@@ -55,7 +55,7 @@ impl Core {
             Self::touch_counters(queue, &mut self.batch);
             if old.state == DeliveryState::Leased {
                 // An ended lease frees capacity under the concurrency limit.
-                self.batch.stirred.push(old.queue);
+                self.batch.queues_to_serve.push(old.queue);
             }
         }
         let (Some(row), Some(queue)) = (self.rows.live(sequence), self.queues.get_mut(&number)) else {
@@ -64,8 +64,8 @@ impl Core {
         let due = queue.link(row);
         self.totals.add(Totals::of_row(row));
         Self::touch_counters(queue, &mut self.batch);
-        if row.state == DeliveryState::Ready && self.batch.stirred.last() != Some(&number) {
-            self.batch.stirred.push(number);
+        if row.state == DeliveryState::Ready && self.batch.queues_to_serve.last() != Some(&number) {
+            self.batch.queues_to_serve.push(number);
         }
         if let Some(due) = due {
             self.note_wake(number, due);
@@ -121,14 +121,14 @@ impl Core {
         // A payload sent and removed within the batch is never written, unless it was uploaded.
         let chunks_stored = resident.stored || self.uploads.knows(sequence);
         if old.chunks > 0 && chunks_stored && !old.is_progress() && !planted!(ChunksForgotten) {
-            self.owe_chunks(sequence, old.chunks);
+            self.orphan_chunks(sequence, old.chunks);
         }
         if counted && let Some(queue) = self.queues.get_mut(&old.queue) {
             queue.unlink(&old);
             self.totals.remove(Totals::of_row(&old));
             Self::touch_counters(queue, &mut self.batch);
             if old.state == DeliveryState::Leased {
-                self.batch.stirred.push(old.queue);
+                self.batch.queues_to_serve.push(old.queue);
             }
         }
     }

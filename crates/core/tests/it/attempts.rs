@@ -24,7 +24,7 @@ fn vercel_counts_deliveries_and_drops_at_the_limit() {
 }
 
 #[test]
-fn vercel_hands_out_fresh_messages_before_retried_ones() {
+fn vercel_delivers_new_messages_before_retries() {
     check(
         "create jobs policy=vercel
         send a
@@ -77,7 +77,7 @@ fn runlot_doubles_its_backoff_and_moves_after_three_retries() {
 }
 
 #[test]
-fn runlot_does_not_count_lost_leases_but_ten_in_a_row_end_a_message() {
+fn runlot_does_not_count_lost_leases_but_dead_letters_after_ten_in_a_row() {
     check(
         "create failed
         create jobs policy=runlot timeout=1
@@ -121,7 +121,7 @@ fn runlot_does_not_count_lost_leases_but_ten_in_a_row_end_a_message() {
 }
 
 #[test]
-fn runlot_forgets_lost_leases_after_an_answer() {
+fn runlot_resets_the_lost_lease_count_after_a_nack() {
     check(
         "create failed
         create jobs policy=runlot timeout=1
@@ -142,7 +142,7 @@ fn runlot_forgets_lost_leases_after_an_answer() {
 }
 
 #[test]
-fn sylphx_counts_lost_leases_and_keeps_the_dead_in_its_own_set() {
+fn sylphx_counts_lost_leases_and_keeps_dead_letters_in_the_queue() {
     check(
         "create jobs policy=sylphx deliveries_max=2 timeout=10
         send a
@@ -164,7 +164,7 @@ fn sylphx_counts_lost_leases_and_keeps_the_dead_in_its_own_set() {
 }
 
 #[test]
-fn pg_boss_keeps_the_place_of_a_retried_job_and_waits_its_fixed_delay() {
+fn pg_boss_keeps_a_retried_jobs_position_and_waits_a_fixed_delay() {
     check(
         "create jobs policy=pg-boss
         send a

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn ready_messages_are_shown_in_the_order_in_which_they_would_be_handed_out() {
+fn ready_messages_are_listed_in_delivery_order() {
     check(
         "create jobs
         send a b
@@ -24,7 +24,7 @@ fn ready_messages_are_shown_in_the_order_in_which_they_would_be_handed_out() {
 }
 
 #[test]
-fn pages_follow_each_other_and_the_last_says_so() {
+fn pages_are_consecutive_and_the_last_has_no_cursor() {
     check(
         "create jobs
         send a b c d
@@ -43,7 +43,7 @@ fn pages_follow_each_other_and_the_last_says_so() {
 }
 
 #[test]
-fn a_page_with_contents_ends_before_they_are_too_large() {
+fn a_page_with_contents_ends_at_the_size_limit() {
     // Each message is three bytes: two of attributes and one of payload.
     check(
         "with browse_bytes=7 window=1
@@ -63,7 +63,7 @@ fn a_page_with_contents_ends_before_they_are_too_large() {
 
 /// The message has two bytes of attributes and ten of payload, of which at least eight stay in chunks.
 #[test]
-fn a_page_with_contents_counts_only_what_is_read_of_large_data() {
+fn a_page_with_contents_counts_only_the_part_of_a_large_payload_that_is_read() {
     check(
         "with browse_bytes=8 chunk=4
         create jobs
@@ -98,7 +98,7 @@ fn one_message_is_shown_however_large_it_is() {
 }
 
 #[test]
-fn other_states_come_by_due_time() {
+fn other_states_are_ordered_by_due_time() {
     check(
         "create jobs deliveries_max=1 finished=100
         send a b c d
@@ -124,7 +124,7 @@ fn other_states_come_by_due_time() {
 }
 
 #[test]
-fn dead_letters_are_shown_by_the_time_of_their_death() {
+fn dead_letters_are_ordered_by_when_they_were_dead_lettered() {
     check(
         "create jobs deliveries_max=1
         send a b c
@@ -157,7 +157,7 @@ fn dead_letters_are_shown_by_the_time_of_their_death() {
 }
 
 #[test]
-fn what_has_expired_or_was_purged_is_not_shown() {
+fn expired_and_purged_messages_are_not_listed() {
     check(
         "with window=1 due=1
         create jobs retention=60
@@ -180,7 +180,7 @@ fn what_has_expired_or_was_purged_is_not_shown() {
 }
 
 #[test]
-fn a_held_message_is_shown_beyond_its_time() {
+fn a_leased_message_is_listed_past_its_expiry() {
     check(
         "create jobs retention=60
         send a
@@ -196,7 +196,7 @@ fn a_held_message_is_shown_beyond_its_time() {
 }
 
 #[test]
-fn a_page_that_was_read_before_a_change_is_shown_as_it_is_now() {
+fn a_page_reflects_changes_made_while_it_was_being_read() {
     check(
         "create jobs
         send a b c
@@ -216,7 +216,7 @@ fn a_page_that_was_read_before_a_change_is_shown_as_it_is_now() {
 }
 
 #[test]
-fn what_comes_behind_the_page_is_left_to_the_next() {
+fn messages_after_the_scanned_range_are_left_to_the_next_page() {
     check(
         "create jobs
         send a b c
@@ -232,7 +232,7 @@ fn what_comes_behind_the_page_is_left_to_the_next() {
 }
 
 #[test]
-fn a_queue_that_was_deleted_meanwhile_shows_nothing_of_its_successor() {
+fn a_page_of_a_deleted_queue_shows_nothing_of_the_recreated_one() {
     check(
         "create jobs
         send a
@@ -249,7 +249,7 @@ fn a_queue_that_was_deleted_meanwhile_shows_nothing_of_its_successor() {
 }
 
 #[test]
-fn a_page_has_its_bounds() {
+fn page_arguments_are_validated() {
     check(
         "create jobs
         browse ready queue=other

@@ -5,9 +5,9 @@
 //! message is named in its send, a lease by message and count (`a#2` is the second lease of message `a`), and
 //! a waiting request by `as=`. Times are seconds since the start of the test.
 
-mod answers;
-mod beside;
 mod commands;
+mod outcomes;
+mod sql;
 mod store;
 mod triggers;
 mod words;

@@ -7,7 +7,7 @@ use crate::check::check;
 fn a_lease_that_an_open_transaction_holds_does_not_end() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a
         -> sent
@@ -40,10 +40,10 @@ fn a_lease_that_an_open_transaction_holds_does_not_end() {
 /// No other worker has the message, and the client with the open transaction may be waiting for a heartbeat
 /// response.
 #[test]
-fn a_lease_that_was_found_to_be_held_is_its_holders_until_that_is_looked_at_again() {
+fn a_lease_held_by_a_transaction_stays_valid_until_the_next_recheck() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a b c
         -> sent
@@ -71,10 +71,10 @@ fn a_lease_that_was_found_to_be_held_is_its_holders_until_that_is_looked_at_agai
 
 /// The request itself checks the claim.
 #[test]
-fn a_lease_that_ran_out_a_moment_ago_is_its_holders_if_a_transaction_holds_it() {
+fn a_just_expired_lease_is_valid_if_a_transaction_holds_it() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a b c d
         -> sent
@@ -103,11 +103,11 @@ fn a_lease_that_ran_out_a_moment_ago_is_its_holders_if_a_transaction_holds_it() 
 }
 
 #[test]
-fn leases_that_are_held_are_asked_for_together_and_once_a_look() {
+fn claims_on_held_leases_are_requested_together_once_per_recheck() {
     check(
         "with busy_due=2
         create jobs
-        beside allow
+        sql allow
         take_in
         send a b c d e
         -> sent
@@ -139,7 +139,7 @@ fn leases_that_are_held_are_asked_for_together_and_once_a_look() {
 fn a_lease_that_is_held_and_then_completed_was_delivered_once() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a
         -> sent
@@ -147,7 +147,7 @@ fn a_lease_that_is_held_and_then_completed_was_delivered_once() {
         -> a#1 deliveries=1 until=30
         hold a#1
         after 100
-        beside complete a#1
+        sql complete a#1
         take_in
         show
         -> why=empty",
@@ -155,10 +155,10 @@ fn a_lease_that_is_held_and_then_completed_was_delivered_once() {
 }
 
 #[test]
-fn a_lease_ends_as_ever_once_its_key_is_the_owners() {
+fn a_lease_ends_normally_once_the_owner_has_its_claim() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a b
         -> sent
@@ -177,7 +177,7 @@ fn a_lease_ends_as_ever_once_its_key_is_the_owners() {
 fn an_ack_by_the_holder_needs_no_claim() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a
         -> sent
@@ -191,7 +191,7 @@ fn an_ack_by_the_holder_needs_no_claim() {
 }
 
 #[test]
-fn without_the_flag_nothing_is_claimed() {
+fn nothing_is_claimed_unless_sql_can_settle_the_queue() {
     check(
         "create jobs
         send a

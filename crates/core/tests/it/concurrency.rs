@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn no_more_are_held_than_the_limit_says() {
+fn concurrent_leases_never_exceed_the_limit() {
     check(
         "create jobs concurrency=2
         send a b c
@@ -21,7 +21,7 @@ fn no_more_are_held_than_the_limit_says() {
 }
 
 #[test]
-fn a_waiting_call_gets_the_room_that_an_ack_leaves() {
+fn a_waiter_gets_the_slot_that_an_ack_frees() {
     check(
         "create jobs concurrency=1
         send a b
@@ -36,7 +36,7 @@ fn a_waiting_call_gets_the_room_that_an_ack_leaves() {
 }
 
 #[test]
-fn room_comes_back_when_a_lease_runs_out() {
+fn an_expired_lease_frees_its_slot() {
     check(
         "create jobs concurrency=1 timeout=10
         send a b
@@ -69,7 +69,7 @@ fn the_limit_holds_across_a_restart() {
 }
 
 #[test]
-fn leases_held_have_a_bound_that_is_named() {
+fn reaching_the_maximum_of_leases_is_reported() {
     check(
         "create jobs leased_max=1
         send a b

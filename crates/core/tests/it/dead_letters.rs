@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn a_dead_letter_moves_with_its_id_and_starts_afresh() {
+fn a_moved_dead_letter_keeps_its_id_and_resets_its_attempts() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves
@@ -26,7 +26,7 @@ fn a_dead_letter_moves_with_its_id_and_starts_afresh() {
 }
 
 #[test]
-fn a_paused_target_takes_dead_letters_all_the_same() {
+fn a_paused_dead_letter_queue_accepts_dead_letters() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves
@@ -42,7 +42,7 @@ fn a_paused_target_takes_dead_letters_all_the_same() {
 }
 
 #[test]
-fn a_deleted_target_falls_back_to_the_own_set() {
+fn a_deleted_dead_letter_queue_falls_back_to_the_dead_letter_set() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves
@@ -61,7 +61,7 @@ fn a_deleted_target_falls_back_to_the_own_set() {
 }
 
 #[test]
-fn a_deleted_target_falls_back_to_dropping_where_the_queue_says_so() {
+fn a_deleted_dead_letter_queue_falls_back_to_dropping_if_configured() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves:drop
@@ -97,7 +97,7 @@ fn a_dead_letter_moves_on_through_a_chain() {
 }
 
 #[test]
-fn dead_letters_must_not_lead_back() {
+fn dead_letter_queues_cannot_form_a_cycle() {
     check(
         "create jobs at_limit=move:jobs
         -> refused: dead_letter_queue itself

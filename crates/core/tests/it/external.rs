@@ -6,8 +6,8 @@ use crate::check::check;
 fn messages_are_sent_in_the_order_of_the_intake() {
     check(
         "create jobs
-        beside send a b
-        beside send c priority=1
+        sql send a b
+        sql send c priority=1
         take_in
         after 1
         send d
@@ -21,12 +21,12 @@ fn messages_are_sent_in_the_order_of_the_intake() {
 }
 
 #[test]
-fn a_delay_counts_from_the_send_and_life_from_the_intake() {
+fn a_delay_counts_from_the_send_and_retention_from_the_intake() {
     check(
         "create jobs retention=60
-        beside send a delay=20
-        beside send b visible=50
-        beside send c delay=5
+        sql send a delay=20
+        sql send b visible=50
+        sql send c delay=5
         after 10
         take_in
         lease max=3
@@ -39,13 +39,13 @@ fn a_delay_counts_from_the_send_and_life_from_the_intake() {
 }
 
 #[test]
-fn what_would_only_be_visible_when_its_life_is_over_is_refused() {
+fn a_message_that_would_expire_before_it_is_visible_is_rejected() {
     check(
         "create jobs retention=60
         after 10
-        beside send a visible=70
-        beside send b visible=69
-        beside send c visible=30 ttl=20
+        sql send a visible=70
+        sql send b visible=69
+        sql send c visible=30 ttl=20
         take_in
         get a
         -> a cancelled counts=0/0/0 due=10 expires=86410 dead_of=jobs reason=refused
@@ -57,16 +57,16 @@ fn what_would_only_be_visible_when_its_life_is_over_is_refused() {
 }
 
 #[test]
-fn what_cannot_be_sent_is_shown_as_cancelled_with_the_reason() {
+fn an_unsendable_message_is_stored_as_cancelled_with_the_reason() {
     check(
         "create jobs
         create other
-        beside send a key=k
+        sql send a key=k
         take_in
-        beside send b key=k
-        beside send c queue=gone
-        beside send d delay=2000h
-        beside send e queue=other
+        sql send b key=k
+        sql send c queue=gone
+        sql send d delay=2000h
+        sql send e queue=other
         delete other
         -> deleted
         take_in
@@ -96,16 +96,16 @@ fn what_cannot_be_sent_is_shown_as_cancelled_with_the_reason() {
 }
 
 #[test]
-fn a_key_that_was_used_beside_is_refused_to_calls_and_the_other_way_round() {
+fn sql_and_api_sends_cannot_reuse_each_others_idempotency_keys() {
     check(
         "create jobs
-        beside send a key=k
+        sql send a key=k
         take_in
         send b key=k digest=7
         -> refused: idempotency_key_reused
         send c key=l digest=7
         -> sent
-        beside send d key=l
+        sql send d key=l
         take_in
         get d
         -> d cancelled counts=0/0/0 due=0 expires=86400 dead_of=jobs reason=deduplicated",
@@ -113,13 +113,13 @@ fn a_key_that_was_used_beside_is_refused_to_calls_and_the_other_way_round() {
 }
 
 #[test]
-fn quotas_do_not_refuse_what_is_committed() {
+fn quotas_do_not_reject_committed_sends() {
     check(
         "with messages=1 keys=1
         create jobs
-        beside send a b c
-        beside send d key=k
-        beside send e key=l
+        sql send a b c
+        sql send d key=k
+        sql send e key=l
         take_in
         show
         -> ready=5 why=no_consumer since=unknown
@@ -129,12 +129,12 @@ fn quotas_do_not_refuse_what_is_committed() {
 }
 
 #[test]
-fn a_topic_takes_messages_and_makes_the_partition_that_is_named() {
+fn a_send_to_a_topic_creates_its_partition() {
     check(
         "create topics/t
         create topics/t/groups/g
-        beside send a queue=topics/t
-        beside send b queue=topics/t partition=p
+        sql send a queue=topics/t
+        sql send b queue=topics/t partition=p
         take_in
         lease queue=topics/t/groups/g
         -> a#1 deliveries=1 until=60

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn the_same_key_again_gets_the_first_answer() {
+fn a_repeated_key_returns_the_first_response() {
     check(
         "create jobs
         send a b key=k
@@ -16,7 +16,7 @@ fn the_same_key_again_gets_the_first_answer() {
 }
 
 #[test]
-fn another_send_under_a_key_is_refused() {
+fn a_different_send_with_the_same_key_is_rejected() {
     check(
         "create jobs
         send a key=k
@@ -27,7 +27,7 @@ fn another_send_under_a_key_is_refused() {
 }
 
 #[test]
-fn keys_are_of_their_queue() {
+fn keys_are_scoped_to_their_queue() {
     check(
         "create jobs
         create other
@@ -39,7 +39,7 @@ fn keys_are_of_their_queue() {
 }
 
 #[test]
-fn a_key_is_remembered_as_long_as_messages_live_and_a_day_at_most() {
+fn a_key_is_kept_for_the_retention_and_at_most_a_day() {
     check(
         "create jobs retention=60
         create slow
@@ -75,7 +75,7 @@ fn a_key_survives_a_restart() {
 }
 
 #[test]
-fn a_limit_refuses_new_keys_and_never_forgets_old_ones() {
+fn the_key_limit_rejects_new_keys_and_never_evicts_old_ones() {
     check(
         "with keys=1
         create jobs retention=60
@@ -94,7 +94,7 @@ fn a_limit_refuses_new_keys_and_never_forgets_old_ones() {
 }
 
 #[test]
-fn a_queue_made_again_knows_no_keys() {
+fn a_recreated_queue_has_no_keys() {
     check(
         "create jobs
         send a key=k

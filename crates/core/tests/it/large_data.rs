@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn data_that_comes_whole_is_in_its_row_up_to_a_length_and_in_a_chunk_above() {
+fn an_inline_payload_is_stored_in_its_row_if_small_and_else_in_a_chunk() {
     check(
         "with inline=2 chunk=4
         create jobs
@@ -26,7 +26,7 @@ fn data_that_comes_whole_is_in_its_row_up_to_a_length_and_in_a_chunk_above() {
 }
 
 #[test]
-fn data_sent_along_with_a_settle_may_be_in_a_chunk_but_does_not_come_in_many() {
+fn a_payload_sent_with_a_settle_can_use_one_chunk_but_not_an_upload() {
     check(
         "with inline=1 chunk=4
         create jobs
@@ -39,7 +39,7 @@ fn data_sent_along_with_a_settle_may_be_in_a_chunk_but_does_not_come_in_many() {
 
 /// A waiter can lease a message in the batch that sends it. Here that batch also deletes the message.
 #[test]
-fn chunks_leave_whatever_ends_their_message() {
+fn chunks_are_deleted_however_their_message_ends() {
     check(
         "with inline=1 chunk=4
         create jobs deliveries_max=1 at_limit=drop
@@ -106,7 +106,7 @@ fn chunks_stay_with_a_message_that_moves() {
 }
 
 #[test]
-fn chunks_stay_with_a_dead_letter_that_is_revived_or_moved_until_it_is_removed() {
+fn chunks_survive_a_replay_or_redrive_until_the_message_is_deleted() {
     check(
         "with inline=1 chunk=4
         create other
@@ -153,7 +153,7 @@ fn chunks_stay_with_a_dead_letter_that_is_revived_or_moved_until_it_is_removed()
 }
 
 #[test]
-fn chunks_of_dead_letters_leave_with_a_purge_of_them() {
+fn purging_dead_letters_deletes_their_chunks() {
     check(
         "with chunk=4
         create jobs deliveries_max=1
@@ -178,7 +178,7 @@ fn chunks_of_dead_letters_leave_with_a_purge_of_them() {
 }
 
 #[test]
-fn chunks_that_are_read_stay_until_the_last_reader_is_done() {
+fn pinned_chunks_stay_until_the_last_reader_is_done() {
     check(
         "with chunk=4
         create jobs
@@ -207,7 +207,7 @@ fn chunks_that_are_read_stay_until_the_last_reader_is_done() {
 }
 
 #[test]
-fn a_reader_of_an_earlier_opening_holds_nothing_and_frees_nothing() {
+fn a_pin_from_before_a_restart_neither_keeps_nor_frees_chunks() {
     check(
         "with chunk=4
         create jobs
@@ -236,7 +236,7 @@ fn a_reader_of_an_earlier_opening_holds_nothing_and_frees_nothing() {
 }
 
 #[test]
-fn data_of_a_leased_message_is_for_its_holder() {
+fn only_the_holder_can_read_a_leased_payload() {
     check(
         "with chunk=4
         create jobs
@@ -271,7 +271,7 @@ fn data_of_a_leased_message_is_for_its_holder() {
 }
 
 #[test]
-fn data_of_what_is_over_is_not_found() {
+fn the_payload_of_a_purged_or_expired_message_is_not_found() {
     check(
         "create jobs
         send a ttl=10
@@ -294,7 +294,7 @@ fn data_of_what_is_over_is_not_found() {
 
 /// Only one pending chunk deletion is cached. The rest are read from the store, also after a restart.
 #[test]
-fn memory_holds_the_front_of_what_is_owed() {
+fn pending_chunk_deletions_beyond_the_window_are_read_from_the_store() {
     check(
         "with window=1 inline=1 chunk=4 remove=1
         create jobs
@@ -317,7 +317,7 @@ fn memory_holds_the_front_of_what_is_owed() {
 /// Deletes more messages than `chunks_per_batch`. Steady traffic must not orphan chunks faster than they are
 /// removed.
 #[test]
-fn chunks_of_small_data_leave_as_fast_as_their_messages() {
+fn chunks_of_small_payloads_are_deleted_as_fast_as_their_messages() {
     check(
         "with inline=1 chunk=4 remove=1
         create jobs

@@ -21,7 +21,7 @@ fn a_message_is_held_by_one_consumer_until_it_acks() {
 }
 
 #[test]
-fn ack_after_the_end_of_the_lease_is_stale_even_if_nobody_else_took_it() {
+fn an_ack_after_expiry_is_stale_even_if_the_message_was_not_leased_again() {
     check(
         "create jobs timeout=10
         send a
@@ -37,7 +37,7 @@ fn ack_after_the_end_of_the_lease_is_stale_even_if_nobody_else_took_it() {
 }
 
 #[test]
-fn ack_under_an_older_lease_is_stale_and_leaves_the_present_one() {
+fn an_ack_of_an_older_lease_is_stale_and_keeps_the_current_one() {
     check(
         "create jobs timeout=10
         send a
@@ -91,7 +91,7 @@ fn a_lease_is_not_extended_beyond_twelve_hours_from_its_grant() {
 }
 
 #[test]
-fn a_restart_keeps_leases_and_a_restore_ends_them_uncounted() {
+fn a_restart_keeps_leases_and_a_restore_ends_them_without_using_an_attempt() {
     check(
         "create jobs timeout=100
         send a
@@ -111,7 +111,7 @@ fn a_restart_keeps_leases_and_a_restore_ends_them_uncounted() {
 }
 
 #[test]
-fn an_undone_grant_costs_nothing_and_its_lease_is_stale() {
+fn an_undone_grant_uses_no_attempt_and_its_lease_is_stale() {
     check(
         "create jobs deliveries_max=1
         send a b
@@ -132,7 +132,7 @@ fn an_undone_grant_costs_nothing_and_its_lease_is_stale() {
 }
 
 #[test]
-fn an_undone_grant_goes_back_to_its_old_place() {
+fn an_undone_grant_restores_the_messages_position() {
     check(
         "create jobs
         send a b c
@@ -147,7 +147,7 @@ fn an_undone_grant_goes_back_to_its_old_place() {
 }
 
 #[test]
-fn a_grant_that_was_extended_is_somebodys_and_is_not_undone() {
+fn an_extended_lease_is_not_undone() {
     check(
         "create jobs
         send a
@@ -178,7 +178,7 @@ fn a_lease_named_twice_in_one_call_is_settled_once() {
 }
 
 #[test]
-fn a_lease_of_another_queue_or_a_message_that_never_was_is_stale() {
+fn a_lease_of_another_queue_or_an_unknown_message_is_stale() {
     check(
         "create jobs
         create other

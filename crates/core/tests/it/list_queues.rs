@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn queues_come_in_the_order_of_their_names_with_their_counts() {
+fn queues_are_listed_by_name_with_their_counts() {
     check(
         "create mail
         create jobs
@@ -18,7 +18,7 @@ fn queues_come_in_the_order_of_their_names_with_their_counts() {
 }
 
 #[test]
-fn pages_join_whether_or_not_the_name_in_between_is_still_there() {
+fn pagination_continues_even_if_the_cursors_queue_was_deleted() {
     check(
         "create a
         create b
@@ -40,7 +40,7 @@ fn pages_join_whether_or_not_the_name_in_between_is_still_there() {
 }
 
 #[test]
-fn a_deleted_queue_is_not_listed_while_its_rows_leave() {
+fn a_deleted_queue_is_not_listed_while_its_rows_are_swept() {
     check(
         "with due=1
         create jobs
@@ -54,7 +54,7 @@ fn a_deleted_queue_is_not_listed_while_its_rows_leave() {
 }
 
 #[test]
-fn a_page_has_one_queue_at_least_and_a_thousand_at_most() {
+fn page_size_is_1_to_1000() {
     check(
         "list limit=0
         -> refused: out_of_range page_size

@@ -22,7 +22,7 @@ mod replay;
 mod retention;
 mod settle_held_leases;
 mod settle_lost_leases;
-mod settled_beside;
+mod settled_from_sql;
 mod topics;
 mod topics_by_id;
 mod topics_far_behind;

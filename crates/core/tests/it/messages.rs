@@ -28,7 +28,7 @@ fn a_message_is_shown_with_its_counts_and_times() {
 }
 
 #[test]
-fn a_message_is_found_only_in_its_queue_and_only_while_it_is_there() {
+fn a_message_is_found_only_in_its_queue_and_only_while_it_exists() {
     check(
         "create jobs retention=60
         create other
@@ -91,7 +91,7 @@ fn a_message_that_is_not_leased_can_be_removed() {
 }
 
 #[test]
-fn a_message_behind_the_window_can_be_looked_at_and_removed() {
+fn a_message_beyond_the_window_can_be_read_and_deleted() {
     check(
         "with window=1
         create jobs

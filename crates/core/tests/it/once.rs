@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn each_call_is_done_once_and_answered_as_at_first() {
+fn each_call_is_applied_once_and_repeats_return_the_first_response() {
     check(
         "create jobs once=c
         create jobs once=c
@@ -40,7 +40,7 @@ fn each_call_is_done_once_and_answered_as_at_first() {
 }
 
 #[test]
-fn a_queue_is_shown_as_it_was() {
+fn a_repeat_returns_the_queue_as_it_was_at_the_first_call() {
     check(
         "create jobs
         send a
@@ -79,7 +79,7 @@ fn a_repeated_settle_neither_settles_nor_sends() {
 }
 
 #[test]
-fn another_call_under_a_key_is_refused_whatever_it_is() {
+fn any_different_call_with_the_same_key_is_rejected() {
     check(
         "create jobs
         pause once=k
@@ -93,7 +93,7 @@ fn another_call_under_a_key_is_refused_whatever_it_is() {
 }
 
 #[test]
-fn keys_of_calls_and_of_sends_are_apart() {
+fn calls_and_sends_have_separate_key_namespaces() {
     check(
         "create jobs
         send a key=k
@@ -105,7 +105,7 @@ fn keys_of_calls_and_of_sends_are_apart() {
 }
 
 #[test]
-fn a_refused_call_is_not_remembered() {
+fn a_rejected_call_does_not_use_its_key() {
     check(
         "pause once=k
         -> refused: queue_not_found
@@ -117,7 +117,7 @@ fn a_refused_call_is_not_remembered() {
 }
 
 #[test]
-fn what_is_only_validated_is_not_remembered() {
+fn a_validate_only_call_does_not_use_its_key() {
     check(
         "create jobs once=k validate_only
         create jobs once=k digest=1
@@ -129,7 +129,7 @@ fn what_is_only_validated_is_not_remembered() {
 }
 
 #[test]
-fn a_call_is_remembered_for_a_day_and_over_a_restart() {
+fn a_key_is_kept_for_a_day_and_across_a_restart() {
     check(
         "create jobs
         purge once=k
@@ -171,7 +171,7 @@ fn calls_and_sends_share_one_limit_on_keys() {
 }
 
 #[test]
-fn a_key_has_to_be_one_and_a_lease_call_takes_none() {
+fn invalid_keys_and_keys_on_lease_requests_are_rejected() {
     check(
         "create jobs
         pause once=
@@ -183,7 +183,7 @@ fn a_key_has_to_be_one_and_a_lease_call_takes_none() {
 
 /// No commit follows to evict them from the cache.
 #[test]
-fn keys_that_were_only_looked_up_do_not_pile_up() {
+fn the_cache_of_unused_keys_is_bounded() {
     check(
         "create jobs
         look_up 5000

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn a_paused_queue_takes_sends_and_settles_and_hands_nothing_out() {
+fn a_paused_queue_accepts_sends_and_settlements_but_delivers_nothing() {
     check(
         "create jobs
         send a b
@@ -25,7 +25,7 @@ fn a_paused_queue_takes_sends_and_settles_and_hands_nothing_out() {
 }
 
 #[test]
-fn calls_that_wait_are_served_when_the_pause_is_over() {
+fn waiters_are_served_on_resume() {
     check(
         "create jobs
         pause
@@ -39,7 +39,7 @@ fn calls_that_wait_are_served_when_the_pause_is_over() {
 }
 
 #[test]
-fn a_wait_during_a_pause_ends_at_its_time() {
+fn a_long_poll_times_out_during_a_pause() {
     check(
         "create jobs
         pause
@@ -103,7 +103,7 @@ fn the_first_reason_that_applies_is_given() {
 }
 
 #[test]
-fn nobody_asked_for_a_minute() {
+fn no_consumer_is_reported_after_a_minute_without_a_poll() {
     check(
         "create jobs
         lease
@@ -119,7 +119,7 @@ fn nobody_asked_for_a_minute() {
 }
 
 #[test]
-fn all_that_is_left_is_dead() {
+fn all_dead_is_reported_when_only_dead_letters_remain() {
     check(
         "create jobs deliveries_max=1
         send a

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn a_purge_removes_what_is_ready_or_delayed_and_nothing_sent_later() {
+fn a_purge_removes_ready_and_delayed_messages_but_not_later_sends() {
     check(
         "create jobs
         send a b
@@ -23,7 +23,7 @@ fn a_purge_removes_what_is_ready_or_delayed_and_nothing_sent_later() {
 }
 
 #[test]
-fn what_is_leased_survives_a_purge_until_it_comes_back() {
+fn a_leased_message_survives_a_purge_until_its_lease_ends() {
     check(
         "create jobs
         send a b
@@ -42,7 +42,7 @@ fn what_is_leased_survives_a_purge_until_it_comes_back() {
 }
 
 #[test]
-fn a_purge_survives_a_restart_in_its_middle() {
+fn a_partly_swept_purge_survives_a_restart() {
     check(
         "with window=2 due=1
         create jobs
@@ -61,7 +61,7 @@ fn a_purge_survives_a_restart_in_its_middle() {
 }
 
 #[test]
-fn a_queue_made_again_never_sees_old_messages() {
+fn a_recreated_queue_has_no_old_messages() {
     check(
         "with due=1
         create jobs
@@ -82,7 +82,7 @@ fn a_queue_made_again_never_sees_old_messages() {
 }
 
 #[test]
-fn a_deleted_queue_takes_no_lease_back() {
+fn a_lease_of_a_deleted_queue_is_not_undone() {
     check(
         "create jobs
         send a
@@ -101,7 +101,7 @@ fn a_deleted_queue_takes_no_lease_back() {
 }
 
 #[test]
-fn deleting_what_is_not_there_is_an_error_unless_allowed() {
+fn deleting_a_missing_queue_is_an_error_unless_allowed() {
     check(
         "delete jobs
         -> refused: queue_not_found
@@ -111,7 +111,7 @@ fn deleting_what_is_not_there_is_an_error_unless_allowed() {
 }
 
 #[test]
-fn the_first_message_ever_is_not_taken_for_purged() {
+fn the_first_message_is_not_mistaken_for_purged() {
     check(
         "create jobs
         send a
@@ -152,7 +152,7 @@ fn a_purge_of_dead_letters_leaves_the_rest_and_survives_a_restart() {
 }
 
 #[test]
-fn a_purge_of_all_leaves_only_what_is_leased_until_it_comes_back() {
+fn a_purge_of_all_keeps_only_leased_messages_until_their_leases_end() {
     check(
         "create jobs deliveries_max=1
         send a b c
@@ -174,7 +174,7 @@ fn a_purge_of_all_leaves_only_what_is_leased_until_it_comes_back() {
 
 /// A queue that is purged every second has one pending sweep, not one per purge.
 #[test]
-fn purges_that_come_before_a_walk_begins_are_one_walk() {
+fn purges_before_a_sweep_starts_share_one_sweep() {
     check(
         "create jobs deliveries_max=1
         send a

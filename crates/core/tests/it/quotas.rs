@@ -28,7 +28,7 @@ fn a_message_counts_until_it_is_settled() {
 }
 
 #[test]
-fn a_send_that_does_not_fit_whole_is_refused_whole() {
+fn a_send_that_partly_fits_is_rejected_entirely() {
     check(
         "with messages=3
         create jobs
@@ -44,7 +44,7 @@ fn a_send_that_does_not_fit_whole_is_refused_whole() {
 }
 
 #[test]
-fn bytes_are_those_of_attributes_and_data() {
+fn the_byte_quota_counts_attributes_and_payload() {
     check(
         "with bytes=10
         create jobs
@@ -71,7 +71,7 @@ fn bytes_are_those_of_attributes_and_data() {
 }
 
 #[test]
-fn an_ack_makes_room_for_what_the_same_call_sends() {
+fn an_ack_frees_quota_for_sends_in_the_same_request() {
     check(
         "with messages=1 bytes=4
         create jobs
@@ -93,7 +93,7 @@ fn an_ack_makes_room_for_what_the_same_call_sends() {
 }
 
 #[test]
-fn an_ack_of_what_is_kept_makes_no_room() {
+fn an_ack_of_a_retained_message_frees_no_quota() {
     check(
         "with messages=1
         create jobs finished=60
@@ -115,7 +115,7 @@ fn an_ack_of_what_is_kept_makes_no_room() {
 }
 
 #[test]
-fn purge_and_deletion_make_room_at_once() {
+fn purge_and_deletion_free_quota_immediately() {
     check(
         "with messages=4 due=1
         create jobs
@@ -147,7 +147,7 @@ fn purge_and_deletion_make_room_at_once() {
 }
 
 #[test]
-fn what_has_expired_counts_until_it_is_removed() {
+fn an_expired_message_counts_until_it_is_removed() {
     check(
         "with messages=2 bytes=6
         create jobs
@@ -165,7 +165,7 @@ fn what_has_expired_counts_until_it_is_removed() {
 }
 
 #[test]
-fn dead_letters_count_where_they_are_and_move_whatever_the_quota() {
+fn dead_letters_count_towards_the_quota_but_move_regardless_of_it() {
     check(
         "with messages=2
         create failed
@@ -198,7 +198,7 @@ fn dead_letters_count_where_they_are_and_move_whatever_the_quota() {
 }
 
 #[test]
-fn a_repeated_send_is_answered_whatever_the_quota() {
+fn a_repeated_send_succeeds_regardless_of_the_quota() {
     check(
         "with messages=1
         create jobs

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn messages_that_came_as_dead_letters_go_home_and_are_dead_letters_no_more() {
+fn dead_letters_return_to_their_source_as_ordinary_messages() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves
@@ -35,7 +35,7 @@ fn messages_that_came_as_dead_letters_go_home_and_are_dead_letters_no_more() {
 }
 
 #[test]
-fn own_dead_letters_have_no_home_and_go_where_they_are_told() {
+fn a_queues_own_dead_letters_need_an_explicit_destination() {
     check(
         "create other
         create jobs deliveries_max=1
@@ -58,7 +58,7 @@ fn own_dead_letters_have_no_home_and_go_where_they_are_told() {
 }
 
 #[test]
-fn what_is_no_dead_letter_or_is_held_stays() {
+fn ordinary_and_leased_messages_are_skipped() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves
@@ -81,7 +81,7 @@ fn what_is_no_dead_letter_or_is_held_stays() {
 }
 
 #[test]
-fn those_whose_home_is_gone_stay() {
+fn dead_letters_whose_source_was_deleted_are_skipped() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves
@@ -101,7 +101,7 @@ fn those_whose_home_is_gone_stay() {
 }
 
 #[test]
-fn the_queue_that_takes_them_is_there_and_is_another() {
+fn the_destination_must_exist_and_be_another_queue() {
     check(
         "create jobs
         move to=missing
@@ -116,7 +116,7 @@ fn the_queue_that_takes_them_is_there_and_is_another() {
 }
 
 #[test]
-fn a_purge_from_before_a_move_does_not_reach_what_arrives() {
+fn an_earlier_purge_does_not_remove_redriven_messages() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves

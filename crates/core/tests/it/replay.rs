@@ -32,7 +32,7 @@ fn a_replayed_message_is_ready_at_once_with_all_its_attempts() {
 }
 
 #[test]
-fn what_is_not_dead_is_skipped_and_each_is_done_once() {
+fn other_messages_are_skipped_and_duplicates_are_replayed_once() {
     check(
         "create jobs deliveries_max=1
         create other
@@ -55,7 +55,7 @@ fn what_is_not_dead_is_skipped_and_each_is_done_once() {
 }
 
 #[test]
-fn dead_letters_that_go_elsewhere_are_not_replayed() {
+fn a_queue_with_a_dead_letter_queue_cannot_be_replayed() {
     check(
         "create graves
         create jobs deliveries_max=1 at_limit=move:graves
@@ -65,7 +65,7 @@ fn dead_letters_that_go_elsewhere_are_not_replayed() {
 }
 
 #[test]
-fn a_replayed_message_lives_for_a_minute_at_least_and_else_as_long_as_before() {
+fn a_replayed_message_keeps_its_expiry_but_lives_at_least_a_minute() {
     check(
         "create jobs deliveries_max=1 retention=100
         send a
@@ -93,7 +93,7 @@ fn a_replayed_message_lives_for_a_minute_at_least_and_else_as_long_as_before() {
 }
 
 #[test]
-fn a_dead_letter_whose_time_is_over_is_not_replayed() {
+fn an_expired_dead_letter_is_not_replayed() {
     check(
         "with due=1
         create jobs deliveries_max=1 retention=60
@@ -111,7 +111,7 @@ fn a_dead_letter_whose_time_is_over_is_not_replayed() {
 }
 
 #[test]
-fn a_purge_from_before_a_replay_does_not_reach_what_was_replayed() {
+fn an_earlier_purge_does_not_remove_replayed_messages() {
     check(
         "create jobs deliveries_max=1
         send a
@@ -134,7 +134,7 @@ fn a_purge_from_before_a_replay_does_not_reach_what_was_replayed() {
 }
 
 #[test]
-fn a_purge_of_dead_letters_reaches_neither_what_was_replayed_nor_what_dies_later() {
+fn a_purge_of_dead_letters_spares_replayed_messages_and_later_dead_letters() {
     check(
         "create jobs deliveries_max=1
         send a b c
@@ -161,7 +161,7 @@ fn a_purge_of_dead_letters_reaches_neither_what_was_replayed_nor_what_dies_later
 }
 
 #[test]
-fn a_replay_serves_who_waits_and_keeps_the_place_of_the_send_where_that_counts() {
+fn a_replay_wakes_waiters_and_keeps_the_position_under_sent_order() {
     check(
         "create jobs deliveries_max=1 order=sent
         send a b
@@ -185,7 +185,7 @@ fn a_replay_serves_who_waits_and_keeps_the_place_of_the_send_where_that_counts()
 }
 
 #[test]
-fn a_lease_of_a_life_before_cannot_be_taken_back_into_the_present_one() {
+fn a_lease_from_before_a_replay_cannot_be_undone_or_acked() {
     check(
         "create jobs deliveries_max=1
         send a

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn a_message_that_is_too_old_is_not_handed_out() {
+fn an_expired_message_is_not_delivered() {
     check(
         "create jobs retention=60
         send a
@@ -20,7 +20,7 @@ fn a_message_that_is_too_old_is_not_handed_out() {
 }
 
 #[test]
-fn its_own_time_to_live_may_be_shorter_and_never_longer() {
+fn a_ttl_can_shorten_the_retention_but_not_extend_it() {
     check(
         "create jobs retention=60
         send a ttl=5
@@ -37,7 +37,7 @@ fn its_own_time_to_live_may_be_shorter_and_never_longer() {
 }
 
 #[test]
-fn a_held_message_may_be_acked_beyond_its_time() {
+fn a_leased_message_can_be_acked_past_its_expiry() {
     check(
         "create jobs retention=60
         send a b
@@ -53,7 +53,7 @@ fn a_held_message_may_be_acked_beyond_its_time() {
 }
 
 #[test]
-fn a_delay_beyond_the_life_of_a_message_is_refused() {
+fn a_delay_beyond_the_messages_lifetime_is_rejected() {
     check(
         "create jobs retention=60
         send a delay=60
@@ -64,7 +64,7 @@ fn a_delay_beyond_the_life_of_a_message_is_refused() {
 }
 
 #[test]
-fn a_finished_message_is_kept_as_long_as_the_queue_says() {
+fn a_finished_message_is_kept_for_the_finished_retention() {
     check(
         "create jobs finished=10
         send a
@@ -84,7 +84,7 @@ fn a_finished_message_is_kept_as_long_as_the_queue_says() {
 }
 
 #[test]
-fn what_expired_in_front_does_not_hide_what_is_behind() {
+fn expired_messages_do_not_block_later_ones() {
     check(
         "with window=1 due=1
         create jobs

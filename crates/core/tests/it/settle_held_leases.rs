@@ -139,7 +139,7 @@ fn without_sends_stale_leases_are_listed_and_the_others_settled() {
 }
 
 #[test]
-fn require_all_refuses_the_whole_without_sends() {
+fn require_all_rejects_the_whole_request_even_without_sends() {
     check(
         "create jobs
         send a b
@@ -157,7 +157,7 @@ fn require_all_refuses_the_whole_without_sends() {
 }
 
 #[test]
-fn a_send_to_a_queue_that_is_not_there_refuses_the_whole() {
+fn a_send_to_a_missing_queue_rejects_the_whole_request() {
     check(
         "create jobs
         send a
@@ -172,7 +172,7 @@ fn a_send_to_a_queue_that_is_not_there_refuses_the_whole() {
 }
 
 #[test]
-fn with_no_room_a_settle_that_sends_is_refused_and_one_that_does_not_is_not() {
+fn low_space_rejects_a_settle_only_if_it_sends() {
     check(
         "create jobs
         send a
@@ -189,7 +189,7 @@ fn with_no_room_a_settle_that_sends_is_refused_and_one_that_does_not_is_not() {
 }
 
 #[test]
-fn an_extension_without_a_time_lasts_as_long_as_the_queue_says_by_now() {
+fn an_extension_without_a_duration_uses_the_queues_current_timeout() {
     check(
         "create jobs timeout=30
         send a

@@ -59,7 +59,7 @@ fn a_new_group_begins_with_the_oldest_message_unless_it_asks_for_the_latest() {
 }
 
 #[test]
-fn messages_that_were_never_delivered_come_before_those_that_came_back() {
+fn first_deliveries_come_before_redeliveries() {
     check(
         "create topics/t
         create topics/t/groups/g timeout=10
@@ -83,7 +83,7 @@ fn messages_that_were_never_delivered_come_before_those_that_came_back() {
 }
 
 #[test]
-fn a_delayed_message_comes_behind_what_became_visible_before_it() {
+fn a_delayed_message_is_ordered_by_when_it_becomes_visible() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -186,7 +186,7 @@ fn an_extension_does_not_outlive_the_message() {
 }
 
 #[test]
-fn a_lease_that_is_not_held_says_why() {
+fn a_stale_lease_reports_the_reason() {
     check(
         "create topics/t
         create topics/t/groups/g timeout=10
@@ -248,7 +248,7 @@ fn acks_are_remembered_for_ten_minutes_and_up_to_a_limit() {
 }
 
 #[test]
-fn a_later_renewal_does_not_undo_what_was_asked_for_after_it() {
+fn an_out_of_order_renewal_does_not_override_a_newer_request() {
     check(
         "create topics/t
         create topics/t/groups/g timeout=30
@@ -270,7 +270,7 @@ fn a_later_renewal_does_not_undo_what_was_asked_for_after_it() {
 }
 
 #[test]
-fn a_renewal_without_a_time_forgets_nothing_that_was_asked_before_it() {
+fn a_renewal_without_a_timestamp_keeps_the_previous_timestamp() {
     check(
         "create topics/t
         create topics/t/groups/g timeout=30
@@ -287,7 +287,7 @@ fn a_renewal_without_a_time_forgets_nothing_that_was_asked_before_it() {
 }
 
 #[test]
-fn a_call_may_allow_less_in_flight_than_the_group() {
+fn a_request_can_set_a_lower_in_flight_limit_than_its_group() {
     check(
         "create topics/t
         create topics/t/groups/g concurrency=3
@@ -314,7 +314,7 @@ fn a_call_may_allow_less_in_flight_than_the_group() {
 }
 
 #[test]
-fn a_call_that_waits_for_less_in_flight_holds_nobody_up() {
+fn a_waiter_with_a_lower_in_flight_limit_does_not_block_others() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -338,7 +338,7 @@ fn a_call_that_waits_for_less_in_flight_holds_nobody_up() {
 }
 
 #[test]
-fn a_look_leases_nothing() {
+fn a_peek_leases_nothing() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -356,7 +356,7 @@ fn a_look_leases_nothing() {
 }
 
 #[test]
-fn a_grant_that_nobody_got_is_taken_back_to_its_place() {
+fn an_undone_grant_restores_the_messages_position() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -415,7 +415,7 @@ fn a_group_drops_at_its_limit_of_deliveries_and_a_topic_has_no_dead_letters() {
 }
 
 #[test]
-fn what_topics_and_groups_do_not_do_is_refused_by_name() {
+fn unsupported_operations_on_topics_and_groups_are_rejected() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -496,7 +496,7 @@ fn topics_groups_and_partitions_are_listed_and_limited() {
 }
 
 #[test]
-fn a_topic_goes_with_its_groups_and_what_is_made_again_is_empty() {
+fn deleting_a_topic_deletes_its_groups_and_a_recreated_one_is_empty() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -528,7 +528,7 @@ fn a_topic_goes_with_its_groups_and_what_is_made_again_is_empty() {
 }
 
 #[test]
-fn a_changed_group_and_topic_keep_to_their_new_policies() {
+fn updated_groups_and_topics_follow_their_new_policies() {
     check(
         "create topics/t
         create topics/t/groups/g timeout=10
@@ -551,7 +551,7 @@ fn a_changed_group_and_topic_keep_to_their_new_policies() {
 }
 
 #[test]
-fn a_paused_group_gets_nothing_and_others_go_on() {
+fn pausing_a_group_does_not_affect_others() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -574,7 +574,7 @@ fn a_paused_group_gets_nothing_and_others_go_on() {
 }
 
 #[test]
-fn a_key_is_remembered_as_long_as_its_message_lives_and_a_day_at_most() {
+fn a_key_is_kept_for_its_messages_lifetime_and_at_most_a_day() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -598,7 +598,7 @@ fn a_key_is_remembered_as_long_as_its_message_lives_and_a_day_at_most() {
 }
 
 #[test]
-fn groups_that_nobody_reads_are_removed_and_so_are_empty_partitions() {
+fn unused_groups_and_empty_partitions_are_deleted() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -629,7 +629,7 @@ fn groups_that_nobody_reads_are_removed_and_so_are_empty_partitions() {
 }
 
 #[test]
-fn a_receive_of_nothing_writes_nothing_after_the_first() {
+fn empty_polls_write_nothing_after_the_first() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -661,7 +661,7 @@ fn a_receive_of_nothing_writes_nothing_after_the_first() {
 }
 
 #[test]
-fn a_purged_topic_is_empty_for_all_groups_but_for_what_they_have_in_hand() {
+fn a_purged_topic_is_empty_for_all_groups_except_for_leased_messages() {
     check(
         "with window=2
         create topics/t
@@ -704,7 +704,7 @@ fn a_purged_topic_is_empty_for_all_groups_but_for_what_they_have_in_hand() {
 }
 
 #[test]
-fn a_purged_group_skips_what_lies_before_it_and_others_do_not() {
+fn purging_a_group_skips_its_backlog_and_does_not_affect_others() {
     check(
         "create topics/t
         create topics/t/groups/g

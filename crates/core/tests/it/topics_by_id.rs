@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn a_message_is_taken_by_id_once_and_not_again_by_anybody_of_the_group() {
+fn a_message_is_leased_by_id_once_per_group() {
     check(
         "create topics/t
         create topics/t/groups/g timeout=10
@@ -46,7 +46,7 @@ fn a_message_is_taken_by_id_once_and_not_again_by_anybody_of_the_group() {
 }
 
 #[test]
-fn a_message_behind_the_start_can_be_taken_by_id() {
+fn a_message_before_the_groups_start_can_be_leased_by_id() {
     check(
         "create topics/t
         send a b queue=topics/t
@@ -76,7 +76,7 @@ fn a_message_behind_the_start_can_be_taken_by_id() {
 }
 
 #[test]
-fn a_delayed_message_is_not_taken_early() {
+fn a_delayed_message_is_not_leased_early() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -104,7 +104,7 @@ fn an_expired_message_is_not_found() {
 }
 
 #[test]
-fn messages_taken_ahead_are_skipped_when_the_position_comes_to_them() {
+fn messages_leased_by_id_are_skipped_when_the_position_reaches_them() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -139,7 +139,7 @@ fn messages_taken_ahead_are_skipped_when_the_position_comes_to_them() {
 }
 
 #[test]
-fn the_next_message_taken_by_id_moves_the_position() {
+fn leasing_the_next_message_by_id_advances_the_position() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -163,7 +163,7 @@ fn the_next_message_taken_by_id_moves_the_position() {
 }
 
 #[test]
-fn too_many_messages_taken_out_of_order_are_refused() {
+fn out_of_order_leases_are_limited() {
     check(
         "with runs=2
         create topics/t
@@ -186,7 +186,7 @@ fn too_many_messages_taken_out_of_order_are_refused() {
 }
 
 #[test]
-fn a_look_at_one_message_leases_nothing() {
+fn a_peek_by_id_leases_nothing() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -226,7 +226,7 @@ fn a_message_of_another_topic_or_partition_is_not_found() {
 }
 
 #[test]
-fn a_message_whose_lease_ran_out_waits_as_its_group_says() {
+fn an_expired_lease_is_followed_by_the_groups_backoff() {
     check(
         "create topics/t
         create topics/t/groups/g policy=pg-boss at_limit=drop timeout=10
@@ -244,7 +244,7 @@ fn a_message_whose_lease_ran_out_waits_as_its_group_says() {
 }
 
 #[test]
-fn what_was_purged_of_a_group_is_not_taken_by_its_id() {
+fn a_message_purged_from_a_group_cannot_be_leased_by_id() {
     check(
         "create topics/t
         send a queue=topics/t
@@ -275,7 +275,7 @@ fn what_was_purged_of_a_group_is_not_taken_by_its_id() {
 }
 
 #[test]
-fn runs_of_messages_that_are_gone_do_not_count() {
+fn runs_of_deleted_messages_do_not_count_towards_the_limit() {
     check(
         "with runs=2
         create topics/t
@@ -297,7 +297,7 @@ fn runs_of_messages_that_are_gone_do_not_count() {
 }
 
 #[test]
-fn a_lease_that_ran_out_is_not_in_flight() {
+fn an_expired_lease_is_not_in_flight() {
     check(
         "create topics/t
         create topics/t/groups/g timeout=10
@@ -315,7 +315,7 @@ fn a_lease_that_ran_out_is_not_in_flight() {
 }
 
 #[test]
-fn who_waits_is_served_though_the_call_that_promoted_is_refused() {
+fn waiters_are_served_even_if_the_request_that_promoted_the_message_is_rejected() {
     check(
         "create topics/t
         create topics/t/groups/g

@@ -35,7 +35,7 @@ fn a_group_that_is_far_behind_reads_the_log_page_by_page() {
 }
 
 #[test]
-fn what_expired_in_front_of_a_group_is_skipped() {
+fn expired_messages_ahead_of_a_group_are_skipped() {
     check(
         "with window=2 due=1
         create topics/t
@@ -53,7 +53,7 @@ fn what_expired_in_front_of_a_group_is_skipped() {
 }
 
 #[test]
-fn a_stuck_message_costs_one_row_whatever_is_acked_behind_it() {
+fn a_stuck_message_costs_one_row_however_many_later_ones_are_acked() {
     check(
         "with window=2
         create topics/t
@@ -81,7 +81,7 @@ fn a_stuck_message_costs_one_row_whatever_is_acked_behind_it() {
 }
 
 #[test]
-fn counts_come_from_what_is_stored_after_reopening() {
+fn counts_are_rebuilt_from_the_store_after_a_restart() {
     check(
         "with window=2
         create topics/t
@@ -103,7 +103,7 @@ fn counts_come_from_what_is_stored_after_reopening() {
 }
 
 #[test]
-fn what_was_never_delivered_comes_before_what_came_back_though_it_has_to_be_read_first() {
+fn first_deliveries_come_before_redeliveries_even_if_uncached() {
     check(
         "with window=2
         create topics/t

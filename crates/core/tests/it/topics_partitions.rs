@@ -89,7 +89,7 @@ fn a_partition_that_is_deleted_takes_its_messages_and_leases_with_it() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_is_gone_with_all_its_parts_after_a_crash_too() {
+fn deleting_a_topic_deletes_all_its_parts_even_after_a_crash() {
     check(
         "create topics/t
         create topics/t/partitions/p
@@ -113,7 +113,7 @@ fn a_topic_that_is_deleted_is_gone_with_all_its_parts_after_a_crash_too() {
 }
 
 #[test]
-fn a_pinned_reader_waits_for_its_own() {
+fn a_pinned_reader_waits_for_its_own_partition() {
     check(
         "create topics/t
         create topics/t/partitions/p
@@ -185,7 +185,7 @@ fn a_partition_has_the_policies_of_its_topic_and_no_others() {
 }
 
 #[test]
-fn a_partition_keeps_messages_as_long_as_its_topic_says() {
+fn a_partition_uses_its_topics_retention() {
     check(
         "create topics/t retention=60 delay=2
         create topics/t/partitions/p retention=600
@@ -203,7 +203,7 @@ fn a_partition_keeps_messages_as_long_as_its_topic_says() {
 }
 
 #[test]
-fn a_pinned_reader_does_not_wait_for_what_comes_back_to_others() {
+fn a_pinned_reader_does_not_wait_for_redeliveries_in_other_partitions() {
     check(
         "with window=2
         create topics/t
@@ -258,7 +258,7 @@ fn a_pinned_reader_is_served_while_others_wait_for_a_page() {
 }
 
 #[test]
-fn a_partition_that_is_deleted_leaves_room_for_calls_that_wait() {
+fn deleting_a_partition_frees_slots_for_waiters() {
     check(
         "create topics/t
         create topics/t/partitions/p

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn triggers_are_made_listed_and_removed_and_survive_a_restart() {
+fn triggers_are_created_listed_and_deleted_and_survive_a_restart() {
     check(
         "triggers
         -> none
@@ -37,7 +37,7 @@ fn triggers_are_made_listed_and_removed_and_survive_a_restart() {
 }
 
 #[test]
-fn what_a_trigger_says_has_to_lie_in_its_range() {
+fn trigger_fields_are_validated() {
     check(
         "trigger x! topic=t group=g
         -> refused: out_of_range trigger_id
@@ -76,7 +76,7 @@ fn what_a_trigger_says_has_to_lie_in_its_range() {
 }
 
 #[test]
-fn of_one_group_and_deployment_no_two_triggers_are_for_the_same_topic() {
+fn triggers_of_one_group_and_deployment_cannot_overlap_in_topics() {
     check(
         "trigger x topic=user-* group=g
         -> x user-*>g
@@ -154,7 +154,7 @@ fn a_dead_letter_queue_of_a_trigger_is_in_use() {
 }
 
 #[test]
-fn a_secret_is_made_once_and_the_one_before_signs_for_a_while() {
+fn a_secret_is_created_once_and_the_previous_one_signs_for_a_grace_period() {
     check(
         "secret one only
         -> one since=0

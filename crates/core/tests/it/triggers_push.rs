@@ -4,7 +4,7 @@
 use crate::check::check;
 
 #[test]
-fn a_failed_push_comes_back_after_the_triggers_time_and_leaves_at_its_limit() {
+fn a_failed_push_is_retried_after_the_triggers_delay_up_to_its_limit() {
     check(
         "create topics/t
         trigger x topic=t group=g retry=5 deliveries_max=2
@@ -30,7 +30,7 @@ fn a_failed_push_comes_back_after_the_triggers_time_and_leaves_at_its_limit() {
 }
 
 #[test]
-fn a_trigger_made_later_rules_what_its_group_has_and_without_it_the_group_rules_itself() {
+fn a_triggers_policies_override_its_groups_until_it_is_deleted() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -60,7 +60,7 @@ fn a_trigger_made_later_rules_what_its_group_has_and_without_it_the_group_rules_
 }
 
 #[test]
-fn two_deployments_have_their_own_policies_and_the_current_one_the_messages_of_none() {
+fn deployments_have_their_own_policies_and_the_current_one_gets_unpartitioned_messages() {
     check(
         "create topics/t
         create topics/t/partitions/d
@@ -101,7 +101,7 @@ fn two_deployments_have_their_own_policies_and_the_current_one_the_messages_of_n
 }
 
 #[test]
-fn a_deployment_may_take_and_settle_messages_of_none_that_were_pushed_to_it() {
+fn a_deployment_can_fetch_and_settle_unpartitioned_messages_pushed_to_it() {
     check(
         "create topics/t
         create topics/t/partitions/d
@@ -163,7 +163,7 @@ fn the_smallest_limit_counts_for_pushes_and_polls_across_a_restart() {
 }
 
 #[test]
-fn a_reserved_lease_goes_to_whoever_takes_the_message_by_its_id_once() {
+fn a_reserved_lease_goes_to_the_first_client_that_fetches_it_by_id() {
     check(
         "create topics/t
         trigger x topic=t group=g concurrency=1
@@ -202,7 +202,7 @@ fn a_reserved_lease_goes_to_whoever_takes_the_message_by_its_id_once() {
 }
 
 #[test]
-fn a_look_at_a_reserved_lease_is_of_now_and_shows_it_as_it_would_be_given() {
+fn a_peek_at_a_reserved_lease_shows_its_delivery_count_and_the_current_time() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -221,7 +221,7 @@ fn a_look_at_a_reserved_lease_is_of_now_and_shows_it_as_it_would_be_given() {
 }
 
 #[test]
-fn a_reservation_goes_back_if_who_took_it_never_heard_of_it_but_not_once_its_holder_extended_it() {
+fn a_fetched_reservation_can_be_undone_unless_it_was_extended() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -250,7 +250,7 @@ fn a_reservation_goes_back_if_who_took_it_never_heard_of_it_but_not_once_its_hol
 }
 
 #[test]
-fn a_reservation_that_nobody_takes_runs_out_or_ends_with_the_call() {
+fn an_unfetched_reservation_expires_or_ends_with_the_push() {
     check(
         "create topics/t
         trigger x topic=t group=g retry=5
@@ -276,7 +276,7 @@ fn a_reservation_that_nobody_takes_runs_out_or_ends_with_the_call() {
 }
 
 #[test]
-fn a_call_that_ends_well_leaves_the_lease_unless_its_holder_asked_for_another_end() {
+fn a_successful_push_keeps_the_lease_unless_the_handler_moved_its_deadline() {
     check(
         "create topics/t
         trigger x topic=t group=g concurrency=1 deliveries_max=2
@@ -393,7 +393,7 @@ fn a_rescheduled_last_delivery_is_dead_lettered_at_its_deadline() {
 }
 
 #[test]
-fn a_message_out_of_deliveries_goes_to_the_dead_letter_queue_as_one_of_its_own() {
+fn a_message_out_of_deliveries_is_copied_to_the_dead_letter_queue() {
     check(
         "create failed
         create topics/t
@@ -440,7 +440,7 @@ fn a_message_out_of_deliveries_goes_to_the_dead_letter_queue_as_one_of_its_own()
 }
 
 #[test]
-fn why_tells_what_keeps_a_trigger_from_pushing() {
+fn why_reports_what_keeps_a_trigger_from_pushing() {
     check(
         "create topics/t
         create topics/t/partitions/d
@@ -483,7 +483,7 @@ fn why_tells_what_keeps_a_trigger_from_pushing() {
 }
 
 #[test]
-fn what_is_said_of_a_trigger_that_had_the_id_before_is_passed_over() {
+fn a_report_about_an_earlier_trigger_with_the_same_id_is_ignored() {
     check(
         "trigger x topic=t group=g
         -> x t>g
@@ -504,7 +504,7 @@ fn what_is_said_of_a_trigger_that_had_the_id_before_is_passed_over() {
 }
 
 #[test]
-fn a_trigger_of_no_deployment_leaves_to_deployments_what_is_theirs() {
+fn a_trigger_without_a_deployment_skips_the_messages_of_deployments() {
     check(
         "create topics/t
         create topics/t/partitions/d
@@ -539,7 +539,7 @@ fn a_trigger_of_no_deployment_leaves_to_deployments_what_is_theirs() {
 }
 
 #[test]
-fn messages_of_none_wait_where_the_current_deployment_has_no_trigger_and_why_says_so() {
+fn why_reports_unpartitioned_messages_that_the_current_deployment_has_no_trigger_for() {
     check(
         "create topics/t
         create topics/t/groups/g
@@ -569,7 +569,7 @@ fn messages_of_none_wait_where_the_current_deployment_has_no_trigger_and_why_say
 }
 
 #[test]
-fn a_group_that_was_only_pushed_to_is_kept_as_long_as_any_after_its_trigger_is_gone() {
+fn a_push_only_group_is_kept_for_the_usual_time_after_its_trigger_is_deleted() {
     check(
         "create topics/t retention=1h
         create topics/t/groups/g
@@ -592,7 +592,7 @@ fn a_group_that_was_only_pushed_to_is_kept_as_long_as_any_after_its_trigger_is_g
 }
 
 #[test]
-fn a_group_that_a_trigger_feeds_stays_although_nobody_polls_it() {
+fn a_group_with_a_trigger_is_kept_without_polls() {
     check(
         "create topics/t retention=1h
         create topics/t/groups/g

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn the_generation_rises_with_the_spec_and_the_revision_with_anything() {
+fn spec_changes_increment_the_generation_and_all_changes_the_revision() {
     check(
         "create jobs
         update jobs timeout=60
@@ -19,7 +19,7 @@ fn the_generation_rises_with_the_spec_and_the_revision_with_anything() {
 }
 
 #[test]
-fn an_etag_that_is_not_the_present_one_changes_nothing() {
+fn a_stale_etag_changes_nothing() {
     check(
         "create jobs
         update jobs timeout=60 etag=1
@@ -35,7 +35,7 @@ fn an_etag_that_is_not_the_present_one_changes_nothing() {
 }
 
 #[test]
-fn a_missing_queue_is_made_where_that_is_allowed() {
+fn a_missing_queue_is_created_if_allowed() {
     check(
         "with queues=1
         update jobs
@@ -56,7 +56,7 @@ fn a_missing_queue_is_made_where_that_is_allowed() {
 }
 
 #[test]
-fn what_is_only_validated_is_shown_and_not_stored() {
+fn a_validate_only_update_is_returned_but_not_stored() {
     check(
         "create jobs
         update jobs timeout=60 validate_only
@@ -89,7 +89,7 @@ fn a_changed_queue_is_checked_like_a_new_one() {
 }
 
 #[test]
-fn a_dead_letter_queue_that_is_gone_by_now_keeps_nothing_else_from_being_changed() {
+fn a_deleted_dead_letter_queue_does_not_block_other_updates() {
     check(
         "create dead
         create jobs at_limit=move:dead
@@ -101,7 +101,7 @@ fn a_dead_letter_queue_that_is_gone_by_now_keeps_nothing_else_from_being_changed
 }
 
 #[test]
-fn a_timeout_counts_for_later_leases_also_of_calls_that_wait() {
+fn a_new_timeout_applies_to_later_leases_including_those_of_waiters() {
     check(
         "create jobs timeout=10
         send a
@@ -122,7 +122,7 @@ fn a_timeout_counts_for_later_leases_also_of_calls_that_wait() {
 }
 
 #[test]
-fn a_higher_limit_serves_calls_that_wait() {
+fn a_higher_limit_serves_waiters() {
     check(
         "create jobs concurrency=1
         send a b
@@ -161,7 +161,7 @@ fn a_lower_limit_ends_no_lease_and_allows_none_until_enough_have_ended() {
 }
 
 #[test]
-fn fewer_attempts_count_when_the_present_lease_ends() {
+fn a_lower_attempt_limit_applies_when_the_current_lease_ends() {
     check(
         "create jobs
         send a b
@@ -188,7 +188,7 @@ fn fewer_attempts_count_when_the_present_lease_ends() {
 }
 
 #[test]
-fn another_order_counts_for_messages_as_they_become_ready() {
+fn a_new_order_applies_to_messages_as_they_become_ready() {
     check(
         "create jobs
         send a delay=10
@@ -218,7 +218,7 @@ fn another_order_counts_for_messages_as_they_become_ready() {
 }
 
 #[test]
-fn fresh_ones_go_first_before_those_retried_after_the_change() {
+fn new_messages_precede_those_retried_after_the_update() {
     check(
         "create jobs
         send a b
@@ -236,7 +236,7 @@ fn fresh_ones_go_first_before_those_retried_after_the_change() {
 }
 
 #[test]
-fn what_waits_for_another_attempt_takes_its_place_when_it_is_ready() {
+fn a_message_in_backoff_is_ordered_when_it_becomes_ready() {
     check(
         "create jobs policy=vercel
         create more
@@ -267,7 +267,7 @@ fn what_waits_for_another_attempt_takes_its_place_when_it_is_ready() {
 }
 
 #[test]
-fn what_waits_for_its_time_takes_its_place_in_the_order_of_then() {
+fn a_delayed_message_uses_the_order_in_effect_when_it_becomes_ready() {
     check(
         "create jobs
         send a delay=10

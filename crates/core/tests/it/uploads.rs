@@ -29,7 +29,7 @@ fn an_upload_becomes_a_message_when_it_is_finished() {
 }
 
 #[test]
-fn what_can_be_refused_is_refused_before_the_first_byte() {
+fn an_upload_is_validated_before_its_first_byte() {
     check(
         "with chunk=4
         begin a told=10
@@ -50,7 +50,7 @@ fn what_can_be_refused_is_refused_before_the_first_byte() {
 }
 
 #[test]
-fn chunks_come_in_order_and_whole_but_for_the_last() {
+fn chunks_must_be_in_order_and_full_except_for_the_last() {
     check(
         "with chunk=4
         create jobs
@@ -74,7 +74,7 @@ fn chunks_come_in_order_and_whole_but_for_the_last() {
 }
 
 #[test]
-fn an_upload_is_finished_with_as_many_bytes_as_came() {
+fn finishing_an_upload_requires_the_uploaded_length() {
     check(
         "with chunk=4
         create jobs
@@ -94,7 +94,7 @@ fn an_upload_is_finished_with_as_many_bytes_as_came() {
 }
 
 #[test]
-fn an_upload_that_is_given_up_leaves_nothing() {
+fn a_cancelled_upload_leaves_nothing() {
     check(
         "with chunk=4
         create jobs
@@ -120,7 +120,7 @@ fn an_upload_that_is_given_up_leaves_nothing() {
 }
 
 #[test]
-fn an_upload_without_a_chunk_for_a_minute_is_given_up() {
+fn an_upload_without_a_chunk_for_a_minute_is_cancelled() {
     check(
         "with chunk=4
         create jobs
@@ -172,7 +172,7 @@ fn uploads_found_at_open_are_swept() {
 
 /// The sequence of an upload of which nothing was stored may be drawn again.
 #[test]
-fn an_upload_is_not_taken_for_another_after_a_failure() {
+fn an_upload_is_not_mistaken_for_another_after_a_failure() {
     check(
         "with chunk=4
         create jobs
@@ -191,7 +191,7 @@ fn an_upload_is_not_taken_for_another_after_a_failure() {
 }
 
 #[test]
-fn chunks_of_nobody_are_removed_in_bounded_steps_from_the_high_end() {
+fn orphaned_chunks_are_deleted_in_bounded_steps_from_the_end() {
     check(
         "with chunk=4 remove=2
         create jobs
@@ -211,7 +211,7 @@ fn chunks_of_nobody_are_removed_in_bounded_steps_from_the_high_end() {
 }
 
 #[test]
-fn there_are_at_most_so_many_uploads() {
+fn concurrent_uploads_are_limited() {
     check(
         "with chunk=4 uploads=2
         create jobs
@@ -228,7 +228,7 @@ fn there_are_at_most_so_many_uploads() {
 }
 
 #[test]
-fn there_are_at_most_so_many_bytes_of_uploads() {
+fn total_upload_bytes_are_limited() {
     check(
         "with chunk=4 upload_bytes=20
         create jobs
@@ -249,7 +249,7 @@ fn there_are_at_most_so_many_bytes_of_uploads() {
 }
 
 #[test]
-fn an_upload_that_did_not_say_how_much_comes_counts_as_it_comes() {
+fn an_upload_of_unknown_size_is_counted_as_its_chunks_arrive() {
     check(
         "with chunk=4 upload_bytes=12
         create jobs
@@ -269,7 +269,7 @@ fn an_upload_that_did_not_say_how_much_comes_counts_as_it_comes() {
 }
 
 #[test]
-fn who_finds_no_room_waits_in_line() {
+fn uploads_over_the_byte_limit_wait_in_order() {
     check(
         "with chunk=4 upload_bytes=20
         create jobs
@@ -295,7 +295,7 @@ fn who_finds_no_room_waits_in_line() {
 }
 
 #[test]
-fn who_leaves_the_line_lets_the_next_ones_pass() {
+fn removing_a_waiting_upload_unblocks_the_next_ones() {
     check(
         "with chunk=4 upload_bytes=20
         create jobs
@@ -311,7 +311,7 @@ fn who_leaves_the_line_lets_the_next_ones_pass() {
 }
 
 #[test]
-fn a_key_that_is_remembered_stores_nothing() {
+fn an_upload_with_a_used_key_stores_nothing() {
     check(
         "with chunk=4
         create jobs
@@ -366,7 +366,7 @@ fn of_two_uploads_under_one_key_the_first_to_end_wins() {
 }
 
 #[test]
-fn while_there_is_no_room_uploads_stop() {
+fn uploads_stop_while_space_is_low() {
     check(
         "with chunk=4
         create jobs
@@ -449,7 +449,7 @@ fn quotas_count_all_bytes_of_an_upload_before_and_after_it_is_a_message() {
 }
 
 #[test]
-fn an_upload_that_repeats_a_send_is_not_held_to_the_quotas() {
+fn an_upload_that_repeats_a_send_is_exempt_from_quotas() {
     check(
         "with chunk=4 messages=1
         create jobs

@@ -3,7 +3,7 @@
 use crate::check::check;
 
 #[test]
-fn a_message_wakes_the_first_that_waits() {
+fn a_message_wakes_the_first_waiter() {
     check(
         "create jobs
         lease wait=20 as=first
@@ -20,7 +20,7 @@ fn a_message_wakes_the_first_that_waits() {
 }
 
 #[test]
-fn a_batch_waiter_holds_nothing_back() {
+fn a_batch_waiter_does_not_block_other_requests() {
     check(
         "create jobs
         lease max=3 min=3 wait=20 as=batch
@@ -37,7 +37,7 @@ fn a_batch_waiter_holds_nothing_back() {
 }
 
 #[test]
-fn a_batch_waiter_takes_what_is_there_when_its_wait_is_over() {
+fn a_batch_waiter_gets_a_partial_batch_at_its_timeout() {
     check(
         "create jobs
         lease max=3 min=3 wait=10 as=batch
@@ -50,7 +50,7 @@ fn a_batch_waiter_takes_what_is_there_when_its_wait_is_over() {
 }
 
 #[test]
-fn at_its_end_a_batch_waiter_goes_before_later_ones() {
+fn a_timed_out_batch_waiter_is_served_before_later_ones() {
     check(
         "create jobs
         lease max=3 min=3 wait=5 as=batch
@@ -68,7 +68,7 @@ fn at_its_end_a_batch_waiter_goes_before_later_ones() {
 }
 
 #[test]
-fn a_wait_that_is_over_is_answered_with_nothing() {
+fn a_timed_out_long_poll_returns_nothing() {
     check(
         "create jobs
         lease wait=1.5 as=first
@@ -95,7 +95,7 @@ fn a_cancelled_call_gets_nothing() {
 }
 
 #[test]
-fn a_delayed_message_wakes_at_its_time() {
+fn a_delayed_message_wakes_a_waiter_when_due() {
     check(
         "create jobs
         lease wait=20 as=first
@@ -109,7 +109,7 @@ fn a_delayed_message_wakes_at_its_time() {
 }
 
 #[test]
-fn a_deleted_queue_sends_its_waiters_away() {
+fn deleting_a_queue_rejects_its_waiters() {
     check(
         "create jobs
         lease wait=20 as=first
@@ -121,7 +121,7 @@ fn a_deleted_queue_sends_its_waiters_away() {
 }
 
 #[test]
-fn waiting_calls_have_a_bound() {
+fn the_number_of_waiters_is_limited() {
     check(
         "with waiters=1
         create jobs
@@ -133,7 +133,7 @@ fn waiting_calls_have_a_bound() {
 }
 
 #[test]
-fn a_batch_is_filled_for_so_long_once_something_is_there() {
+fn max_wait_starts_when_the_first_message_is_available() {
     check(
         "create jobs
         lease max=3 min=3 wait=20 max_wait=5 as=batch
@@ -151,7 +151,7 @@ fn a_batch_is_filled_for_so_long_once_something_is_there() {
 }
 
 #[test]
-fn a_full_batch_is_handed_out_at_once_and_what_is_there_to_who_fills_nothing() {
+fn a_full_batch_or_a_zero_max_wait_returns_immediately() {
     check(
         "create jobs
         lease max=2 min=2 wait=20 max_wait=5 as=batch
@@ -193,7 +193,7 @@ fn a_call_never_lasts_longer_than_its_wait() {
 }
 
 #[test]
-fn when_others_take_what_was_there_the_filling_begins_anew() {
+fn max_wait_restarts_when_other_requests_take_the_messages() {
     check(
         "create jobs
         lease max=3 min=3 wait=20 max_wait=5 as=batch
@@ -213,7 +213,7 @@ fn when_others_take_what_was_there_the_filling_begins_anew() {
 }
 
 #[test]
-fn who_comes_while_something_is_there_fills_from_then_on() {
+fn max_wait_starts_on_arrival_if_messages_are_available() {
     check(
         "create jobs
         lease max=3 min=3 wait=20 max_wait=10 as=first
@@ -235,7 +235,7 @@ fn who_comes_while_something_is_there_fills_from_then_on() {
 }
 
 #[test]
-fn the_less_patient_of_two_is_served_first() {
+fn the_waiter_with_the_shorter_max_wait_is_served_first() {
     check(
         "create jobs
         lease max=3 min=3 wait=20 max_wait=10 as=patient
@@ -254,7 +254,7 @@ fn the_less_patient_of_two_is_served_first() {
 }
 
 #[test]
-fn what_cannot_be_granted_is_not_there() {
+fn max_wait_does_not_run_while_paused_or_at_the_concurrency_limit() {
     check(
         "create jobs concurrency=1 timeout=60
         lease max=3 min=3 wait=20 max_wait=2 as=batch
@@ -279,7 +279,7 @@ fn what_cannot_be_granted_is_not_there() {
 }
 
 #[test]
-fn the_time_to_fill_has_the_bounds_of_a_wait() {
+fn max_wait_has_the_same_range_as_wait() {
     check(
         "create jobs
         lease wait=1 max_wait=21
@@ -290,7 +290,7 @@ fn the_time_to_fill_has_the_bounds_of_a_wait() {
 }
 
 #[test]
-fn when_what_was_there_is_deleted_purged_or_expired_the_filling_begins_anew() {
+fn max_wait_restarts_when_the_messages_are_deleted_purged_or_expired() {
     check(
         "create jobs
         lease max=3 min=3 wait=20 max_wait=5 as=batch
@@ -318,7 +318,7 @@ fn when_what_was_there_is_deleted_purged_or_expired_the_filling_begins_anew() {
 }
 
 #[test]
-fn a_lease_that_ends_for_good_makes_room_for_a_call_that_waits() {
+fn a_lease_that_ends_without_a_retry_frees_a_slot_for_a_waiter() {
     check(
         "create failed
         create jobs concurrency=1 deliveries_max=1 timeout=10 at_limit=move:failed
@@ -340,7 +340,7 @@ fn a_lease_that_ends_for_good_makes_room_for_a_call_that_waits() {
 }
 
 #[test]
-fn a_lease_of_a_group_that_ends_for_good_makes_room_for_a_call_that_waits() {
+fn a_groups_lease_that_ends_without_a_retry_frees_a_slot_for_a_waiter() {
     check(
         "create topics/t
         create topics/t/groups/g concurrency=1 deliveries_max=1 timeout=10

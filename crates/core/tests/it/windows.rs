@@ -47,7 +47,7 @@ fn a_higher_priority_goes_first_though_the_window_was_full() {
 }
 
 #[test]
-fn what_sorts_behind_the_window_is_found_later() {
+fn a_message_beyond_the_window_is_found_later() {
     check(
         "with window=2
         create jobs
@@ -71,7 +71,7 @@ fn what_sorts_behind_the_window_is_found_later() {
 }
 
 #[test]
-fn delays_mature_in_order_through_a_window_of_one() {
+fn delays_end_in_order_through_a_window_of_one() {
     check(
         "with window=1 due=1
         create jobs
@@ -125,7 +125,7 @@ fn leases_end_through_a_window_of_one() {
 }
 
 #[test]
-fn sent_order_keeps_the_place_of_a_retried_message_behind_the_window() {
+fn sent_order_keeps_the_position_of_a_retried_message_beyond_the_window() {
     check(
         "with window=1
         create jobs order=sent

@@ -38,7 +38,7 @@ pub(crate) struct CopyJob {
     begun: bool,
     /// The number of pages that remained after the last step.
     left: u64,
-    told: UnboundedSender<Result<CopyProgress, StoreError>>,
+    progress_sender: UnboundedSender<Result<CopyProgress, StoreError>>,
     _open: KeptOpen,
 }
 
@@ -64,14 +64,14 @@ impl CopyJob {
         let Some(store) = store else {
             let error =
                 StoreError::new(StoreErrorKind::Closed, "the environment was closed during the backup");
-            let _ = self.told.send(Err(error));
+            let _ = self.progress_sender.send(Err(error));
             return None;
         };
         let step = if self.begun { Ok(()) } else { store.begin_copy(&self.to) };
         self.begun = true;
-        let progress = step.and_then(|()| self.gain(store));
+        let progress = step.and_then(|()| self.catch_up(store));
         let is_over = progress.as_ref().map_or(true, |progress| progress.pages_left == 0);
-        if self.told.send(progress).is_err() || is_over {
+        if self.progress_sender.send(progress).is_err() || is_over {
             // The backup was cancelled, has failed or is complete.
             store.end_copy();
             return None;
@@ -81,7 +81,7 @@ impl CopyJob {
 
     /// Copies until the remaining pages are at least a step fewer than after the previous call. Otherwise the
     /// copy would never catch up with commits that add more pages than one step copies.
-    fn gain(&mut self, store: &mut dyn Store) -> Result<CopyProgress, StoreError> {
+    fn catch_up(&mut self, store: &mut dyn Store) -> Result<CopyProgress, StoreError> {
         let goal = self.left.saturating_sub(u64::from(STEP_PAGES));
         let mut before = u64::MAX;
         loop {
@@ -136,7 +136,7 @@ impl Shared {
                 let _: std::io::Result<()> = std::fs::remove_file(backup.next_file());
                 continue;
             }
-            let added = apart(backup, move |backup| backup.add(&name)).await?;
+            let added = run_on_thread(backup, move |backup| backup.add(&name)).await?;
             backed_up.push(added.1);
             backup = added.0;
         }
@@ -182,12 +182,12 @@ impl Shared {
         let open = KeptOpen::new(&slot);
         // Any command opens the environment. No queue can have this name.
         self.submit(name, Command::GetQueue { queue: "".into() }.into()).await?;
-        let (told, steps) = unbounded_channel();
+        let (progress_sender, steps) = unbounded_channel();
         lock(&slot.inbox).brought.copies.push(CopyJob {
             to,
             begun: false,
             left: u64::MAX,
-            told,
+            progress_sender,
             _open: open,
         });
         slot.run_soon();
@@ -196,7 +196,7 @@ impl Shared {
 }
 
 /// Runs `work` on a dedicated thread, because verifying a copy takes as long as writing it.
-async fn apart<T: Send + 'static>(
+async fn run_on_thread<T: Send + 'static>(
     mut backup: Box<dyn Backup>,
     work: impl FnOnce(&mut dyn Backup) -> Result<T, StoreError> + Send + 'static,
 ) -> Result<(Box<dyn Backup>, T), EngineError> {

@@ -59,7 +59,7 @@ impl Shared {
     /// Returns the slot of an existing environment.
     pub(crate) async fn slot(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, EngineError> {
         loop {
-            let deletions = match self.slot_at_hand(environment) {
+            let deletions = match self.cached_slot(environment) {
                 Ok(slot) => return Ok(slot),
                 Err(deletions) => deletions,
             };
@@ -72,7 +72,7 @@ impl Shared {
     /// The blocking variant of [`Self::slot`].
     pub(crate) fn slot_blocking(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, EngineError> {
         loop {
-            let deletions = match self.slot_at_hand(environment) {
+            let deletions = match self.cached_slot(environment) {
                 Ok(slot) => return Ok(slot),
                 Err(deletions) => deletions,
             };
@@ -82,7 +82,7 @@ impl Shared {
     }
 
     /// Returns the slot of an environment that is known to exist, or else the current number of deletions.
-    fn slot_at_hand(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, u64> {
+    fn cached_slot(self: &Arc<Self>, environment: &str) -> Result<Arc<Slot>, u64> {
         let mut slots = lock(&self.slots);
         if let Some(slot) = slots.get(environment) {
             return Ok(Arc::clone(slot));

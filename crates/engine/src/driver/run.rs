@@ -11,7 +11,7 @@ use millpond_core::{Command, JobOutcome, Outcome, Stamp};
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
-use crate::driver::slot::{Brought, Caller, Event, Failure, Phase, Response, Slot, State};
+use crate::driver::slot::{Caller, Event, Failure, PendingInput, Phase, Response, Slot, State};
 use crate::driver::{Shared, lock, not_owned};
 use crate::environment::{Action, Environment, EnvironmentAnswer, PushNotice, Request, Ticket};
 use crate::receipt::{Pin, Receipt};
@@ -56,7 +56,7 @@ impl Slot {
                 open.environment.notify(command);
             }
             left_after.iter().for_each(|&ticket| open.environment.abandon(ticket));
-            self.let_go(&mut state.callers, &inbox.abandoned);
+            self.remove_abandoned(&mut state.callers, &inbox.abandoned);
             failure = self.take_events(state, inbox.events, &mut actions);
             if failure.is_none() && shared.factory.hold() != open_hold(state) {
                 failure = Some(Failure::Read(not_held()));
@@ -80,16 +80,16 @@ impl Slot {
 
     /// Removes callers that have gone, since a cancelled long poll gets no response that would release its
     /// mailbox capacity. A send does get one, and holds its memory until then.
-    fn let_go(&self, callers: &mut HashMap<Ticket, Caller>, left: &[Ticket]) {
+    fn remove_abandoned(&self, callers: &mut HashMap<Ticket, Caller>, left: &[Ticket]) {
         for ticket in left {
             if callers.get(ticket).is_some_and(|caller| caller.bytes == 0) {
                 callers.remove(ticket);
-                self.give_room(0);
+                self.release_capacity(0);
             }
         }
     }
 
-    fn take_inbox(&self) -> Brought {
+    fn take_inbox(&self) -> PendingInput {
         let mut inbox = lock(&self.inbox);
         std::mem::take(&mut inbox.brought)
     }
@@ -276,7 +276,7 @@ impl Slot {
     ) {
         let Some(caller) = state.callers.remove(&ticket) else { return };
         shared.counters.commands.fetch_add(1, Ordering::Relaxed);
-        self.give_room(caller.bytes);
+        self.release_capacity(caller.bytes);
         // If the caller has gone, the response is dropped here and its receipt revokes the leases.
         let _ = caller.sender.send(answer);
     }

@@ -69,7 +69,7 @@ pub(crate) enum Failure {
 
 /// The input submitted since the last turn.
 #[derive(Default)]
-pub(crate) struct Brought {
+pub(crate) struct PendingInput {
     pub(crate) mails: Vec<(Ticket, Mail)>,
     pub(crate) notices: Vec<Command>,
     pub(crate) abandoned: Vec<Ticket>,
@@ -85,7 +85,7 @@ pub(crate) struct Brought {
 
 #[derive(Default)]
 pub(crate) struct Inbox {
-    pub(crate) brought: Brought,
+    pub(crate) brought: PendingInput,
     next_ticket: Ticket,
 }
 
@@ -96,7 +96,7 @@ impl Inbox {
     }
 
     fn is_empty(&self) -> bool {
-        let Brought { mails, notices, close, woken, .. } = &self.brought;
+        let PendingInput { mails, notices, close, woken, .. } = &self.brought;
         mails.is_empty() && notices.is_empty() && close.is_empty() && !woken
     }
 }
@@ -241,7 +241,7 @@ impl Slot {
 
     /// Releases a command's mailbox capacity. It is lock-free because it runs for every response,
     /// concurrently with new submissions.
-    pub(crate) fn give_room(&self, bytes: usize) {
+    pub(crate) fn release_capacity(&self, bytes: usize) {
         self.taken_commands.fetch_sub(1, Ordering::Relaxed);
         self.taken_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
@@ -290,7 +290,7 @@ impl Slot {
         self.run_soon();
     }
 
-    fn put(self: &Arc<Self>, bring: impl FnOnce(&mut Brought)) {
+    fn put(self: &Arc<Self>, bring: impl FnOnce(&mut PendingInput)) {
         let mut inbox = lock(&self.inbox);
         bring(&mut inbox.brought);
         let waiting = inbox.waiting();

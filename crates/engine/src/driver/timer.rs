@@ -19,7 +19,7 @@ use crate::driver::slot::Phase;
 use crate::driver::{Shared, Slot, lock};
 
 /// The interval between maintenance passes.
-const LOOK_AFTER: Duration = Duration::from_secs(1);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of due environments opened per pass.
 const DUE_ENVIRONMENTS: usize = 64;
 
@@ -109,21 +109,21 @@ pub(super) fn spawn(shared: &Arc<Shared>) {
 }
 
 fn keep_time(weak: &Weak<Shared>) {
-    let mut look_after = Instant::now() + LOOK_AFTER;
+    let mut run_maintenance = Instant::now() + MAINTENANCE_INTERVAL;
     // Environments whose lookup failed and must be retried.
     let mut doubtful: Vec<Box<str>> = Vec::new();
     loop {
         let Some(shared) = weak.upgrade() else { return };
-        let (due, mut woken) = shared.timer.wait(look_after);
+        let (due, mut woken) = shared.timer.wait(run_maintenance);
         due.iter().for_each(Slot::queue);
-        if Instant::now() >= look_after {
+        if Instant::now() >= run_maintenance {
             woken.append(&mut doubtful);
         }
         woken.sort_unstable();
         woken.dedup();
         doubtful.extend(woken.into_iter().filter(|name| !shared.is_closing() && !shared.wake_closed(name)));
-        if Instant::now() >= look_after {
-            look_after = Instant::now() + LOOK_AFTER;
+        if Instant::now() >= run_maintenance {
+            run_maintenance = Instant::now() + MAINTENANCE_INTERVAL;
             look_after_slots(&shared);
         }
     }

@@ -62,7 +62,7 @@ mod tests {
 
     /// Two threads repeatedly submit at almost the same time, with no later request to hide a lost wake-up.
     #[test]
-    fn nothing_that_is_brought_while_a_turn_ends_is_left_lying() {
+    fn input_submitted_as_a_turn_ends_is_not_missed() {
         const ROUNDS: u64 = 20_000;
         let turn = Turn::new();
         let (brought, seen) = (AtomicU64::new(0), AtomicU64::new(0));

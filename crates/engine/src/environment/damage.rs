@@ -15,7 +15,7 @@ use millpond_core::{Command, JobOutcome, Outcome};
 use millpond_store::checksum::is_damaged;
 
 use super::Environment;
-use super::answers::Reply;
+use super::responses::Reply;
 
 impl Environment {
     /// Records that a download found a damaged chunk.

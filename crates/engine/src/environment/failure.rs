@@ -8,7 +8,7 @@ use millpond_core::id::Incarnation;
 use millpond_core::outcome::Grant;
 use millpond_core::{Command, Outcome};
 
-use crate::environment::answers::{Held, Reply};
+use crate::environment::responses::{Held, Reply};
 use crate::environment::{Environment, Mail, Request, Ticket};
 
 /// The in-flight commits whose outcome is unknown.
@@ -70,11 +70,11 @@ impl Environment {
         let incarnation = self.core.environment().incarnation;
         let mut left = Leftovers { incarnation, ..Leftovers::default() };
         for (index, commit) in self.commits.into_iter().enumerate() {
-            let tickets = commit.answers.iter().map(|held| held.ticket);
+            let tickets = commit.responses.iter().map(|held| held.ticket);
             let tickets = tickets.chain(commit.event_answers.iter().map(|(ticket, _)| *ticket));
             if index == 0 || doubt == Doubt::All {
                 left.doubtful.extend(tickets);
-                left.grants.extend(commit.answers.iter().flat_map(grants));
+                left.grants.extend(commit.responses.iter().flat_map(grants));
             } else {
                 left.later.extend(tickets);
             }
@@ -104,7 +104,7 @@ impl Environment {
         if !left.grants.is_empty() {
             self.notify(Command::Undo(left.grants));
         }
-        self.mailbox.extend(left.mails.into_iter().map(Mail::anew));
+        self.mailbox.extend(left.mails.into_iter().map(Mail::as_submitted));
     }
 }
 

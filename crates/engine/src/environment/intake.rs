@@ -17,8 +17,8 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome, Stamp, planted};
 use millpond_store::ExternalPage;
 
-use super::answers::Wanted;
 use super::reads::OpenRead;
+use super::responses::Wanted;
 use super::{Action, Environment, Mail, ReadId, Request, Ticket};
 
 /// The page size, excluding commands consumed by commits in flight. A page is extended to end on a
@@ -32,7 +32,7 @@ const OVERLAP_BYTES_MAX: usize = 1 << 20;
 const LEASES_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The longest that a response waits for the intake to drain, since it may fill faster than it is read.
-const LOOK_MAX: Duration = Duration::from_secs(10);
+const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The progress of reading the intake.
 #[derive(Debug)]
@@ -56,9 +56,9 @@ pub(super) struct Intake {
     /// Whether applications can write to the intake.
     is_shared: bool,
     /// Requests deferred since the last read started.
-    to_look: Vec<Mail>,
+    awaiting_next_read: Vec<Mail>,
     /// Requests deferred before the last read started.
-    looking: Vec<Mail>,
+    awaiting_current_read: Vec<Mail>,
 }
 
 impl Intake {
@@ -75,13 +75,18 @@ impl Intake {
             awaits_commits: false,
             leases_wait_until: Some(now.plus(LEASES_WAIT_MAX)),
             is_shared: true,
-            to_look: Vec::new(),
-            looking: Vec::new(),
+            awaiting_next_read: Vec::new(),
+            awaiting_current_read: Vec::new(),
         }
     }
 
     /// Defers a request until the intake has been read if its outcome may be stale. Otherwise returns the outcome.
-    pub(super) fn look_again(&mut self, mut mail: Mail, outcome: Outcome, now: Timestamp) -> Option<Outcome> {
+    pub(super) fn defer_if_stale(
+        &mut self,
+        mut mail: Mail,
+        outcome: Outcome,
+        now: Timestamp,
+    ) -> Option<Outcome> {
         if !mail.request.command().is_some_and(|command| may_miss(command, &outcome))
             || !self.may_learn(&mail, now)
         {
@@ -95,18 +100,18 @@ impl Intake {
     }
 
     /// Defers a request whose effect depends on unread external commands. Otherwise returns it.
-    pub(super) fn look_before(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
+    pub(super) fn defer_if_dependent(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
         let depends = match &mail.request {
             Request::Queue(Command::Once(once)) => matches!(*once.command, Command::PurgeQueue { .. }),
             Request::Queue(command) => matches!(command, Command::PurgeQueue { .. }),
             Request::Event(_) | Request::Reporting(..) => false,
             Request::Job(command) => super::jobs::follows_intake(command),
         };
-        if depends { self.look_for(mail, now) } else { Some(mail) }
+        if depends { self.defer_until_read(mail, now) } else { Some(mail) }
     }
 
     /// Defers a request until the intake has been read, or returns it if that has already happened.
-    pub(super) fn look_for(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
+    pub(super) fn defer_until_read(&mut self, mail: Mail, now: Timestamp) -> Option<Mail> {
         if !self.may_learn(&mail, now) {
             return Some(mail);
         }
@@ -116,30 +121,30 @@ impl Intake {
 
     /// Returns whether the intake may hold unapplied commands that were committed before a request arrived.
     fn may_learn(&self, mail: &Mail, now: Timestamp) -> bool {
-        let is_over = |since: Timestamp| self.at_end || now.since(since) >= LOOK_MAX;
-        self.is_shared && !mail.looks_since.is_some_and(is_over)
+        let is_over = |since: Timestamp| self.at_end || now.since(since) >= RESPONSE_WAIT_MAX;
+        self.is_shared && !mail.deferred_since.is_some_and(is_over)
     }
 
     fn set_aside(&mut self, mut mail: Mail, now: Timestamp) {
-        mail.looks_since.get_or_insert(now);
+        mail.deferred_since.get_or_insert(now);
         mail.rounds = 0;
         self.wanted = true;
-        self.to_look.push(mail);
+        self.awaiting_next_read.push(mail);
     }
 
     pub(super) fn nobody_waits(&self) -> bool {
-        self.to_look.is_empty() && self.looking.is_empty()
+        self.awaiting_next_read.is_empty() && self.awaiting_current_read.is_empty()
     }
 
     /// Drops the deferred request of a caller that has gone.
     pub(super) fn forget_waiting(&mut self, ticket: Ticket) {
-        self.to_look.retain(|mail| !mail.is_abandoned(ticket));
-        self.looking.retain(|mail| !mail.is_abandoned(ticket));
+        self.awaiting_next_read.retain(|mail| !mail.is_abandoned(ticket));
+        self.awaiting_current_read.retain(|mail| !mail.is_abandoned(ticket));
     }
 
     /// Returns the deferred requests.
     pub(super) fn into_waiting(self) -> impl Iterator<Item = Mail> {
-        self.looking.into_iter().chain(self.to_look)
+        self.awaiting_current_read.into_iter().chain(self.awaiting_next_read)
     }
 
     /// Returns whether a step would start a read or apply a page.
@@ -195,8 +200,8 @@ impl Environment {
         }
         // Cleared before the read, which may miss the commands of any later wake-up.
         self.intake.wanted = false;
-        let to_look = std::mem::take(&mut self.intake.to_look);
-        self.intake.looking.extend(to_look);
+        let awaiting_next_read = std::mem::take(&mut self.intake.awaiting_next_read);
+        self.intake.awaiting_current_read.extend(awaiting_next_read);
         let id = self.begin_read(OpenRead::external());
         self.intake.reading = Some(id);
         actions.push(Action::External(id, PAGE_COMMANDS + self.intake.taken.len()));
@@ -206,7 +211,7 @@ impl Environment {
     pub(super) fn take_external(
         &mut self,
         stamp: &Stamp,
-        answers: &mut Vec<Wanted>,
+        responses: &mut Vec<Wanted>,
         actions: &mut Vec<Action>,
     ) {
         if self.intake.leases_wait_until.is_some_and(|until| until <= stamp.now) {
@@ -226,7 +231,7 @@ impl Environment {
             return self.external_applied(&fresh);
         }
         let command = Command::TakeExternal(fresh);
-        self.apply(Mail::new(None, command), stamp, answers, actions);
+        self.apply(Mail::new(None, command), stamp, responses, actions);
     }
 
     /// Records that a page was applied as part of the next commit.
@@ -238,7 +243,7 @@ impl Environment {
         self.intake.awaits_commits = is_stalled || payload_bytes(page) > OVERLAP_BYTES_MAX;
         self.intake.applying = false;
         self.intake.at_end = self.intake.last;
-        for mail in std::mem::take(&mut self.intake.looking).into_iter().rev() {
+        for mail in std::mem::take(&mut self.intake.awaiting_current_read).into_iter().rev() {
             self.mailbox.push_front(mail);
         }
         if self.intake.last {
@@ -248,7 +253,7 @@ impl Environment {
 
     fn let_leases_end(&mut self) {
         if self.intake.leases_wait_until.take().is_some() {
-            self.core.set_leases_wait(false);
+            self.core.set_defer_leases(false);
             for mail in std::mem::take(&mut self.held_back).into_iter().rev() {
                 self.mailbox.push_front(mail);
             }

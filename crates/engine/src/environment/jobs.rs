@@ -8,8 +8,8 @@ use millpond_core::job::{JobAction, JobState, JobStep, JobTarget, NewJob, Skippe
 use millpond_core::worker::{WorkerCommand, WorkerOutcome};
 use millpond_core::{JobCommand, JobOutcome, RowKey, Stamp};
 
-use super::answers::{Reply, Wanted};
 use super::reads::OpenRead;
+use super::responses::{Reply, Wanted};
 use super::{Action, Environment, Mail, Request, Ticket};
 
 /// The nominal size of a job without its payload, which bounds the number of jobs per round.
@@ -56,7 +56,7 @@ impl Environment {
         self.job_calls.insert(ticket, mail);
     }
 
-    pub(super) fn run_jobs(&mut self, stamp: &Stamp, answers: &mut Vec<Wanted>, actions: &mut Vec<Action>) {
+    pub(super) fn run_jobs(&mut self, stamp: &Stamp, responses: &mut Vec<Wanted>, actions: &mut Vec<Action>) {
         self.core.run_jobs(stamp);
         self.notices.extend(self.core.take_alert_dispatches().into_iter().map(Action::Alert));
         for (WaiterId(ticket), outcome) in self.core.take_job_outcomes() {
@@ -64,8 +64,8 @@ impl Environment {
             // A watch reveals nothing that a failed commit would take back, so the worker's fetch can overlap the commit.
             if matches!(outcome, JobOutcome::Worker(WorkerOutcome::Ready(_))) {
                 actions.push(Action::JobAnswer(ticket, outcome));
-            } else if !may_miss(&mail, &outcome) || self.intake.look_for(mail, stamp.now).is_some() {
-                answers.push(Wanted { ticket, reply: Reply::Job(outcome) });
+            } else if !may_miss(&mail, &outcome) || self.intake.defer_until_read(mail, stamp.now).is_some() {
+                responses.push(Wanted { ticket, reply: Reply::Job(outcome) });
             }
         }
         let Some((job_read, keys)) = self.core.take_job_read() else { return };

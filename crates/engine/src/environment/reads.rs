@@ -9,7 +9,7 @@ use millpond_core::row::MessageContent;
 use millpond_core::{Claim, Page, RowKey, Rows, ScanTicket, Stamp};
 
 use crate::contents::Contents;
-use crate::environment::answers::Held;
+use crate::environment::responses::Held;
 use crate::environment::{Action, Environment, ReadId, SWEEP_EVERY_ROUNDS};
 
 /// A read in flight.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use millpond_core::command::WaiterId;
 use millpond_core::{ChangeSet, Command, DeliveryChange, Effect, Outcome, RowKey, Stamp, planted};
 
-use super::answers::{Reply, Wanted};
 use super::reads::OpenRead;
+use super::responses::{Reply, Wanted};
 use super::{
     Action, BUSY_AFTER_MAIL, Environment, InFlight, Mail, PushNotice, READ_ROUNDS_MAX, Request, event_answer,
 };
@@ -19,7 +19,7 @@ impl Environment {
             return;
         }
         self.rounds += 1;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         if !self.mailbox.is_empty() {
             self.mail_seen_at = stamp.now;
         }
@@ -27,22 +27,22 @@ impl Environment {
         self.core.set_busy(self.busy);
         // Before the worker's nack, which could drop the message.
         if std::mem::take(&mut self.has_new_damage) {
-            self.run_jobs(stamp, &mut answers, actions);
+            self.run_jobs(stamp, &mut responses, actions);
         }
         self.absorb_pages(stamp);
         // Respond to completed browses before any command that is applied after them.
-        self.carry_out_effects(&mut answers);
-        self.take_external(stamp, &mut answers, actions);
+        self.carry_out_effects(&mut responses);
+        self.take_external(stamp, &mut responses, actions);
         if self.core.next_due().is_some_and(|due| due <= stamp.now) {
-            self.apply(Mail::new(None, Command::Tick), stamp, &mut answers, actions);
+            self.apply(Mail::new(None, Command::Tick), stamp, &mut responses, actions);
         }
-        let commands = self.apply_mail(stamp, &mut answers, actions);
-        self.run_jobs(stamp, &mut answers, actions);
-        self.carry_out_effects(&mut answers);
+        let commands = self.apply_mail(stamp, &mut responses, actions);
+        self.run_jobs(stamp, &mut responses, actions);
+        self.carry_out_effects(&mut responses);
         let changes = self.core.seal();
         self.start_scans(actions);
         self.read_external(actions);
-        self.send_off(changes, commands, answers, actions);
+        self.emit_round(changes, commands, responses, actions);
         self.claim_due_leases();
         self.begin_claim_reads(actions);
         let held = self.settings.contents_bytes;
@@ -50,7 +50,7 @@ impl Environment {
     }
 
     /// Returns how many commands were applied.
-    fn apply_mail(&mut self, stamp: &Stamp, answers: &mut Vec<Wanted>, actions: &mut Vec<Action>) -> usize {
+    fn apply_mail(&mut self, stamp: &Stamp, responses: &mut Vec<Wanted>, actions: &mut Vec<Action>) -> usize {
         let mut bytes = 0;
         let mut batch = Vec::new();
         while let Some(mail) = self.mailbox.pop_front() {
@@ -63,7 +63,7 @@ impl Environment {
                 self.held_back.push(mail);
                 continue;
             }
-            let Some(mail) = self.intake.look_before(mail, stamp.now) else { continue };
+            let Some(mail) = self.intake.defer_if_dependent(mail, stamp.now) else { continue };
             batch.push(mail);
             if batch.len() >= self.settings.batch_commands || bytes >= self.settings.batch_bytes {
                 break;
@@ -73,7 +73,7 @@ impl Environment {
         batch.extend(self.take_chunks());
         let commands = batch.len();
         for mail in batch {
-            self.apply(mail, stamp, answers, actions);
+            self.apply(mail, stamp, responses, actions);
         }
         commands
     }
@@ -134,7 +134,7 @@ impl Environment {
         &mut self,
         mail: Mail,
         stamp: &Stamp,
-        answers: &mut Vec<Wanted>,
+        responses: &mut Vec<Wanted>,
         actions: &mut Vec<Action>,
     ) {
         let mut mail = mail;
@@ -177,21 +177,21 @@ impl Environment {
                     Command::TakeExternal(page) => self.external_applied(page),
                     _ => {}
                 }
-                self.answer(mail, outcome, answers);
+                self.answer(mail, outcome, responses);
             }
             Err(needs) => self.read_rows(needs.0, vec![mail], actions),
         }
     }
 
     /// Queues a response, or defers the request if an earlier SQL command could change its outcome.
-    fn answer(&mut self, mail: Mail, outcome: Outcome, answers: &mut Vec<Wanted>) {
+    fn answer(&mut self, mail: Mail, outcome: Outcome, responses: &mut Vec<Wanted>) {
         let Some(ticket) = mail.ticket else { return };
-        if let Some(outcome) = self.intake.look_again(mail, outcome, self.core.environment().stamp) {
-            answers.push(Wanted { ticket, reply: Reply::Queue(outcome) });
+        if let Some(outcome) = self.intake.defer_if_stale(mail, outcome, self.core.environment().stamp) {
+            responses.push(Wanted { ticket, reply: Reply::Queue(outcome) });
         }
     }
 
-    fn carry_out_effects(&mut self, answers: &mut Vec<Wanted>) {
+    fn carry_out_effects(&mut self, responses: &mut Vec<Wanted>) {
         for effect in self.core.take_effects() {
             let (waiter, outcome) = match effect {
                 Effect::Answered { waiter, outcome } => (waiter, outcome),
@@ -205,7 +205,7 @@ impl Environment {
                 }
             };
             match self.waiters.remove(&waiter) {
-                Some(mail) => self.answer(mail, outcome, answers),
+                Some(mail) => self.answer(mail, outcome, responses),
                 // The caller left during this round, so revoke its leases.
                 None => self.undo(&outcome),
             }
@@ -225,17 +225,17 @@ impl Environment {
     }
 
     /// Emits the round's commit and attaches its responses.
-    fn send_off(
+    fn emit_round(
         &mut self,
         changes: Option<ChangeSet>,
         commands: usize,
-        answers: Vec<Wanted>,
+        responses: Vec<Wanted>,
         actions: &mut Vec<Action>,
     ) {
         if let Some(changes) = &changes {
             self.keep_contents(changes);
         }
-        let answers = self.attach_contents(answers, actions);
+        let responses = self.attach_contents(responses, actions);
         let notices = std::mem::take(&mut self.notices);
         let event_answers = std::mem::take(&mut self.event_answers);
         match changes {
@@ -245,19 +245,19 @@ impl Environment {
                     commit,
                     sealed_at: self.stamp(),
                     commands,
-                    answers: Vec::new(),
+                    responses: Vec::new(),
                     event_answers,
                     notices,
                 });
                 actions.push(Action::Commit(Box::new(changes)));
-                self.release(answers, actions);
+                self.release(responses, actions);
             }
             Some(changes) => {
                 self.commits.push_back(InFlight {
                     commit: changes.commit,
                     sealed_at: self.stamp(),
                     commands,
-                    answers,
+                    responses,
                     event_answers,
                     notices,
                 });
@@ -266,12 +266,12 @@ impl Environment {
             // Nothing changed, so the responses only wait for earlier commits.
             None => match self.commits.back_mut() {
                 Some(last) => {
-                    last.answers.extend(answers);
+                    last.responses.extend(responses);
                     last.event_answers.extend(event_answers);
                     last.notices.extend(notices);
                 }
                 None => {
-                    self.release(answers, actions);
+                    self.release(responses, actions);
                     actions.extend(event_answers.into_iter().map(event_answer));
                     actions.extend(notices);
                 }

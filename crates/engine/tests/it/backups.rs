@@ -47,7 +47,7 @@ fn texts(backup: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_under_load_ends_and_holds_what_was_answered_before_it_began() {
+async fn a_backup_under_load_finishes_and_includes_all_earlier_acknowledged_sends() {
     let directory = tempfile::tempdir().expect("a directory");
     let world = Arc::new(World::over(sqlite(&directory.path().join("data"))).await);
     world.create("mail", QueueSpec::default()).await;
@@ -87,7 +87,7 @@ async fn a_backup_under_load_ends_and_holds_what_was_answered_before_it_began() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_that_makes_no_copies_says_so_and_an_environment_that_is_not_there_is_named() {
+async fn a_backup_reports_an_unsupported_store_or_a_missing_environment() {
     let directory = tempfile::tempdir().expect("a directory");
     let to = directory.path().join("backup");
     let world = World::over(Arc::new(MemoryDisk::new())).await;
@@ -138,14 +138,14 @@ async fn restored_after(after: Option<Timestamp>) -> (bool, bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leases_of_a_restored_copy_are_above_those_of_a_future_whose_end_is_told() {
+async fn lease_generations_after_a_restore_exceed_those_before_the_given_time() {
     let hour_ahead = crate::support::ManualClock::default().read().wall_millis + 3_601_000;
     assert_eq!(restored_after(None).await, (false, false), "the clock alone cannot know");
     assert_eq!(restored_after(Some(Timestamp::from_millis(hour_ahead))).await, (true, true));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_import_has_not_finished_is_not_served() {
+async fn an_unfinished_import_is_not_served() {
     let disk = Arc::new(MemoryDisk::new());
     let (mut store, opened) = disk.open(ENVIRONMENT).expect("it opens");
     let environment = EnvironmentRow { incarnation: Incarnation::IMPORTING, ..opened.environment };
@@ -158,7 +158,7 @@ async fn what_an_import_has_not_finished_is_not_served() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_of_everything_goes_on_without_an_environment_that_is_deleted_meanwhile() {
+async fn a_full_backup_skips_an_environment_that_is_deleted_meanwhile() {
     let directory = tempfile::tempdir().expect("a directory");
     let world = World::over(sqlite(&directory.path().join("data"))).await;
     let [deleted, last] = ["orgs/z/projects/z/envs/a", "orgs/z/projects/z/envs/b"];

@@ -23,14 +23,14 @@ use crate::support::{ENVIRONMENT, World};
 const ALL: Which = Which::Died { from: None, until: None };
 
 /// Returns a spec that allows one attempt.
-fn mortal(at_limit: AtLimit) -> QueueSpec {
+fn single_attempt(at_limit: AtLimit) -> QueueSpec {
     let attempt_limit = Some(AttemptLimit { max: 1, counts: Counted::Deliveries });
     QueueSpec { at_limit, attempt_limit, ..QueueSpec::default() }
 }
 
 impl World {
     /// Sends `count` messages and dead-letters them.
-    async fn bury(&self, queue: &str, count: usize) -> Vec<MessageId> {
+    async fn send_dead_letters(&self, queue: &str, count: usize) -> Vec<MessageId> {
         let mut ids = Vec::new();
         for first in (0..count).step_by(100) {
             let content = MessageContent {
@@ -140,10 +140,10 @@ fn look(queue: &str, limit: usize) -> Browse {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replay_brings_back_all_that_is_dead_page_by_page() {
+async fn a_replay_covers_all_dead_letters_page_by_page() {
     let world = World::over(Arc::new(new_store())).await;
-    world.create("jobs", mortal(AtLimit::DeadLetterSet)).await;
-    world.bury("jobs", 2_500).await;
+    world.create("jobs", single_attempt(AtLimit::DeadLetterSet)).await;
+    world.send_dead_letters("jobs", 2_500).await;
     assert_eq!(world.counts("jobs").await, (0, 2_500));
     let done = world.engine.replay(ENVIRONMENT, "jobs", ALL, None).await.expect("answer");
     assert_eq!(done, Ok(tally(2_500, 0)));
@@ -155,8 +155,8 @@ async fn a_replay_brings_back_all_that_is_dead_page_by_page() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replay_of_given_messages_counts_those_that_are_not_dead() {
     let world = World::over(Arc::new(new_store())).await;
-    world.create("jobs", mortal(AtLimit::DeadLetterSet)).await;
-    let ids = world.bury("jobs", 3).await;
+    world.create("jobs", single_attempt(AtLimit::DeadLetterSet)).await;
+    let ids = world.send_dead_letters("jobs", 3).await;
     let some = Which::Messages(ids[..2].to_vec());
     let done = world.engine.replay(ENVIRONMENT, "jobs", some, None).await.expect("answer");
     assert_eq!(done, Ok(tally(2, 0)));
@@ -165,14 +165,14 @@ async fn a_replay_of_given_messages_counts_those_that_are_not_dead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replay_of_a_range_brings_back_what_died_in_it() {
+async fn a_replay_of_a_time_range_covers_only_its_dead_letters() {
     let world = World::over(Arc::new(new_store())).await;
-    world.create("jobs", mortal(AtLimit::DeadLetterSet)).await;
-    world.bury("jobs", 1).await;
+    world.create("jobs", single_attempt(AtLimit::DeadLetterSet)).await;
+    world.send_dead_letters("jobs", 1).await;
     world.pass(Duration::from_secs(10));
-    let second = world.bury("jobs", 1).await;
+    let second = world.send_dead_letters("jobs", 1).await;
     world.pass(Duration::from_secs(10));
-    world.bury("jobs", 1).await;
+    world.send_dead_letters("jobs", 1).await;
     let at = second[0].sent_at;
     let range = Which::Died { from: Some(at), until: Some(at.plus(Duration::from_secs(10))) };
     let done = world.engine.replay(ENVIRONMENT, "jobs", range, None).await.expect("answer");
@@ -184,10 +184,12 @@ async fn a_replay_of_a_range_brings_back_what_died_in_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_done_at_all_is_refused_also_where_nothing_is_dead() {
+async fn an_invalid_operation_is_rejected_even_without_dead_letters() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("graves", QueueSpec::default()).await;
-    world.create("jobs", mortal(AtLimit::MoveTo { queue: "graves".into(), otherwise: Gone::Drop })).await;
+    world
+        .create("jobs", single_attempt(AtLimit::MoveTo { queue: "graves".into(), otherwise: Gone::Drop }))
+        .await;
     let refused = world.engine.replay(ENVIRONMENT, "jobs", ALL, None).await.expect("answer");
     assert!(matches!(refused, Err(Rejection::DeadLettersElsewhere { .. })), "{refused:?}");
     let refused =
@@ -196,13 +198,15 @@ async fn what_cannot_be_done_at_all_is_refused_also_where_nothing_is_dead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_redrive_sends_home_what_came_as_a_dead_letter_and_leaves_the_rest() {
+async fn a_redrive_returns_dead_letters_to_their_source_and_leaves_other_messages() {
     let world = World::over(Arc::new(new_store())).await;
-    world.create("graves", mortal(AtLimit::DeadLetterSet)).await;
-    world.create("jobs", mortal(AtLimit::MoveTo { queue: "graves".into(), otherwise: Gone::Drop })).await;
+    world.create("graves", single_attempt(AtLimit::DeadLetterSet)).await;
+    world
+        .create("jobs", single_attempt(AtLimit::MoveTo { queue: "graves".into(), otherwise: Gone::Drop }))
+        .await;
     // These five are dead-lettered in place, so they have no source queue.
-    world.bury("graves", 5).await;
-    world.bury("jobs", 1_200).await;
+    world.send_dead_letters("graves", 5).await;
+    world.send_dead_letters("jobs", 1_200).await;
     world.send("graves", "no dead letter").await;
     let done = world.engine.redrive(ENVIRONMENT, "graves", None, ALL, None).await.expect("answer");
     assert_eq!(done, Ok(tally(1_200, 5)));
@@ -214,12 +218,12 @@ async fn a_redrive_sends_home_what_came_as_a_dead_letter_and_leaves_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_redrive_without_a_destination_does_not_touch_what_died_where_it_is() {
+async fn a_redrive_without_a_destination_skips_the_queues_own_dead_letters() {
     let world = World::over(Arc::new(new_store())).await;
-    world.create("graves", mortal(AtLimit::DeadLetterSet)).await;
-    let ids = world.bury("graves", 3).await;
+    world.create("graves", single_attempt(AtLimit::DeadLetterSet)).await;
+    let ids = world.send_dead_letters("graves", 3).await;
     world.pass(Duration::from_secs(10));
-    world.bury("graves", 1).await;
+    world.send_dead_letters("graves", 1).await;
     let walk = |which| BulkWalk::redrive("graves", None, which);
     // The whole set is counted from the queue's counters, and a time range by browsing.
     let (steps, done) = world.walk(walk(ALL)).await;
@@ -235,13 +239,13 @@ async fn a_redrive_without_a_destination_does_not_touch_what_died_where_it_is() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_skipped_and_met_again_counts_once() {
+async fn a_message_that_is_skipped_twice_counts_once() {
     for home_again in [false, true] {
         let world = World::over(Arc::new(new_store())).await;
-        let jobs = mortal(AtLimit::MoveTo { queue: "graves".into(), otherwise: Gone::Drop });
+        let jobs = single_attempt(AtLimit::MoveTo { queue: "graves".into(), otherwise: Gone::Drop });
         world.create("graves", QueueSpec::default()).await;
         world.create("jobs", jobs.clone()).await;
-        world.bury("jobs", 1).await;
+        world.send_dead_letters("jobs", 1).await;
         world.nack("graves", Some(Duration::from_secs(10))).await;
         world.delete("jobs").await;
         // The totals recorded under an idempotency key also count it once.
@@ -271,10 +275,10 @@ async fn what_is_skipped_and_met_again_counts_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_dies_after_a_replay_began_stays_dead() {
+async fn a_replay_excludes_messages_dead_lettered_after_it_started() {
     let world = World::over(Arc::new(new_store())).await;
-    world.create("jobs", mortal(AtLimit::DeadLetterSet)).await;
-    world.bury("jobs", 1_100).await;
+    world.create("jobs", single_attempt(AtLimit::DeadLetterSet)).await;
+    world.send_dead_letters("jobs", 1_100).await;
     let mut walk = BulkWalk::replay("jobs", ALL);
     let mut step = walk.begin();
     let mut pages = 0;
@@ -298,10 +302,10 @@ async fn what_dies_after_a_replay_began_stays_dead() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replay_whose_caller_leaves_stops_after_the_page_under_way() {
+async fn a_cancelled_replay_stops_after_the_page_in_flight() {
     let (world, faults) = failures::world().await;
-    world.create("jobs", mortal(AtLimit::DeadLetterSet)).await;
-    world.bury("jobs", 2_500).await;
+    world.create("jobs", single_attempt(AtLimit::DeadLetterSet)).await;
+    world.send_dead_letters("jobs", 2_500).await;
     let held = faults.gate.lock().await;
     let before = faults.begun.load(Ordering::SeqCst);
     let replay = tokio::spawn({
@@ -316,28 +320,28 @@ async fn a_replay_whose_caller_leaves_stops_after_the_page_under_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replay_under_a_key_is_done_once_and_answered_alike() {
+async fn a_replay_with_an_idempotency_key_runs_once_and_repeats_its_totals() {
     let world = World::over(Arc::new(new_store())).await;
-    world.create("jobs", mortal(AtLimit::DeadLetterSet)).await;
-    world.bury("jobs", 1_100).await;
+    world.create("jobs", single_attempt(AtLimit::DeadLetterSet)).await;
+    world.send_dead_letters("jobs", 1_100).await;
     let key = |digest| Some(Idempotency { key: "again".into(), digest });
     let done = world.engine.replay(ENVIRONMENT, "jobs", ALL, key(1)).await.expect("answer");
     assert_eq!(done, Ok(tally(1_100, 0)));
-    world.bury("jobs", 100).await;
+    world.send_dead_letters("jobs", 100).await;
     let done = world.engine.replay(ENVIRONMENT, "jobs", ALL, key(1)).await.expect("answer");
     assert_eq!(done, Ok(BulkDone { repeated: true, ..tally(1_100, 0) }));
     let refused = world.engine.replay(ENVIRONMENT, "jobs", ALL, key(2)).await.expect("answer");
     assert_eq!(refused, Err(Rejection::IdempotencyKeyReused { key: "again".into() }));
     // The key is recorded even if there was nothing to replay.
     let nothing = Some(Idempotency { key: "nothing".into(), digest: 1 });
-    world.create("graves", mortal(AtLimit::DeadLetterSet)).await;
+    world.create("graves", single_attempt(AtLimit::DeadLetterSet)).await;
     let redrive = || world.engine.redrive(ENVIRONMENT, "graves", None, ALL, nothing.clone());
     assert_eq!(redrive().await.expect("answer"), Ok(tally(0, 0)));
     assert_eq!(redrive().await.expect("answer"), Ok(BulkDone { repeated: true, ..tally(0, 0) }));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_are_looked_at_with_their_contents_and_without_a_trace() {
+async fn browsing_returns_contents_and_has_no_side_effects() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
     for data in ["one", "two", "three"] {
@@ -352,7 +356,7 @@ async fn messages_are_looked_at_with_their_contents_and_without_a_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_fit_into_a_page_comes_with_the_next() {
+async fn messages_that_do_not_fit_in_a_page_are_on_the_next() {
     let mut settings = EngineSettings::default();
     settings.environment.core.browse_bytes = 2_500;
     let world = World::with_settings(settings, Arc::new(new_store())).await;

@@ -10,7 +10,7 @@ use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 mod embed;
 
 #[tokio::test]
-async fn what_is_sent_is_worked_on_without_http() {
+async fn the_embedded_engine_delivers_sent_messages() {
     let done = embed::deliver(Arc::new(MemoryDisk::new()), &["a", "b", "c"]).await;
     assert_eq!(done.expect("it works"), ["a", "b", "c"]);
 }

@@ -25,7 +25,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_idle_environment_is_closed_and_opened_again_when_something_in_it_is_due() {
+async fn an_idle_environment_closes_and_reopens_when_work_is_due() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
     let content =
@@ -45,7 +45,7 @@ async fn an_idle_environment_is_closed_and_opened_again_when_something_in_it_is_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn environments_know_nothing_of_each_other() {
+async fn environments_are_isolated() {
     let world = World::over(Arc::new(new_store())).await;
     let other = "orgs/o/projects/p/envs/other";
     assert_eq!(world.engine.create_environment(other).await, Ok(true));
@@ -59,7 +59,7 @@ async fn environments_know_nothing_of_each_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queues_are_looked_at_page_by_page_in_the_order_of_their_names() {
+async fn a_survey_pages_through_queues_in_name_order() {
     let world = World::over(Arc::new(new_store())).await;
     for name in ["c", "a", "d", "b"] {
         world.create(name, QueueSpec::default()).await;
@@ -78,7 +78,7 @@ async fn queues_are_looked_at_page_by_page_in_the_order_of_their_names() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_look_opens_nothing_and_closed_environments_are_remembered_while_there_is_room() {
+async fn a_survey_opens_nothing_and_closed_environments_are_cached_up_to_the_limit() {
     for (queues, remembered) in [(&["a", "b"][..], true), (&["a", "b", "c"], false)] {
         let settings = EngineSettings { closed_entries: 3, ..EngineSettings::default() };
         let world = World::with_settings(settings, Arc::new(new_store())).await;
@@ -103,7 +103,7 @@ async fn a_look_opens_nothing_and_closed_environments_are_remembered_while_there
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watching_does_not_keep_an_environment_open() {
+async fn surveys_do_not_keep_an_environment_open() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
     eventually_async("the environment closes", async || {

@@ -33,11 +33,11 @@ fn message(data: &str) -> ExternalSend {
 
 /// Sends these payloads in one transaction.
 fn send(disk: &MemoryDisk, data: &[&str]) {
-    let mut beside = disk.beside(ENVIRONMENT);
+    let mut app = disk.app_transaction(ENVIRONMENT);
     for data in data {
-        beside.send(message(data)).expect("it is sent");
+        app.send(message(data)).expect("it is sent");
     }
-    beside.commit().expect("it commits");
+    app.commit().expect("it commits");
 }
 
 /// Returns a world whose queue allows external settlements, and its disk.
@@ -45,9 +45,9 @@ async fn world() -> (World, MemoryDisk) {
     let disk = MemoryDisk::new();
     let world = World::over(Arc::new(disk.clone())).await;
     world.create("mail", QueueSpec::default()).await;
-    let mut beside = disk.beside(ENVIRONMENT);
-    beside.allow_settle("mail").expect("it is written");
-    beside.commit().expect("it commits");
+    let mut app = disk.app_transaction(ENVIRONMENT);
+    app.allow_settle("mail").expect("it is written");
+    app.commit().expect("it commits");
     until_taken(&disk).await;
     (world, disk)
 }
@@ -74,7 +74,7 @@ async fn take(world: &World, count: usize) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_committed_send_reaches_a_call_that_waits() {
+async fn a_committed_send_wakes_a_long_poll() {
     let (world, disk) = world().await;
     let waiting = tokio::spawn({
         let engine = world.engine.clone();
@@ -87,7 +87,7 @@ async fn a_committed_send_reaches_a_call_that_waits() {
 
 /// Uses no long polls, so a send that is applied late would not be found.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asks_after_a_commit_finds_what_it_sent() {
+async fn sql_sends_have_read_your_writes_consistency() {
     let (world, disk) = world().await;
     for number in 0..200 {
         let data = number.to_string();
@@ -104,7 +104,7 @@ async fn who_asks_after_a_commit_finds_what_it_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_purge_removes_what_was_committed_before_it() {
+async fn a_purge_removes_sql_sends_committed_before_it() {
     let (world, disk) = world().await;
     for number in 0..100 {
         // More than a page, each in its own transaction.
@@ -117,7 +117,7 @@ async fn a_purge_removes_what_was_committed_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_committed_while_nobody_owned_it_is_taken_without_a_call() {
+async fn sends_committed_without_an_owner_are_applied_without_a_request() {
     let (world, disk) = world().await;
     world.engine.shut_down().await;
     send(&disk, &["one", "two"]);
@@ -141,7 +141,7 @@ async fn an_idle_environment_that_was_closed_is_opened_again() {
 
 /// Many transactions commit during reads, so a lost wake-up would leave commands in the intake.
 #[tokio::test(flavor = "multi_thread")]
-async fn no_tail_is_left_of_many_transactions() {
+async fn the_intake_drains_after_many_concurrent_transactions() {
     const THREADS: usize = 8;
     const EACH: usize = 250;
     let (world, disk) = world().await;
@@ -173,7 +173,7 @@ async fn no_tail_is_left_of_many_transactions() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failures_while_it_is_taken_in_neither_lose_nor_repeat_it() {
+async fn intake_failures_neither_lose_nor_duplicate_sends() {
     let (world, faults, disk) = failures::world_in_memory().await;
     let mut sent = Vec::new();
     for round in 0..40 {
@@ -202,18 +202,18 @@ async fn failures_while_it_is_taken_in_neither_lose_nor_repeat_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_an_open_transaction_settles_goes_to_nobody_else() {
+async fn a_message_claimed_by_an_open_transaction_is_not_redelivered() {
     let (world, disk) = world().await;
     world.send("mail", "hello").await;
     let (grant, _) = world.lease("mail", 0).await.pop().expect("one");
-    let mut beside = disk.beside(ENVIRONMENT);
-    beside.complete(grant.lease(), None).expect("it is held");
+    let mut app = disk.app_transaction(ENVIRONMENT);
+    app.complete(grant.lease(), None).expect("it is held");
     for _ in 0..40 {
         world.pass(Duration::from_secs(3));
         assert!(world.lease("mail", 0).await.is_empty(), "it is being settled");
     }
     assert_eq!(world.view("mail").await.counters.leased, 1);
-    beside.commit().expect("it commits");
+    app.commit().expect("it commits");
     until_taken(&disk).await;
     assert_eq!(world.view("mail").await.counters.messages(), 0);
     assert_eq!(disk.dump(ENVIRONMENT).claims, [], "nothing is left of it");
@@ -224,11 +224,11 @@ async fn a_lease_whose_transaction_rolled_back_ends() {
     let (world, disk) = world().await;
     world.send("mail", "hello").await;
     let (grant, _) = world.lease("mail", 0).await.pop().expect("one");
-    let mut beside = disk.beside(ENVIRONMENT);
-    beside.complete(grant.lease(), None).expect("it is held");
+    let mut app = disk.app_transaction(ENVIRONMENT);
+    app.complete(grant.lease(), None).expect("it is held");
     world.pass(Duration::from_secs(31));
     assert!(world.lease("mail", 0).await.is_empty(), "it is being settled");
-    beside.roll_back();
+    app.roll_back();
     let again = loop {
         world.pass(Duration::from_secs(1));
         if let Some(again) = world.lease("mail", 0).await.pop() {
@@ -236,21 +236,24 @@ async fn a_lease_whose_transaction_rolled_back_ends() {
         }
     };
     assert!(again.0.generation > grant.generation);
-    assert!(disk.beside(ENVIRONMENT).complete(grant.lease(), None).is_err(), "it is not held any more");
+    assert!(
+        disk.app_transaction(ENVIRONMENT).complete(grant.lease(), None).is_err(),
+        "it is not held any more"
+    );
     assert!(world.ack("mail", again.0.lease()).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_settlement_from_before_an_opening_counts_before_leases_end() {
+async fn settlements_committed_before_an_open_apply_before_leases_expire() {
     let (world, disk) = world().await;
     world.send("mail", "one").await;
     world.send("mail", "two").await;
     let taken = world.lease("mail", 0).await;
     world.engine.shut_down().await;
-    let mut beside = disk.beside(ENVIRONMENT);
-    beside.complete(taken[0].0.lease(), None).expect("it is held");
-    beside.extend("mail", taken[1].0.lease(), Duration::from_secs(3600)).expect("it is written");
-    beside.commit().expect("it commits");
+    let mut app = disk.app_transaction(ENVIRONMENT);
+    app.complete(taken[0].0.lease(), None).expect("it is held");
+    app.extend("mail", taken[1].0.lease(), Duration::from_secs(3600)).expect("it is written");
+    app.commit().expect("it commits");
     let world = World::over(Arc::new(disk.clone())).await;
     until_taken(&disk).await;
     world.pass(Duration::from_secs(100));
@@ -262,11 +265,11 @@ async fn a_settlement_from_before_an_opening_counts_before_leases_end() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_message_that_cannot_be_sent_is_found_by_its_id() {
     let (world, disk) = world().await;
-    let mut beside = disk.beside(ENVIRONMENT);
+    let mut app = disk.app_transaction(ENVIRONMENT);
     let mut sent = [message("one"), message("two")];
     sent.iter_mut().for_each(|send| send.key = Some("k".into()));
-    let ids = sent.map(|send| beside.send(send).expect("it is sent"));
-    beside.commit().expect("it commits");
+    let ids = sent.map(|send| app.send(send).expect("it is sent"));
+    app.commit().expect("it commits");
     until_taken(&disk).await;
     let wanted = millpond_core::command::MessageRef { queue: "mail".into(), message: ids[1] };
     let Outcome::Message(row) = world.run(millpond_core::Command::GetMessage(wanted)).await.outcome else {

@@ -198,7 +198,7 @@ async fn world_over(disk: Arc<dyn StoreFactory>, faults: &Arc<Faults>) -> World 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_that_happened_after_all_is_answered_as_such() {
+async fn an_unknown_commit_that_resolves_as_committed_is_acknowledged() {
     let (world, faults) = world().await;
     faults.unknown_happened.store(1, Ordering::SeqCst);
     world.send("mail", "hello").await;
@@ -219,7 +219,7 @@ async fn a_commit_of_unknown_outcome_is_reported_and_the_environment_opened_agai
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_store_refuses_what_it_cannot_hold_and_goes_on() {
+async fn a_full_store_rejects_the_commit_and_recovers() {
     let (world, faults) = world().await;
     faults.full.store(1, Ordering::SeqCst);
     let refused = world.engine.submit(ENVIRONMENT, send("mail", "lost")).await;
@@ -229,7 +229,7 @@ async fn a_full_store_refuses_what_it_cannot_hold_and_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_wait_while_a_store_cannot_be_opened_and_are_answered_when_it_can() {
+async fn commands_wait_for_an_unavailable_store_and_finish_when_it_reopens() {
     let (world, faults) = world().await;
     faults.unopenable.store(1, Ordering::SeqCst);
     faults.full.store(1, Ordering::SeqCst);
@@ -259,7 +259,7 @@ async fn begin(call: &mut (impl Future + Unpin)) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_applied_after_a_lost_commit_is_never_written() {
+async fn commits_after_a_lost_commit_are_never_written() {
     let (world, faults) = world().await;
     faults.unknown_lost.store(1, Ordering::SeqCst);
     let held = faults.gate.lock().await;
@@ -275,7 +275,7 @@ async fn what_was_applied_after_a_lost_commit_is_never_written() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_read_that_fails_leaves_the_commits_under_way_in_doubt() {
+async fn a_failed_read_leaves_commits_in_flight_in_doubt() {
     let (world, faults) = world().await;
     let mut leases = Vec::new();
     for data in ["one", "two"] {
@@ -321,7 +321,7 @@ async fn a_read_that_fails_leaves_the_commits_under_way_in_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_refused_while_the_store_was_away_is_not_done_when_it_is_back() {
+async fn commands_rejected_during_an_outage_are_not_applied_after_it() {
     let (world, faults) = world().await;
     faults.unopenable.store(u32::MAX, Ordering::SeqCst);
     faults.full.store(1, Ordering::SeqCst);
@@ -340,7 +340,7 @@ async fn what_was_refused_while_the_store_was_away_is_not_done_when_it_is_back()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_panic_in_a_store_is_answered_and_survived() {
+async fn a_store_panic_fails_the_request_and_the_engine_recovers() {
     let (world, faults) = world().await;
     faults.commit_panics.store(1, Ordering::SeqCst);
     faults.open_panics.store(1, Ordering::SeqCst);
@@ -363,7 +363,7 @@ async fn a_panic_in_a_store_is_answered_and_survived() {
 
 /// The panic recurs on each request, but no caller hangs and the engine still shuts down.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_comes_upon_a_broken_rule_is_answered_each_time() {
+async fn a_recurring_invariant_violation_fails_each_request_without_hanging() {
     let (world, faults) = world().await;
     world.send("mail", "there").await;
     faults.uncounted.store(u32::MAX, Ordering::SeqCst);
@@ -386,7 +386,7 @@ async fn whoever_comes_upon_a_broken_rule_is_answered_each_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_used_is_refused_at_once() {
+async fn requests_to_a_corrupt_store_fail_immediately() {
     let (world, faults) = world().await;
     faults.full.store(1, Ordering::SeqCst);
     faults.corrupt.store(u32::MAX, Ordering::SeqCst);
@@ -397,7 +397,7 @@ async fn what_cannot_be_used_is_refused_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stream_ends_with_the_memory_that_kept_its_chunks() {
+async fn a_download_fails_after_the_environment_reopens() {
     let (world, faults) = world().await;
     let message = uploads::send_large(&world, 2).await;
     let before = uploads::open(&world, message).await.pin.expect("data in chunks is pinned");
@@ -419,7 +419,7 @@ async fn a_stream_ends_with_the_memory_that_kept_its_chunks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_is_lost_with_the_memory_that_knew_it() {
+async fn an_upload_is_lost_when_the_environment_reopens() {
     let (world, faults) = world().await;
     let Answer { outcome, receipt, .. } = uploads::begin(&world, 0, Duration::ZERO).await;
     let Outcome::UploadBegun(Some(upload)) = outcome else { panic!("{outcome:?}") };
@@ -432,7 +432,7 @@ async fn an_upload_is_lost_with_the_memory_that_knew_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_seen_of_queues_is_durable() {
+async fn a_survey_returns_only_durable_state() {
     let (world, faults) = world().await;
     let gate = faults.gate.lock().await;
     let begun = faults.begun.load(Ordering::SeqCst);
@@ -452,7 +452,7 @@ async fn what_is_seen_of_queues_is_durable() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_looks_while_a_commit_fails_sees_nothing_of_it() {
+async fn a_survey_does_not_expose_a_failed_commit() {
     let (world, faults) = world().await;
     let gate = faults.gate.lock().await;
     faults.full.store(1, Ordering::SeqCst);
@@ -472,7 +472,7 @@ async fn who_looks_while_a_commit_fails_sees_nothing_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failures_are_counted_by_what_failed() {
+async fn failures_are_counted_by_cause() {
     let (world, faults) = world().await;
     assert_eq!(world.engine.metrics().failures, Failures::default());
     faults.unopenable.store(u32::MAX, Ordering::SeqCst);

@@ -24,7 +24,7 @@ async fn a_message_is_sent_leased_and_acked() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_lives_on_across_a_restart_and_its_contents_are_read_back() {
+async fn leases_and_contents_survive_a_restart() {
     let disk = Arc::new(new_store());
     let world = World::over(disk.clone()).await;
     world.create("mail", QueueSpec::default()).await;
@@ -57,7 +57,7 @@ async fn an_unknown_environment_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_message_that_matures_wakes_a_waiting_call() {
+async fn a_delayed_message_wakes_a_long_poll_when_it_is_due() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec { delay: Duration::from_secs(5), ..QueueSpec::default() }).await;
     world.send("mail", "later").await;

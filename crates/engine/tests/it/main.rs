@@ -3,7 +3,6 @@
 mod support;
 mod uploads;
 
-mod answers;
 mod backups;
 mod bulk;
 mod embedding;
@@ -11,4 +10,5 @@ mod environments;
 mod external;
 mod failures;
 mod lifecycle;
+mod responses;
 mod rounds;

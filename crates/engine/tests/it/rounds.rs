@@ -98,7 +98,7 @@ impl Machine {
 }
 
 #[test]
-fn a_round_waits_until_it_has_as_much_as_the_commit_under_way() {
+fn a_round_waits_until_it_is_as_large_as_the_commit_in_flight() {
     let mut machine = Machine::with_queue();
     machine.sends(4);
     let (first, stored) = machine.step();
@@ -117,7 +117,7 @@ fn a_round_waits_until_it_has_as_much_as_the_commit_under_way() {
 }
 
 #[test]
-fn the_end_of_a_commit_starts_a_round_of_what_is_there() {
+fn the_end_of_a_commit_starts_a_round_of_the_pending_commands() {
     let mut machine = Machine::with_queue();
     machine.sends(50);
     let (first, _) = machine.step();
@@ -135,7 +135,7 @@ fn the_end_of_a_commit_starts_a_round_of_what_is_there() {
 /// Chunks are queued separately and a round takes 1 MiB of them, so a send that follows many chunks is still
 /// in the next commit.
 #[test]
-fn a_send_passes_chunks_that_came_before_it() {
+fn a_send_overtakes_earlier_upload_chunks() {
     let mut machine = Machine::with_queue();
     let upload = machine.begin_upload();
     for number in 0..10 {

@@ -80,7 +80,7 @@ async fn world() -> (World, TestStore) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_whose_receipt_is_dropped_is_given_up() {
+async fn an_upload_is_cancelled_when_its_receipt_is_dropped() {
     let (world, store) = world().await;
     let (upload, receipt) = store_chunks(&world, 3).await;
     assert_eq!(store.stored(ENVIRONMENT).chunks.len(), 3);
@@ -91,7 +91,7 @@ async fn an_upload_whose_receipt_is_dropped_is_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_upload_whose_caller_left_before_it_began_leaves_no_trace() {
+async fn an_upload_cancelled_before_it_starts_leaves_no_trace() {
     let (world, _store) = world().await;
     for _ in 0..200 {
         let mut call = Box::pin(begin(&world, 0, Duration::ZERO));
@@ -130,7 +130,7 @@ async fn chunks_are_kept_until_the_pin_is_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_that_waits_for_its_turn_is_answered_when_the_engine_goes_down() {
+async fn shutdown_ends_a_request_that_waits_for_an_upload_slot() {
     let (world, _store) = world().await;
     let first = begin(&world, 100 << 20, Duration::ZERO).await;
     let second = begin(&world, 100 << 20, Duration::ZERO).await;
@@ -148,7 +148,7 @@ async fn a_call_that_waits_for_its_turn_is_answered_when_the_engine_goes_down() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_environment_in_which_somebody_sends_or_reads_chunks_is_not_idle() {
+async fn an_environment_with_an_upload_or_download_is_not_idle() {
     let (world, store) = world().await;
     let message = send_large(&world, 2).await;
     let pin = open(&world, message).await.pin.expect("data in chunks is pinned");

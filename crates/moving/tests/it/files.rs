@@ -21,7 +21,7 @@ fn ends(file: &[u8]) -> Vec<usize> {
 }
 
 #[test]
-fn a_file_that_ends_anywhere_early_is_refused_and_the_whole_one_goes_on_from_there() {
+fn a_truncated_file_is_rejected_and_the_complete_file_resumes_the_import() {
     let source = memory(11, 40);
     let expected = moved(source.dump(NAME));
     let file = export_of(&source);
@@ -70,7 +70,7 @@ fn any_altered_byte_is_noticed_and_the_line_named() {
 }
 
 #[test]
-fn an_export_of_the_first_version_is_imported_for_ever() {
+fn a_version_1_export_can_still_be_imported() {
     // This version does not record whether SQL may end a queue's leases.
     let file = include_bytes!("version-1.jsonl");
     let target = MemoryDisk::new();
@@ -81,7 +81,7 @@ fn an_export_of_the_first_version_is_imported_for_ever() {
 }
 
 #[test]
-fn an_environment_of_no_name_that_could_be_called_is_refused() {
+fn an_invalid_environment_name_is_rejected() {
     let file = String::from_utf8(export_of(&memory(22, 1))).expect("text");
     let named = file.replacen(NAME, "orgs/o/projects/p/envs/E", 1);
     let target = MemoryDisk::new();
@@ -91,7 +91,7 @@ fn an_environment_of_no_name_that_could_be_called_is_refused() {
 }
 
 #[test]
-fn rows_without_end_before_a_checksum_are_refused() {
+fn too_many_rows_before_a_checksum_are_rejected() {
     let file = export_of(&memory(19, 1));
     let lines: Vec<&[u8]> = file.split_inclusive(|byte| *byte == b'\n').collect();
     let row = lines.iter().find(|line| line.starts_with(b"{\"dedup\"")).expect("there are some");
@@ -103,7 +103,7 @@ fn rows_without_end_before_a_checksum_are_refused() {
 }
 
 #[test]
-fn a_row_that_lacks_something_is_refused_with_what_it_lacks() {
+fn the_error_for_an_incomplete_row_names_the_missing_field() {
     let file = String::from_utf8(export_of(&memory(20, 1))).expect("text");
     let lacking = file.replacen("\"nonce\":", "\"nonsense\":", 1);
     let error = import_of(lacking.as_bytes(), &MemoryDisk::new()).expect_err("it is refused");
@@ -143,7 +143,7 @@ impl Read for Failing<'_> {
 }
 
 #[test]
-fn an_import_that_was_broken_off_goes_on_and_commits_no_page_twice() {
+fn an_interrupted_import_resumes_and_commits_no_page_twice() {
     let source = memory(15, 5_000);
     let file = export_of(&source);
     let whole = MemoryDisk::new();
@@ -160,7 +160,7 @@ fn an_import_that_was_broken_off_goes_on_and_commits_no_page_twice() {
 }
 
 #[test]
-fn only_the_same_file_goes_on() {
+fn only_the_same_file_resumes_an_import() {
     let (file, other) = (export_of(&memory(16, 3_000)), export_of(&memory(17, 3_000)));
     let target = MemoryDisk::new();
     import_of(&file[..file.len() / 2], &target).expect_err("it is half of it");

@@ -48,7 +48,7 @@ proptest! {
 }
 
 #[test]
-fn a_backlog_of_many_pages_arrives_and_progress_is_told() {
+fn a_backlog_of_many_pages_is_imported_with_progress_reports() {
     let source = memory(1, 4_321);
     let (mut file, mut told) = (Vec::new(), Vec::new());
     let made =
@@ -67,7 +67,7 @@ fn a_backlog_of_many_pages_arrives_and_progress_is_told() {
 }
 
 #[test]
-fn an_environment_gets_another_name_if_it_is_told() {
+fn an_import_can_rename_the_environment() {
     let file = export_of(&memory(2, 3));
     let target = MemoryDisk::new();
     let name = "orgs/o/projects/p/envs/other";
@@ -77,7 +77,7 @@ fn an_environment_gets_another_name_if_it_is_told() {
 }
 
 #[test]
-fn an_environment_that_holds_something_is_left_alone() {
+fn a_non_empty_target_is_left_unchanged() {
     let file = export_of(&memory(3, 3));
     let target = memory(4, 3);
     let before = target.dump(NAME);
@@ -102,7 +102,7 @@ fn an_environment_that_was_never_opened_is_exported_empty() {
 }
 
 #[test]
-fn what_is_half_imported_is_not_exported() {
+fn a_partly_imported_environment_is_not_exported() {
     let file = export_of(&memory(5, 2_500));
     let target = MemoryDisk::new();
     let half = file.len() / 2;
@@ -155,7 +155,7 @@ impl Snapshot for ShortSnapshot {
 }
 
 #[test]
-fn an_environment_with_other_rows_than_it_counts_is_not_exported_as_whole() {
+fn a_row_count_mismatch_fails_the_export() {
     let mut file = Vec::new();
     let error =
         export(&Short(memory(6, 2_500)), NAME, ORIGIN, &mut file, &mut |_| {}).expect_err("some lack");
@@ -227,7 +227,7 @@ impl Store for SilentStore {
 
 /// Otherwise a retry would fail as not empty, and the user might import the file a second time elsewhere.
 #[test]
-fn what_became_of_the_last_commit_is_found_out() {
+fn an_unknown_outcome_of_the_final_commit_is_resolved() {
     let source = memory(7, 1_200);
     let file = export_of(&source);
     for happens in [true, false] {
@@ -242,7 +242,7 @@ fn what_became_of_the_last_commit_is_found_out() {
 }
 
 #[test]
-fn marks_of_an_environment_that_was_emptied_hide_nothing_that_is_imported() {
+fn old_low_water_marks_do_not_hide_imported_rows() {
     let target = MemoryDisk::new();
     let (mut store, opened) = target.open(NAME).expect("it opens");
     let marks = |after: DueKey| {

@@ -47,7 +47,7 @@ fn every_row_arrives_in_postgresql_and_comes_back() {
 }
 
 #[test]
-fn a_snapshot_of_a_schema_that_is_served_is_of_one_moment() {
+fn a_snapshot_of_a_live_schema_is_consistent() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let factory = PostgresFactory::open(&url, schema("millpond")).expect("it is made");
@@ -72,7 +72,7 @@ fn a_snapshot_of_a_schema_that_is_served_is_of_one_moment() {
 }
 
 #[test]
-fn what_sql_sent_and_nobody_has_taken_in_is_not_left_behind() {
+fn pending_sql_sends_are_not_left_behind() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let factory = PostgresFactory::open(&url, schema("millpond")).expect("it is made");
@@ -93,7 +93,7 @@ fn what_sql_sent_and_nobody_has_taken_in_is_not_left_behind() {
 /// A SQL send into a partly imported environment could collide with a sequence number that is imported later,
 /// or wait forever for a server.
 #[test]
-fn sql_leaves_an_environment_alone_until_it_is_imported() {
+fn sql_cannot_write_to_a_partly_imported_environment() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let source = memory(26, 0);
@@ -125,7 +125,7 @@ fn sql_leaves_an_environment_alone_until_it_is_imported() {
 }
 
 #[test]
-fn sql_draws_no_sequence_again_that_was_imported() {
+fn sql_does_not_reuse_imported_sequence_numbers() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let source = memory(25, 0);
@@ -141,7 +141,7 @@ fn sql_draws_no_sequence_again_that_was_imported() {
 }
 
 #[test]
-fn a_place_that_is_not_there_is_told_apart_from_one_that_is_empty() {
+fn a_missing_store_is_distinguished_from_an_empty_one() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let missing = PostgresSnapshots::open(&url, schema("nothing")).expect_err("nobody made it");

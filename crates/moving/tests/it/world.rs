@@ -114,7 +114,7 @@ fn message(draw: &mut Draw, sequence: u64) -> (MessageRow, u32) {
     let data_kind = kinds[usize::try_from(draw.below(4)).expect("small")];
     let bytes: Vec<u8> =
         (0..draw.below(300)).map(|n| u8::try_from((n ^ sequence) & 255).expect("a byte")).collect();
-    let (data, chunks, beside) = match draw.below(4) {
+    let (data, chunks, external) = match draw.below(4) {
         // The store puts it into a chunk.
         0 => (Data::Whole(bytes.into()), 1, 0),
         1 => (Data::Chunked { bytes: 3 }, 2, 2),
@@ -122,7 +122,7 @@ fn message(draw: &mut Draw, sequence: u64) -> (MessageRow, u32) {
     };
     let attributes = if draw.below(2) == 0 { "{\"a\":\"\\u0000\u{7f}'\"}" } else { "\u{0}ü" };
     let content = Arc::new(MessageContent { attributes: attributes.into(), data_kind, data });
-    (MessageRow { sequence: Sequence(sequence), content, chunks }, beside)
+    (MessageRow { sequence: Sequence(sequence), content, chunks }, external)
 }
 
 /// Returns a memory store with a generated environment.

@@ -104,7 +104,7 @@ fn a_push_by_reference_has_neither_lease_nor_data() {
 }
 
 #[test]
-fn traces_go_with_the_push_however_the_message_was_sent() {
+fn trace_headers_are_pushed_whichever_api_sent_the_message() {
     let traced = |attributes: &str| {
         let push = rendered(&content(attributes, row::DataKind::Json, b"{}"), Mode::Inline);
         let headers = push.expect("it can be written").headers;
@@ -146,7 +146,7 @@ fn data_that_is_large_or_empty_goes_by_reference() {
 }
 
 #[test]
-fn what_cannot_be_written_is_refused() {
+fn unencodable_pushes_are_rejected() {
     let damaged = content("{", row::DataKind::Json, b"{}");
     assert!(matches!(rendered(&damaged, Mode::Inline), Err(FormError::Unreadable(_))));
     let content = content(SENT, row::DataKind::Text, b"hello");
@@ -178,7 +178,7 @@ fn what_cannot_be_written_is_refused() {
 
 proptest! {
     #[test]
-    fn any_names_attributes_and_times_are_written_or_refused(
+    fn encoding_any_push_never_panics(
         topic: String, token: String, value: String, millis: i64, count: u32,
     ) {
         let attributes = serde_json::json!({"datacontenttype": value, "traceparent": value, "baggage": topic});

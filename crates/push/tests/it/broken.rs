@@ -6,7 +6,7 @@ use tokio::io::AsyncWriteExt as _;
 use crate::target::{Listener, OK, call, caller, unreachable};
 
 #[tokio::test]
-async fn a_target_that_does_not_listen_has_nothing() {
+async fn a_target_that_does_not_listen_is_unreachable() {
     let listener = Listener::bind().await;
     let (url, address) = (listener.url(), listener.address());
     drop(listener);
@@ -33,7 +33,7 @@ async fn a_connection_that_ends_before_the_reply_is_broken() {
 }
 
 #[tokio::test]
-async fn what_is_no_http_is_broken() {
+async fn a_non_http_response_counts_as_broken() {
     let (listener, caller) = (Listener::bind().await, caller(&["127.0.0.1"]));
     let serve = async { listener.accept().await.serve("hello\r\n\r\n").await };
     let (outcome, _) = tokio::join!(call(&caller, listener.url()), serve);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use millpond_push::{Caller, Looking};
+use millpond_push::{Caller, LookupFuture};
 
 use crate::target::{Listener, OK, call, caller, resolving, settings, unreachable};
 
@@ -14,7 +14,7 @@ fn of_port(port: u16, addresses: &[&str]) -> Vec<SocketAddr> {
 }
 
 #[tokio::test]
-async fn an_address_that_is_not_allowed_is_not_connected_to_whatever_it_is_called() {
+async fn a_disallowed_address_is_refused_under_any_name() {
     let (listener, caller) = (Listener::bind().await, caller(&["127.0.0.2/32"]));
     let port = listener.address().port();
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "0.0.0.0", "2130706433", "0x7f.1"] {
@@ -25,7 +25,7 @@ async fn an_address_that_is_not_allowed_is_not_connected_to_whatever_it_is_calle
 }
 
 #[tokio::test]
-async fn of_a_names_addresses_only_those_that_are_allowed_are_connected_to() {
+async fn only_the_allowed_addresses_of_a_name_are_used() {
     let refused = Listener::bind().await;
     let port = refused.address().port();
     let listener = Listener::bind_to(&format!("127.0.0.2:{port}")).await;
@@ -73,17 +73,17 @@ async fn a_name_without_addresses_is_unreachable() {
     let error = unreachable(&Caller::new(settings), "http://shop.example/").await;
     assert_eq!(error, "the host name resolved to no addresses");
     let mut settings = crate::target::settings(&["127.0.0.0/8"]);
-    settings.look_up_by(Arc::new(|_, _| -> Looking {
+    settings.set_resolver(Arc::new(|_, _| -> LookupFuture {
         Box::pin(async { Err(std::io::Error::other("no such name")) })
     }));
     assert_eq!(unreachable(&Caller::new(settings), "https://shop.example/").await, "no such name");
 }
 
 #[tokio::test]
-async fn a_name_that_nobody_resolves_is_unreachable_after_a_while() {
+async fn a_dns_lookup_that_hangs_times_out_as_unreachable() {
     let mut settings = settings(&["127.0.0.0/8"]);
-    settings.connect_patience = Duration::from_millis(20);
-    settings.look_up_by(Arc::new(|_, _| -> Looking { Box::pin(std::future::pending()) }));
+    settings.connect_timeout = Duration::from_millis(20);
+    settings.set_resolver(Arc::new(|_, _| -> LookupFuture { Box::pin(std::future::pending()) }));
     let error = unreachable(&Caller::new(settings), "http://shop.example/").await;
     assert_eq!(error, "no connection within 0.02 s");
 }

@@ -219,7 +219,7 @@ fn lease_of(push: &Pushed) -> LeaseRef {
 }
 
 #[tokio::test]
-async fn a_message_is_pushed_with_its_lease_and_what_the_handler_says_of_it_counts() {
+async fn a_message_is_pushed_with_its_lease_and_the_handler_settles_it() {
     let mut world = World::new().await;
     world.make("topics/t").await;
     let trigger = world.put(None, "t", spec()).await;
@@ -248,7 +248,7 @@ async fn a_message_is_pushed_with_its_lease_and_what_the_handler_says_of_it_coun
 }
 
 #[tokio::test]
-async fn a_reply_of_2xx_is_no_ack_and_another_one_gives_the_message_back() {
+async fn a_2xx_response_is_not_an_ack_and_any_other_releases_the_message() {
     let mut world = World::new().await;
     world.make("topics/t").await;
     let trigger = world.put(None, "t", spec()).await;
@@ -269,7 +269,7 @@ async fn a_reply_of_2xx_is_no_ack_and_another_one_gives_the_message_back() {
 }
 
 #[tokio::test]
-async fn a_message_wanted_again_later_is_not_in_flight_meanwhile() {
+async fn a_rescheduled_message_does_not_count_as_in_flight() {
     let mut world = World::new().await;
     world.make("topics/t").await;
     world.put(None, "t", TriggerSpec { max_concurrency: Some(1), ..spec() }).await;
@@ -293,7 +293,7 @@ async fn a_message_wanted_again_later_is_not_in_flight_meanwhile() {
 }
 
 #[tokio::test]
-async fn what_is_empty_is_announced_and_taken_by_its_id() {
+async fn an_empty_payload_is_pushed_by_reference_and_leased_by_id() {
     let mut world = World::new().await;
     world.make("topics/t").await;
     let late = TriggerSpec { retry_after: Duration::from_secs(600), ..spec() };
@@ -321,7 +321,7 @@ async fn what_is_empty_is_announced_and_taken_by_its_id() {
 }
 
 #[tokio::test]
-async fn a_target_that_is_down_has_not_had_the_message_and_gets_it_when_it_is_up() {
+async fn an_unreachable_target_uses_no_delivery_and_gets_the_message_on_recovery() {
     let mut world = World::new().await;
     world.make("topics/t").await;
     let trigger = world.put(None, "t", spec()).await;
@@ -342,7 +342,7 @@ async fn a_target_that_is_down_has_not_had_the_message_and_gets_it_when_it_is_up
 }
 
 #[tokio::test]
-async fn a_handler_that_never_answers_is_hung_up_on_when_its_lease_is_over_and_not_before() {
+async fn an_unresponsive_handler_is_disconnected_only_when_its_lease_expires() {
     let mut world = World::new().await;
     world.make("topics/t").await;
     let trigger = world.put(None, "t", TriggerSpec { lease: Duration::from_secs(1), ..spec() }).await;
@@ -374,7 +374,7 @@ async fn a_trigger_that_is_removed_pushes_nothing_from_then_on() {
 }
 
 #[tokio::test]
-async fn pushes_go_on_after_a_restart_and_a_topic_made_later_is_pushed_too() {
+async fn pushes_resume_after_a_restart_and_cover_topics_created_later() {
     let mut world = World::new().await;
     world.put(None, "t*", spec()).await;
     world.restart().await;
@@ -387,7 +387,7 @@ async fn pushes_go_on_after_a_restart_and_a_topic_made_later_is_pushed_too() {
 }
 
 #[tokio::test]
-async fn each_deployment_gets_its_own_messages_and_the_current_one_those_of_none() {
+async fn each_deployment_gets_its_own_messages_and_the_current_one_also_unpinned_ones() {
     let mut world = World::new().await;
     for name in ["topics/t", "topics/t/partitions/d", "topics/t/partitions/e"] {
         world.make(name).await;

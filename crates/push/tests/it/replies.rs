@@ -29,7 +29,7 @@ async fn a_call_is_a_post_with_its_headers_and_its_body() {
 }
 
 #[tokio::test]
-async fn an_empty_body_is_one_of_no_bytes() {
+async fn an_empty_body_has_content_length_zero() {
     let (listener, caller) = (Listener::bind().await, caller(&["127.0.0.1"]));
     let mut request = request(&listener.url());
     request.body.clear();
@@ -59,7 +59,7 @@ async fn any_status_is_a_reply_and_no_redirect_is_followed() {
 }
 
 #[tokio::test]
-async fn what_comes_before_the_reply_is_passed_over() {
+async fn informational_responses_are_skipped() {
     let (listener, caller) = (Listener::bind().await, caller(&["127.0.0.1"]));
     let text = format!("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nlink: a\r\n\r\n{OK}");
     let serve = async { listener.accept().await.serve(&text).await };
@@ -68,7 +68,7 @@ async fn what_comes_before_the_reply_is_passed_over() {
 }
 
 #[tokio::test]
-async fn a_call_takes_as_long_as_its_target_does() {
+async fn a_call_has_no_response_timeout() {
     let (listener, caller) = (Listener::bind().await, caller(&["127.0.0.1"]));
     let (reply, ()) = tokio::join!(call(&caller, listener.url()), async {
         let mut connection = listener.accept().await;
@@ -82,7 +82,7 @@ async fn a_call_takes_as_long_as_its_target_does() {
 }
 
 #[tokio::test]
-async fn a_call_that_is_dropped_hangs_up() {
+async fn dropping_a_call_closes_its_connection() {
     let (listener, caller) = (Listener::bind().await, caller(&["127.0.0.1"]));
     let url = listener.url();
     let mut connection = {
@@ -145,7 +145,7 @@ async fn a_connection_is_used_again_unless_its_reply_is_too_long() {
 
 fn impatient() -> Caller {
     let mut settings = settings(&["127.0.0.1"]);
-    settings.drain_patience = Duration::from_millis(20);
+    settings.drain_timeout = Duration::from_millis(20);
     Caller::new(settings)
 }
 
@@ -159,7 +159,7 @@ async fn a_kilobyte_of_the_reply_is_kept() {
 }
 
 #[tokio::test]
-async fn a_reply_whose_body_breaks_off_or_never_ends_is_one() {
+async fn a_response_with_a_truncated_or_endless_body_still_counts() {
     let (listener, caller) = (Listener::bind().await, impatient());
     let half = "HTTP/1.1 500 X\r\ncontent-length: 100\r\n\r\nhalf";
     let serve = async { listener.accept().await.serve(half).await };

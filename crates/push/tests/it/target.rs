@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::header::HeaderMap;
-use millpond_push::{AllowList, CallError, CallRequest, CallSettings, Caller, Looking, Reply, Target};
+use millpond_push::{AllowList, CallError, CallRequest, CallSettings, Caller, LookupFuture, Reply, Target};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
@@ -174,7 +174,7 @@ pub(crate) fn resolving(
     settings: &mut CallSettings,
     answer: impl Fn(String, u16) -> Vec<SocketAddr> + Send + Sync + 'static,
 ) {
-    settings.look_up_by(Arc::new(move |name, port| -> Looking {
+    settings.set_resolver(Arc::new(move |name, port| -> LookupFuture {
         let addresses = answer(name, port);
         Box::pin(async { Ok(addresses) })
     }));

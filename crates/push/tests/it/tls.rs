@@ -38,7 +38,7 @@ async fn accept(listener: &Listener) -> std::io::Result<Connection<TlsStream<Tcp
 }
 
 #[tokio::test]
-async fn a_target_behind_tls_is_asked_for_by_its_name() {
+async fn a_tls_target_is_requested_by_its_host_name() {
     let (listener, caller) = (Listener::bind().await, Caller::new(trusting()));
     let url = format!("https://localhost:{}/push", listener.address().port());
     let (reply, ()) = tokio::join!(call(&caller, &url), async {
@@ -77,7 +77,7 @@ async fn a_target_that_does_not_speak_tls_is_unreachable() {
     });
     assert!(!error.is_empty());
     let mut settings = trusting();
-    settings.connect_patience = Duration::from_millis(20);
+    settings.connect_timeout = Duration::from_millis(20);
     let caller = Caller::new(settings);
     let (error, _silent) = tokio::join!(unreachable(&caller, &url), listener.accept_raw());
     assert_eq!(error, "no connection within 0.02 s");

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_server_did_not_write_is_never_deleted() {
+    fn files_that_the_server_did_not_write_are_never_deleted() {
         let disk = Disk::new();
         disk.write("f");
         disk.back_up("a", &[], 9);

@@ -13,11 +13,11 @@ use millpond_core::evidence::NackErrors;
 use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
 use millpond_core::outcome::Stale;
 
+use crate::auto_create::create_command;
 use crate::convert::message::{content_of, new_message};
 use crate::convert::name::called;
 use crate::convert::queue::{queue_of, topic_of};
 use crate::error::ApiError;
-use crate::making::make;
 
 /// Converts lease IDs to the core's settlements.
 pub(crate) fn settlements(queue: &str, leases: &[LeaseId], action: SettleAction) -> Vec<Settlement> {
@@ -35,7 +35,7 @@ fn settlement(queue: &str, lease: LeaseRef, action: SettleAction) -> Settlement 
 }
 
 /// Returns whether a lease ID is well-formed, so that it can be passed to the core.
-pub(crate) fn could_be_held(id: &LeaseId) -> bool {
+pub(crate) fn is_valid_lease_id(id: &LeaseId) -> bool {
     lease_ref(id).is_some()
 }
 
@@ -83,7 +83,7 @@ fn to_send(at: usize, send: SettleSend, own: &str, environment: &EnvironmentName
 pub(crate) fn partitions_of(settle: &Settle) -> Vec<CreateQueue> {
     let names: BTreeSet<_> = settle.sends.iter().map(|send| &send.queue).collect();
     let partitions = names.into_iter().filter(|name| called(name).0 == Kind::Partition);
-    partitions.map(|name| make(name.clone(), Start::default())).collect()
+    partitions.map(|name| create_command(name.clone(), Start::default())).collect()
 }
 
 /// Returns the request path of a settle field that only the core validates. The core does not report the
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_message_id_is_stale_in_its_place() {
+    fn a_malformed_message_id_is_reported_as_stale_in_request_order() {
         let leases = vec![unknown(), id(1), unknown(), id(2), id(3)];
         assert_eq!(settlements("q", &leases, SettleAction::Ack).len(), 3);
         assert_eq!(stale_of(leases.clone(), &[stale(2)]), [unknown(), unknown(), id(2)]);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_named_twice_is_listed_as_often_as_the_core_says() {
+    fn a_duplicate_lease_is_listed_as_often_as_the_core_reports_it() {
         let leases = vec![id(1), unknown(), id(1)];
         assert_eq!(stale_of(leases.clone(), &[stale(1)]), [unknown(), id(1)]);
         assert_eq!(stale_of(leases.clone(), &[stale(1), stale(1)]), leases);

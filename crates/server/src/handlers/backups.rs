@@ -10,7 +10,7 @@ use millpond_api::name::EnvironmentName;
 
 use super::{json, triggers};
 use crate::app::App;
-use crate::backups::{Backups, NotBegun};
+use crate::backups::{BackupStartError, Backups};
 use crate::error::ApiError;
 use crate::extract::{self, Query, Target};
 
@@ -33,11 +33,11 @@ pub(crate) async fn create(
     extract::check_no_fields(&triggers::body_of(app, parts, body).await?)?;
     match backups.begin(&app.engine, environments) {
         Ok(begun) => Ok(json(begun.render())),
-        Err(NotBegun::Running(name)) => Err(ApiError::new(
+        Err(BackupStartError::Running(name)) => Err(ApiError::new(
             ErrorCode::InvalidState,
             format!("{name} is still running; only one backup runs at a time"),
         )),
-        Err(NotBegun::Directory(error)) => {
+        Err(BackupStartError::Directory(error)) => {
             Err(ApiError::internal(format!("cannot use the backup directory: {error}")))
         }
     }

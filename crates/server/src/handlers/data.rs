@@ -24,11 +24,11 @@ use millpond_engine::Answer;
 use super::messages::named;
 use super::unexpected;
 use crate::access::caller;
-use crate::answers::Streamed;
 use crate::app::App;
 use crate::convert::message::content_type_of;
 use crate::error::ApiError;
 use crate::extract::{Query, ResourcePath};
+use crate::responses::Streamed;
 use crate::stream::DataStream;
 
 /// The header that identifies the reader's lease.
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_behind_the_end_is_refused() {
+    fn a_range_beyond_the_end_is_refused() {
         for (text, total, refused) in
             [("bytes=10-", 10, true), ("bytes=9-", 10, false), ("bytes=-0", 10, true), ("bytes=0-", 0, true)]
         {

@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::event::binary;
 use millpond_api::filter::EventFilter;
-use millpond_api::limits::{CALL_BYTES_MAX, LEASE_ANSWER_BYTES_MAX, QUEUES_PAGE_MAX};
+use millpond_api::limits::{CALL_BYTES_MAX, LEASE_RESPONSE_BYTES_MAX, QUEUES_PAGE_MAX};
 use millpond_api::publish::{self, DEFAULT_TOPIC, StoredEvent, render_events};
 use millpond_api::queue::LIST_PARAMETERS;
 use millpond_api::send::{SendForm, has_event_headers};
@@ -202,7 +202,7 @@ struct Page {
 
 impl Page {
     fn is_full(&self, size: usize) -> bool {
-        self.events.len() >= size || self.bytes >= LEASE_ANSWER_BYTES_MAX
+        self.events.len() >= size || self.bytes >= LEASE_RESPONSE_BYTES_MAX
     }
 
     async fn extend(
@@ -219,7 +219,7 @@ impl Page {
             after: self.after.map(|key| Cursor::Ready(key.into())),
             from: None,
             until: None,
-            limit: if filter.takes_all() { size - self.events.len() } else { BROWSE_MESSAGES_MAX },
+            limit: if filter.matches_all() { size - self.events.len() } else { BROWSE_MESSAGES_MAX },
             contents: true,
             // The engine assigns the ID.
             waiter: WaiterId(0),

@@ -14,7 +14,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use millpond_api::event::batch;
 use millpond_api::lease::{LeaseRequest, add_stale};
-use millpond_api::limits::{CALL_BYTES_MAX, LEASE_ANSWER_BYTES_MAX};
+use millpond_api::limits::{CALL_BYTES_MAX, LEASE_RESPONSE_BYTES_MAX};
 use millpond_api::name::Kind;
 use millpond_api::settle::LeaseId;
 use millpond_core::command::{Lease, Reading, Require, Settle, SettleAction, WaiterId};
@@ -23,13 +23,13 @@ use millpond_engine::{Answer, Receipt};
 
 use super::{JSON, unexpected};
 use crate::app::App;
+use crate::auto_create::create_command;
 use crate::convert::message::render_grants;
 use crate::convert::queue;
 use crate::convert::settle::{settlements, stale_of};
 use crate::delivery::{Deliveries, ReceiptBody};
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
-use crate::making::make;
 use crate::request::Phases;
 
 pub(crate) async fn lease(
@@ -41,14 +41,14 @@ pub(crate) async fn lease(
     Query::of(&parts.uri, &[])?;
     let body = extract::json_body(app, &parts.headers, body, CALL_BYTES_MAX).await?;
     let request = LeaseRequest::parse(path.kind, &body)?;
-    let (queue, reading, makes) = match request.group {
+    let (queue, reading, create_if_missing) = match request.group {
         None => (path.queue()?, Reading::default(), Vec::new()),
         Some(group) => {
             let name = path.part(Kind::Group, &group.group)?;
             let partition = group.partition.map(Into::into);
             let reading =
                 Reading { partition, in_flight_max: group.max_in_flight, look: false, ..Reading::default() };
-            (name.clone(), reading, vec![make(name, queue::start_to_core(group.start))])
+            (name.clone(), reading, vec![create_command(name, queue::start_to_core(group.start))])
         }
     };
     let lease = Lease {
@@ -72,7 +72,7 @@ pub(crate) async fn lease(
         return Box::pin(ack_and_lease(app, path, parts, acks, lease)).await;
     }
     Phases::may_wait(request.wait);
-    let submitted = app.submit_making(&path.environment, &makes, Command::Lease(lease));
+    let submitted = app.submit_creating(&path.environment, &create_if_missing, Command::Lease(lease));
     let answer = if request.wait.is_zero() {
         Some(submitted.await?)
     } else {
@@ -124,7 +124,7 @@ fn render(
     as_batch: bool,
 ) -> Result<(String, Option<Receipt>), ApiError> {
     if let Some(answer) = &mut answer {
-        answer.keep_bytes(LEASE_ANSWER_BYTES_MAX);
+        answer.keep_bytes(LEASE_RESPONSE_BYTES_MAX);
     }
     match answer {
         None => Ok((render_grants(path, &[], &[], as_batch)?, None)),
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_batch_is_given_to_who_names_it() {
+    fn the_batch_format_must_be_listed_explicitly_in_accept() {
         let wants = |accept: &'static str| {
             wants_batch(&HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(accept))]))
         };

@@ -19,7 +19,7 @@ use crate::error::ApiError;
 use crate::extract::{Query, ResourcePath};
 
 /// The pages of the core that one request examines. A filter that selects few queues gets short pages.
-const PAGES_LOOKED_AT_MAX: usize = 5;
+const PAGES_EXAMINED_MAX: usize = 5;
 
 pub(crate) async fn list(
     app: &App,
@@ -38,7 +38,7 @@ pub(crate) async fn list(
     let parent = parent.map_or_else(|| environment.clone(), |topic| format!("{environment}/{topic}"));
     let list = ListQueuesRequest::parse(path.kind, &parent, |name| query.text(name))?;
     let mut page = Page { queues: Vec::new(), after: list.after.clone(), more: true };
-    for _ in 0..PAGES_LOOKED_AT_MAX {
+    for _ in 0..PAGES_EXAMINED_MAX {
         page.extend(app, path, &listed, &list).await?;
         if !page.more || page.wants(&list) == 0 {
             break;

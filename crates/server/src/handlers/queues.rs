@@ -54,7 +54,7 @@ fn new_name(
 ) -> Result<Box<str>, ApiError> {
     let Some(name) = &body.name else {
         return given
-            .map_or_else(|| path.member(path.kind.id_parameter(), &made_id(&path.kind.noun()[..1])), Ok);
+            .map_or_else(|| path.member(path.kind.id_parameter(), &generate_id(&path.kind.noun()[..1])), Ok);
     };
     let own = match given {
         Some(given) => given,
@@ -69,7 +69,7 @@ fn new_name(
 }
 
 /// Generates a random ID with this prefix.
-pub(super) fn made_id(prefix: &str) -> String {
+pub(super) fn generate_id(prefix: &str) -> String {
     let random = RandomState::new().hash_one("id");
     let digit = |at: usize| ID_ALPHABET[usize::try_from((random >> (5 * at)) & 31).unwrap_or(0)];
     prefix.chars().chain((0..ID_LENGTH).map(|at| char::from(digit(at)))).collect()

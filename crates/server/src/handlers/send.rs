@@ -18,12 +18,12 @@ use millpond_core::{Command, Outcome};
 
 use super::{json, unexpected};
 use crate::app::App;
+use crate::auto_create::create_command;
 use crate::convert::message::{content_of, new_message};
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{CallDigest, Key, event_headers, mark};
 use crate::incoming::{self, Draft};
-use crate::making::make;
 
 pub(crate) async fn send(
     app: &App,
@@ -38,7 +38,8 @@ pub(crate) async fn send(
     let has_event = has_event_headers(headers.keys().map(|name| name.as_str()));
     let form = SendForm::choose(extract::content_type(headers), has_event)?;
     let partition = query.text("partition").map(|id| partition_of(path, id)).transpose()?;
-    let makes: Vec<_> = partition.clone().map(|name| make(name, Start::default())).into_iter().collect();
+    let create_if_missing: Vec<_> =
+        partition.clone().map(|name| create_command(name, Start::default())).into_iter().collect();
     let queue = partition.map_or_else(|| path.queue(), Ok)?;
     let key = Key::of(headers)?;
     if form == SendForm::Binary {
@@ -46,7 +47,7 @@ pub(crate) async fn send(
         let event = binary::parse_attributes(event_headers(headers), content_type)?;
         let digest = Some(CallDigest::of(parts));
         let environment = &path.environment;
-        let draft = Draft { environment, queue, makes, event, options, key, digest };
+        let draft = Draft { environment, queue, create_if_missing, event, options, key, digest };
         return Ok(answer(&incoming::send(app, draft, body).await?));
     }
     let body = app.bodies.read_json(body, CALL_BYTES_MAX).await?;
@@ -57,7 +58,7 @@ pub(crate) async fn send(
         return Ok(json(render_sent::<&str>(&[])));
     }
     let send = Send { queue, messages, idempotency: key.with(parts, &body) };
-    match app.submit_making(&path.environment, &makes, Command::Send(send)).await?.outcome {
+    match app.submit_creating(&path.environment, &create_if_missing, Command::Send(send)).await?.outcome {
         Outcome::Sent(sent) => Ok(answer(&sent)),
         other => Err(unexpected(&other)),
     }

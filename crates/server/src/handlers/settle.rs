@@ -18,13 +18,13 @@ use millpond_core::{Command, Outcome};
 use super::{json, unexpected};
 use crate::access::caller;
 use crate::app::App;
+use crate::auto_create::CommandWithErrors;
 use crate::convert::settle::{
-    could_be_held, nack_errors, partitions_of, path_in_settle, settlements, stale_of, to_settle,
+    is_valid_lease_id, nack_errors, partitions_of, path_in_settle, settlements, stale_of, to_settle,
 };
 use crate::error::ApiError;
 use crate::extract::{self, Query, ResourcePath};
 use crate::idempotency::{keyed_body, mark};
-use crate::making::Reporting;
 
 pub(crate) async fn ack(
     app: &App,
@@ -104,7 +104,7 @@ async fn settle(
     let command = Settle { settlements, sends: Vec::new(), require: Require::Fresh };
     let errors = nack_errors(leases.iter().zip(error.iter().cycle()));
     match app
-        .submit_making(&path.environment, &[], Reporting(Command::Settle(command), errors))
+        .submit_creating(&path.environment, &[], CommandWithErrors(Command::Settle(command), errors))
         .await?
         .outcome
     {
@@ -130,7 +130,7 @@ pub(crate) async fn together(
     let queue = reader(path, request.group.as_deref())?;
     let leases: Vec<LeaseId> = request.leases().cloned().collect();
     let all_or_nothing = request.require_all || !request.sends.is_empty();
-    let unknown: Vec<_> = leases.iter().filter(|lease| !could_be_held(lease)).collect();
+    let unknown: Vec<_> = leases.iter().filter(|lease| !is_valid_lease_id(lease)).collect();
     // Malformed IDs cannot be passed to the core. A missing queue is still reported first.
     if all_or_nothing && !unknown.is_empty() {
         check_queue(app, path, &queue).await?;
@@ -143,9 +143,9 @@ pub(crate) async fn together(
     }
     let errors = nack_errors(request.errors.iter().map(|(lease, error)| (lease, error)));
     let command = to_settle(&queue, &path.queue()?, request, &path.environment.name)?;
-    let makes = partitions_of(&command);
-    let command = Reporting(Command::Settle(command), errors);
-    let answer = app.submit_once_making(&path.environment, &makes, key, command).await;
+    let create_if_missing = partitions_of(&command);
+    let command = CommandWithErrors(Command::Settle(command), errors);
+    let answer = app.submit_once_creating(&path.environment, &create_if_missing, key, command).await;
     match answer.map_err(|error| error.under(path_in_settle))? {
         (Outcome::Settled { stale, sent }, repeated) => {
             let ids = |sent: &Sent| sent.ids.iter().map(ToString::to_string).collect::<Vec<_>>();

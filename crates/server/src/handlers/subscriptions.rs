@@ -12,7 +12,7 @@ use millpond_core::event::{DeleteSubscription, PutSubscription, SubscriptionView
 use millpond_core::{EventCommand, EventOutcome};
 use serde_json::json;
 
-use super::queues::made_id;
+use super::queues::generate_id;
 use super::update_queue::{IfMatch, TRIES_MAX, one_etag};
 use super::{json, unexpected};
 use crate::app::App;
@@ -34,7 +34,7 @@ pub(crate) async fn create(
     let update = SubscriptionUpdate::parse(&body, None)?;
     let given =
         query.text("subscription_id").or(update.name.as_deref().and_then(|name| name.rsplit('/').next()));
-    let id = given.map_or_else(|| made_id("s"), str::to_owned);
+    let id = given.map_or_else(|| generate_id("s"), str::to_owned);
     check_topic_id(&id).map_err(|fault| fault.at("subscription_id", &id))?;
     let mut put = merge(&id, None, &update, &target.environment.name)?;
     (put.validate_only, put.idempotency) = (validate_only, key);
@@ -96,7 +96,7 @@ pub(crate) async fn list(
     let views = views.iter().filter(|view| is_after(&view.row.id));
     let mut selected = views
         .map(|view| (&view.row.id, from_view(view, &environment.name)))
-        .filter(|(_, own)| list.filter.takes_named(&own.name, &own.meta.labels, own.spec.paused));
+        .filter(|(_, own)| list.filter.matches_named(&own.name, &own.meta.labels, own.spec.paused));
     let (ids, page): (Vec<_>, Vec<_>) = selected.by_ref().take(list.page_size as usize).unzip();
     let token = ids.last().filter(|_| selected.next().is_some()).map(|id| list.token_after(id));
     Ok(json(json!({ "subscriptions": page, "next_page_token": token.unwrap_or_default() }).to_string()))

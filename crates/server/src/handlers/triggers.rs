@@ -12,7 +12,7 @@ use millpond_core::command::{PutTriggers, TriggersOf};
 use millpond_core::outcome::TriggerView;
 use millpond_core::{Command, Outcome, Rejection};
 
-use super::queues::made_id;
+use super::queues::generate_id;
 use super::{json, unexpected};
 use crate::app::App;
 use crate::convert::trigger;
@@ -22,7 +22,7 @@ use crate::idempotency::Key;
 use crate::pushes::{self, PushStatistics, TargetRefusal};
 
 /// The prefix of generated trigger IDs.
-const MADE_ID_PREFIX: &str = "trg_";
+const GENERATED_ID_PREFIX: &str = "trg_";
 
 pub(crate) async fn create(
     app: &App,
@@ -37,7 +37,7 @@ pub(crate) async fn create(
             check_topic_id(id).map_err(|fault| fault.at("trigger_id", id))?;
             id.to_owned()
         }
-        None => made_id(MADE_ID_PREFIX),
+        None => generate_id(GENERATED_ID_PREFIX),
     };
     let body = TriggerBody::parse(&body_of(app, parts, body).await?)?;
     let environment = &target.environment;

@@ -61,13 +61,17 @@ pub(crate) async fn update(
         key,
         update,
     };
-    let (outcome, repeated) = change.carry_out(app, path).await?;
+    let (outcome, repeated) = change.apply_with_retries(app, path).await?;
     Ok(mark(show(outcome, path)?, repeated))
 }
 
 impl Change {
     /// Merges and writes the update, retrying on conflicts. If the client supplied an etag, it tries only once.
-    async fn carry_out(&self, app: &App, path: &ResourcePath<'_>) -> Result<(Outcome, bool), ApiError> {
+    async fn apply_with_retries(
+        &self,
+        app: &App,
+        path: &ResourcePath<'_>,
+    ) -> Result<(Outcome, bool), ApiError> {
         let mut tries = 1;
         loop {
             let command = self.command(self.current(app, path).await?.as_ref(), path)?;
@@ -201,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn etags_of_one_call_agree() {
+    fn all_etags_in_a_request_must_agree() {
         assert_eq!(one_etag([None, None, None]).ok(), Some(None));
         assert_eq!(one_etag([None, Some("a"), None]).ok(), Some(Some("a")));
         assert_eq!(one_etag([Some("a"), Some("a"), Some("a")]).ok(), Some(Some("a")));

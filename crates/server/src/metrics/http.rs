@@ -81,11 +81,11 @@ impl HttpMetrics {
         }
     }
 
-    pub(crate) fn body_came(&self, bytes: usize) {
+    pub(crate) fn request_body_read(&self, bytes: usize) {
         self.body_bytes_in.fetch_add(u64::try_from(bytes).unwrap_or(0), Ordering::Relaxed);
     }
 
-    pub(crate) fn body_goes(&self, bytes: u64) {
+    pub(crate) fn response_body_sent(&self, bytes: u64) {
         self.body_bytes_out.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -153,12 +153,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn codes_are_counted_by_their_number() {
+    fn error_codes_are_indexed_by_their_number() {
         assert!(ErrorCode::all().iter().enumerate().all(|(number, code)| *code as usize == number));
     }
 
     #[test]
-    fn endings_have_their_class() {
+    fn statuses_are_labelled_by_class() {
         for (status, class) in [(200, "2xx"), (206, "2xx"), (304, "3xx"), (429, "4xx"), (507, "5xx")] {
             assert_eq!(ENDINGS[Ending::Status(status).number()], class);
         }

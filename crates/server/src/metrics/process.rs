@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_with_brackets_and_blanks_moves_no_field() {
+    fn a_command_name_with_parentheses_and_spaces_does_not_shift_fields() {
         let stat = "7 (a) b (c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20 0 4 0 777 1";
         let fields = fields_of(stat);
         assert_eq!((fields[0], fields[11], fields[12], fields[19]), ("S", "250", "50", "777"));
@@ -85,7 +85,7 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn this_process_is_all_there() {
+    fn every_statistic_of_this_process_is_available() {
         let process = Process::read();
         assert!(process.resident_bytes.is_some_and(|bytes| bytes > 1 << 20), "{process:?}");
         assert!(process.cpu_seconds.is_some() && process.max_fds.is_some(), "{process:?}");

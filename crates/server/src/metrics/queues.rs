@@ -81,19 +81,24 @@ struct Sums {
 
 /// The environment totals last reported. Counters must not decrease, but their sums do when a queue is deleted.
 #[derive(Debug, Default)]
-pub(crate) struct Risen {
-    environments: HashMap<Box<str>, RisenTotals>,
+pub(crate) struct MonotonicTotals {
+    environments: HashMap<Box<str>, ReportedTotals>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct RisenTotals {
+struct ReportedTotals {
     summed: [u64; TOTALS.len()],
     shown: [u64; TOTALS.len()],
 }
 
 impl Queues {
     /// Reads the environments within `parent`. At most `most` queues get their own series.
-    pub(crate) async fn survey(engine: &Engine, parent: &Parent, most: usize, risen: &mut Risen) -> Self {
+    pub(crate) async fn survey(
+        engine: &Engine,
+        parent: &Parent,
+        most: usize,
+        monotonic_totals: &mut MonotonicTotals,
+    ) -> Self {
         let until = Instant::now() + SURVEY_WAIT_MAX;
         // If the store does not respond, the environments that the engine knows are still reported.
         let unseen =
@@ -121,11 +126,11 @@ impl Queues {
             };
             room -= environment.queues.len();
             seen.queues_left_out += environment.sums.queues - number(environment.queues.len());
-            risen.raise(&environment.name, &mut environment.sums.totals);
+            monotonic_totals.raise(&environment.name, &mut environment.sums.totals);
             seen.environments.push(environment);
         }
         if parent.is_server() {
-            risen.forget(&seen.environments);
+            monotonic_totals.forget(&seen.environments);
         }
         seen
     }
@@ -288,13 +293,13 @@ impl Sums {
     }
 }
 
-impl Risen {
+impl MonotonicTotals {
     /// Makes an environment's totals monotonic: a decrease since the last scrape is ignored, and later
     /// increases are added.
     fn raise(&mut self, name: &str, totals: &mut [u64; TOTALS.len()]) {
         let summed = *totals;
         let Some(known) = self.environments.get_mut(name) else {
-            self.environments.insert(name.into(), RisenTotals { summed, shown: summed });
+            self.environments.insert(name.into(), ReportedTotals { summed, shown: summed });
             return;
         };
         for ((shown, before), now) in known.shown.iter_mut().zip(known.summed).zip(summed) {
@@ -322,11 +327,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn totals_of_an_environment_never_fall() {
-        let mut risen = Risen::default();
+    fn environment_totals_never_decrease() {
+        let mut monotonic_totals = MonotonicTotals::default();
         let mut show = |sum: u64| {
             let mut totals = [sum; TOTALS.len()];
-            risen.raise("e", &mut totals);
+            monotonic_totals.raise("e", &mut totals);
             totals[0]
         };
         assert_eq!([show(100), show(130)], [100, 130]);

@@ -134,7 +134,7 @@ mod tests {
     const HISTOGRAM: Family = Family { name: "fish_length_meters", kind: Kind::Histogram, help: "How long." };
 
     #[test]
-    fn a_label_may_hold_anything() {
+    fn label_values_are_escaped() {
         let mut text = Text::default();
         text.begin(&GAUGE);
         text.sample(&GAUGE, &[("pond", "a\\b\"c\nd"), ("side", "é")], 1.5);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn buckets_count_all_that_is_below_them() {
+    fn histogram_buckets_are_cumulative() {
         let histogram = Histogram::new(&[500, 1_000]);
         [100, 500, 700, 3_000].into_iter().for_each(|value| histogram.record(value));
         let mut text = Text::default();

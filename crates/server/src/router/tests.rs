@@ -134,7 +134,7 @@ const PATHS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn a_verb_is_told_from_method_and_path() {
+fn method_and_path_determine_the_verb_label() {
     for &(method, path, verb) in PATHS {
         for before in ["/v1", "/v1/orgs/o/projects/p/envs/e"] {
             let path = path
@@ -156,7 +156,7 @@ fn endpoint(path: &str) -> Option<&'static str> {
 }
 
 #[test]
-fn a_path_has_its_endpoint_whatever_stands_before_it() {
+fn a_vercel_path_matches_under_any_prefix() {
     for prefix in ["", "/r/iad1", "/_svc/_queues", "/v1/queues", "//"] {
         for (rest, expected) in [
             ("t", Some("topic/{topic}")),
@@ -192,7 +192,7 @@ fn a_path_has_its_endpoint_whatever_stands_before_it() {
 }
 
 #[test]
-fn segments_are_decoded_after_they_were_parted() {
+fn segments_are_decoded_after_splitting() {
     let names = |path: &str| vercel::names(&ROUTER.route(&Method::POST, path).parameters);
     let found = names("/api/v3/topic/my%2Dtopic/consumer/g%5f/lease/a%2Fb%21").expect("names");
     assert_eq!((&*found.topic, &*found.group, &*found.id), ("my-topic", "g_", "a/b!"));

@@ -85,8 +85,8 @@ fn order_of<'a>(call: &'a Call<'_>, body: &Bytes, part: &Part<'_>) -> Result<Ord
     let mut event = event(&call.names.topic, |name| part.header(name).or_else(|| of_call(name)))?;
     let key = Key::of_vercel(key);
     if part.payload.len() > CHUNK_BYTES {
-        let (environment, queue, makes) = (&*call.environment, call.log(), call.makes_log());
-        let draft = Draft { environment, queue, makes, event, options, key, digest: None };
+        let (environment, queue, create_if_missing) = (&*call.environment, call.log(), call.log_resources());
+        let draft = Draft { environment, queue, create_if_missing, event, options, key, digest: None };
         return Ok(Order::Alone(Box::new(draft), body.slice_ref(part.payload)));
     }
     event.data = EventData::from_body(event.text("datacontenttype"), part.payload.to_vec());
@@ -166,7 +166,7 @@ async fn send_together(app: &App, call: &Call<'_>, sends: Vec<Send>) -> Result<V
     let count = sends.len();
     let settle = Settle { settlements: Vec::new(), sends, require: Require::All };
     let command = Command::Settle(settle);
-    let answer = app.ask_making(&call.environment, &call.makes_log(), command).await?;
+    let answer = app.ask_creating(&call.environment, &call.log_resources(), command).await?;
     match answer.outcome {
         Outcome::Settled { sent, .. } if sent.len() == count => Ok(sent),
         Outcome::Rejected(rejection) => Err(rejection.into()),

@@ -21,7 +21,7 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome, Rejection};
 use millpond_engine::Answer;
 
-use super::answer_body::Writer;
+use super::response_body::Writer;
 use super::{Call, Refusal};
 use crate::app::App;
 use crate::error::ApiError;
@@ -46,7 +46,7 @@ pub(crate) async fn receive(app: &App, call: &Call<'_>, _: Body) -> Result<Respo
         CursorFallback::Earliest => Start::Earliest,
         CursorFallback::Latest => Start::Latest,
     };
-    let answer = app.ask_making(&call.environment, &call.makes_group(start), command).await?;
+    let answer = app.ask_creating(&call.environment, &call.group_resources(start), command).await?;
     match answer.outcome {
         Outcome::Rejected(rejection) => Err(rejection.into()),
         _ => respond(app, call, &options, group_tag(&call.names.group), answer).await,
@@ -80,8 +80,8 @@ pub(crate) async fn receive_by_id(app: &App, call: &Call<'_>, _: Body) -> Result
     if let Outcome::Rejected(Rejection::QueueNotFound { .. }) = answer.outcome {
         // Do not create a group for a message that does not exist.
         find(app, call, message).await?;
-        let makes = call.makes_group(Start::default());
-        answer = app.ask_making(&call.environment, &makes, command).await?;
+        let create_if_missing = call.group_resources(Start::default());
+        answer = app.ask_creating(&call.environment, &create_if_missing, command).await?;
     }
     match answer.outcome {
         Outcome::Rejected(rejection) => Err(not_by_id(rejection, app.engine.now())),
@@ -162,7 +162,7 @@ async fn respond(
         *response.status_mut() = StatusCode::NO_CONTENT;
         return Ok(response);
     }
-    Ok(writer.finish(&app.answers)?)
+    Ok(writer.finish(&app.responses)?)
 }
 
 /// Returns how many messages fit into [`VERCEL_RECEIVE_BYTES_MAX`]. The first always counts as fitting.

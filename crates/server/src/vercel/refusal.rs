@@ -19,10 +19,10 @@ const RETRY_AFTER_SECONDS: u64 = 1;
 
 /// An error of the Vercel API.
 #[derive(Debug)]
-pub(crate) struct Refusal(Box<Particulars>);
+pub(crate) struct Refusal(Box<RefusalDetails>);
 
 #[derive(Debug)]
-struct Particulars {
+struct RefusalDetails {
     /// The error code in metrics.
     code: ErrorCode,
     status: u16,
@@ -46,7 +46,7 @@ impl Refusal {
         let details = Vec::new();
         let (retry_after_seconds, allow, cause) = (None, None, None);
         let text = text.into();
-        Self(Box::new(Particulars { code, status, text, details, retry_after_seconds, allow, cause }))
+        Self(Box::new(RefusalDetails { code, status, text, details, retry_after_seconds, allow, cause }))
     }
 
     /// Reports a message that does not exist or is not visible to this request.
@@ -113,7 +113,7 @@ impl From<ApiError> for Refusal {
         let retry_after_seconds = problem.retry_after_ms.map(|milliseconds| milliseconds.div_ceil(1_000));
         let retry_after_seconds = retry_after_seconds.or((status == 429).then_some(RETRY_AFTER_SECONDS));
         let details = Vec::new();
-        Self(Box::new(Particulars { code, status, text, details, retry_after_seconds, allow, cause }))
+        Self(Box::new(RefusalDetails { code, status, text, details, retry_after_seconds, allow, cause }))
     }
 }
 
@@ -136,7 +136,7 @@ impl From<Rejection> for Refusal {
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        let Particulars { code, status, text, details, retry_after_seconds, allow, cause } = *self.0;
+        let RefusalDetails { code, status, text, details, retry_after_seconds, allow, cause } = *self.0;
         let has_body = !text.is_empty();
         let body = if has_body { Body::from(answer::render_error(&text, &details)) } else { Body::empty() };
         let mut response = Response::new(body);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_in_trouble_is_500_and_a_full_or_stopping_server_429() {
+    fn a_storage_failure_is_500_and_a_full_or_stopping_server_is_429() {
         for (code, status) in [
             (ErrorCode::EnvironmentNotFound, 500),
             (ErrorCode::OutcomeUnknown, 500),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_is_told_in_whole_seconds() {
+    fn retry_after_is_in_whole_seconds() {
         let refusal = Refusal::new(ErrorCode::InvalidState, 409, "leased").retry_after(0);
         assert_eq!(refusal.into_response().headers()[RETRY_AFTER], "1");
         let refusal = Refusal::from(ApiError::retryable(ErrorCode::ServerOverloaded, "too much".to_owned()));
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reached_concurrency_says_how_much_is_in_flight() {
+    fn a_concurrency_error_reports_the_number_in_flight() {
         let refusal = Refusal::from(Rejection::ConcurrencyReached { in_flight: 5, limit: 3 });
         let expected = [("currentInflight", Detail::Number(5)), ("maxConcurrency", Detail::Number(3))];
         assert_eq!((refusal.status(), &refusal.0.details[..]), (429, &expected[..]));

@@ -23,7 +23,7 @@ pub(crate) async fn send(app: &App, call: &Call<'_>, body: Body) -> Result<Respo
     let draft = Draft {
         environment: &call.environment,
         queue: call.log(),
-        makes: call.makes_log(),
+        create_if_missing: call.log_resources(),
         event: event(&call.names.topic, |name| call.header(name))?,
         options,
         key: Key::of_vercel(key),

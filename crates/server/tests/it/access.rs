@@ -188,7 +188,7 @@ async fn a_rate_limit_applies_to_one_key_and_says_when_to_retry() {
 }
 
 #[tokio::test]
-async fn a_refused_request_is_answered_without_reading_its_body() {
+async fn a_request_is_refused_without_reading_its_body() {
     let locked = Locked::start().await;
     let reader = format!("Bearer {}", locked.key(json!({ "scopes": ["events:read"] })).await);
     for (authorization, status) in [("Bearer wrong", 401), (&reader, 403)] {
@@ -251,7 +251,7 @@ async fn invalid_requests_for_a_key_name_the_field_and_an_open_server_creates_no
 }
 
 #[tokio::test]
-async fn a_vercel_client_is_told_not_to_retry_if_the_environment_of_its_key_is_missing() {
+async fn a_vercel_error_is_not_retryable_if_the_environment_of_the_key_is_missing() {
     let locked = Locked::start().await;
     let key = locked.key(json!({ "scopes": ["events:publish"], "parent": OTHER })).await;
     assert_eq!(locked.call(&key, "POST /api/v3/topic/t", json!(1)).await.status, 403);

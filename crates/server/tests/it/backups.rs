@@ -27,7 +27,7 @@ async fn ended(server: &Server, name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_backup_is_begun_looked_at_and_says_why_it_failed() {
+async fn a_backup_can_be_started_and_polled_and_reports_its_failure() {
     let directory = tempfile::tempdir().expect("a directory");
     for name in ["20261201t032243091z.part", "another.part"] {
         std::fs::create_dir(directory.path().join(name)).expect("it is made");
@@ -47,7 +47,7 @@ async fn a_backup_is_begun_looked_at_and_says_why_it_failed() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused() {
+async fn invalid_backup_requests_are_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let server = with_directory(directory.path()).await;
     for (path, status, code) in [

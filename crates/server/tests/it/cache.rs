@@ -54,7 +54,7 @@ impl Server {
 }
 
 #[tokio::test]
-async fn a_value_is_given_back_byte_for_byte_until_it_is_removed() {
+async fn a_value_is_returned_byte_for_byte_until_it_is_deleted() {
     let server = server().await;
     assert_eq!(server.kept(KEY).await, None);
     let value = " {\"b\" : 1.50, \"a\":[\"\\u00e4\"],\"b\":2}\n";
@@ -69,7 +69,7 @@ async fn a_value_is_given_back_byte_for_byte_until_it_is_removed() {
 }
 
 #[tokio::test]
-async fn what_vercels_clients_send_is_taken() {
+async fn requests_of_vercels_clients_are_accepted() {
     let server = server().await;
     let named = ("x-vercel-cache-item-name", "celery-task-meta-1");
     for content_type in [None, Some("text/plain;charset=UTF-8"), Some("Application/JSON")] {
@@ -82,7 +82,7 @@ async fn what_vercels_clients_send_is_taken() {
 }
 
 #[tokio::test]
-async fn one_key_may_be_written_in_several_ways() {
+async fn keys_are_percent_decoded() {
     let server = server().await;
     server.keep("/v1/cache/users%2F1$%C3%A4", &[], "1").await.ok();
     assert_eq!(server.kept("/v1/cache/%75sers%2f1%24%c3%a4").await.as_deref(), Some("1"));
@@ -94,7 +94,7 @@ async fn one_key_may_be_written_in_several_ways() {
 }
 
 #[tokio::test]
-async fn a_value_is_gone_when_its_time_is_over() {
+async fn a_value_expires_after_its_ttl() {
     let (server, clock) = server_on_a_clock().await;
     server.keep(KEY, &[("x-vercel-revalidate", "60")], "1").await.ok();
     server.keep("/v1/cache/stays", &[], "2").await.ok();
@@ -115,7 +115,7 @@ async fn a_value_is_gone_when_its_time_is_over() {
 }
 
 #[tokio::test]
-async fn a_tag_removes_what_has_it_and_nothing_else() {
+async fn revalidating_a_tag_removes_only_the_tagged_values() {
     let server = server().await;
     let path = |key: &str| format!("/v1/cache/{key}");
     for (key, tags) in [("one", "a"), ("two", "b, c d"), ("three", "a,b"), ("four", "ab"), ("five", "")] {
@@ -145,7 +145,7 @@ async fn a_tag_removes_what_has_it_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_refused_call_names_what_is_wrong_and_changes_nothing() {
+async fn a_refused_request_names_the_problem_and_changes_nothing() {
     let server = server().await;
     server.keep(KEY, &[], "1").await.ok();
     let (long_tag, many_tags) = ("t".repeat(257), "t,".repeat(128) + "t");
@@ -196,7 +196,7 @@ async fn a_refused_call_names_what_is_wrong_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_value_may_have_two_mebibytes() {
+async fn a_value_is_limited_to_2_mib() {
     let server = server().await;
     let largest = format!("\"{}\"", "v".repeat(VERCEL_CACHE_VALUE_BYTES_MAX - 2));
     server.keep(KEY, &[], largest.clone()).await.ok();
@@ -207,7 +207,7 @@ async fn a_value_may_have_two_mebibytes() {
 }
 
 #[tokio::test]
-async fn what_is_held_stays_within_the_bytes_that_it_may_have() {
+async fn usage_stays_within_capacity() {
     let server = server().await;
     let metric = |page: &str, name: &str| {
         let line =
@@ -246,7 +246,7 @@ async fn what_is_held_stays_within_the_bytes_that_it_may_have() {
 }
 
 #[tokio::test]
-async fn unless_it_is_turned_on_there_is_no_cache() {
+async fn the_cache_is_disabled_by_default() {
     let server = Server::start().await;
     for (method, path) in [
         (Method::GET, KEY),
@@ -262,7 +262,7 @@ async fn unless_it_is_turned_on_there_is_no_cache() {
 }
 
 #[tokio::test]
-async fn what_a_web_page_can_send_is_refused() {
+async fn cross_site_requests_are_refused() {
     let server = server().await;
     server.keep(KEY, &[("x-vercel-cache-tags", "a")], "1").await.ok();
     for (name, value, status, code) in [

@@ -35,7 +35,7 @@ async fn counts(server: &Server) -> [u64; 3] {
 }
 
 #[tokio::test]
-async fn an_answer_that_was_read_is_delivered() {
+async fn a_fully_read_response_confirms_its_leases() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1", "2"]).await;
     let (mut client, serving) = connect(&server, 64);
@@ -50,7 +50,7 @@ async fn an_answer_that_was_read_is_delivered() {
 }
 
 #[tokio::test]
-async fn an_answer_that_the_connection_did_not_take_whole_is_taken_back() {
+async fn a_partly_written_response_revokes_its_leases() {
     const ON_THE_WAY: usize = 64;
     let server = Server::with_queue(json!({ "max_deliveries": 1 })).await;
     server.send(&["1", "2", "3"]).await;
@@ -73,7 +73,7 @@ async fn an_answer_that_the_connection_did_not_take_whole_is_taken_back() {
 }
 
 #[tokio::test]
-async fn over_tcp_too() {
+async fn a_partly_written_response_revokes_its_leases_over_tcp() {
     let server = Server::with_queue(json!({})).await;
     // More than two sockets can buffer. 33 messages fit into one response, and the other leases are revoked
     // at once.
@@ -100,7 +100,7 @@ async fn over_tcp_too() {
 }
 
 #[tokio::test]
-async fn each_answer_of_a_connection_counts_for_itself() {
+async fn each_response_on_a_connection_is_confirmed_separately() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1", "2", "3"]).await;
     let (mut client, serving) = connect(&server, 64);
@@ -117,7 +117,7 @@ async fn each_answer_of_a_connection_counts_for_itself() {
 }
 
 #[tokio::test]
-async fn pipelined_answers_are_each_delivered_once_written() {
+async fn pipelined_responses_are_each_confirmed_once_written() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1", "2", "3"]).await;
     let (mut client, serving) = connect(&server, 100);
@@ -166,7 +166,7 @@ impl tokio::io::AsyncWrite for NeverFlushes {
 }
 
 #[tokio::test]
-async fn written_is_not_delivered_before_it_is_flushed() {
+async fn a_response_is_not_confirmed_until_it_is_flushed() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1"]).await;
     let (mut client, stream) = duplex(1 << 16);
@@ -182,7 +182,7 @@ async fn written_is_not_delivered_before_it_is_flushed() {
 
 /// A client that reads only after sending its whole body still gets the error, and can reuse the connection.
 #[tokio::test]
-async fn a_refusal_is_there_for_who_sends_the_whole_body_first() {
+async fn a_client_that_sends_its_whole_body_first_still_gets_the_error() {
     let server = Server::with_queue(json!({})).await;
     // Far smaller than any of the bodies, yet large enough to drain them long before the server stops lingering.
     let (mut client, serving) = connect(&server, 128 << 10);

@@ -22,7 +22,7 @@ async fn kill(server: &Server, count: usize) -> Vec<String> {
 }
 
 /// Returns a server whose queue dead-letters a message on its first nack.
-async fn mortal() -> Server {
+async fn single_attempt_server() -> Server {
     Server::with_queue(json!({ "max_deliveries": 1 })).await
 }
 
@@ -37,8 +37,8 @@ fn ids_of(page: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn a_list_goes_through_all_of_them_once() {
-    let server = mortal().await;
+async fn paging_lists_each_dead_letter_once() {
+    let server = single_attempt_server().await;
     let messages = kill(&server, 7).await;
     let mut seen = Vec::new();
     let mut token = String::new();
@@ -62,7 +62,7 @@ async fn a_list_goes_through_all_of_them_once() {
 
 #[tokio::test]
 async fn a_token_of_another_list_is_refused() {
-    let server = mortal().await;
+    let server = single_attempt_server().await;
     kill(&server, 2).await;
     let page = server.get(&format!("{LIST}?page_size=1")).await.ok();
     let token = page["next_page_token"].as_str().expect("a token");
@@ -76,8 +76,8 @@ async fn a_token_of_another_list_is_refused() {
 }
 
 #[tokio::test]
-async fn a_replay_brings_back_all_or_those_that_it_names() {
-    let server = mortal().await;
+async fn a_replay_covers_all_dead_letters_or_the_listed_ones() {
+    let server = single_attempt_server().await;
     let messages = kill(&server, 250).await;
     let named = json!({ "message_ids": [messages[3], messages[4], "no id"] });
     assert_eq!(server.post(REPLAY, named).await.ok(), json!({ "replayed_count": "2" }));
@@ -88,8 +88,8 @@ async fn a_replay_brings_back_all_or_those_that_it_names() {
 }
 
 #[tokio::test]
-async fn a_replay_under_a_key_is_done_once() {
-    let server = mortal().await;
+async fn a_replay_with_an_idempotency_key_runs_once() {
+    let server = single_attempt_server().await;
     kill(&server, 2).await;
     let call = async || server.call(Method::POST, REPLAY, &[("idempotency-key", "k")], "").await;
     assert_eq!(call().await.ok(), json!({ "replayed_count": "2" }));
@@ -103,7 +103,7 @@ async fn a_replay_under_a_key_is_done_once() {
 
 #[tokio::test]
 async fn a_redrive_moves_to_another_queue() {
-    let server = mortal().await;
+    let server = single_attempt_server().await;
     server.post_nothing("/v1/queues?queue_id=other").await.ok();
     kill(&server, 3).await;
     let moved = server.post(REDRIVE, json!({ "destination": "other" })).await.ok();
@@ -120,7 +120,7 @@ async fn a_redrive_moves_to_another_queue() {
 }
 
 #[tokio::test]
-async fn a_redrive_without_a_destination_sends_home_what_came_as_a_dead_letter() {
+async fn a_redrive_without_a_destination_returns_dead_letters_to_their_source() {
     let server = Server::start().await;
     server.post_nothing("/v1/queues?queue_id=other").await.ok();
     let spec = json!({ "max_deliveries": 1, "dead_letter_queue": "other" });
@@ -132,8 +132,8 @@ async fn a_redrive_without_a_destination_sends_home_what_came_as_a_dead_letter()
 }
 
 #[tokio::test]
-async fn a_redrive_to_nowhere_moves_nothing() {
-    let server = mortal().await;
+async fn a_redrive_to_an_invalid_destination_moves_nothing() {
+    let server = single_attempt_server().await;
     kill(&server, 1).await;
     let elsewhere = "orgs/a/projects/b/envs/c/queues/d";
     for (destination, refusal) in
@@ -146,8 +146,8 @@ async fn a_redrive_to_nowhere_moves_nothing() {
 }
 
 #[tokio::test]
-async fn a_purge_takes_what_it_is_told_to() {
-    let server = mortal().await;
+async fn a_purge_removes_only_its_target() {
+    let server = single_attempt_server().await;
     let purge =
         async |body: Value| server.post("/v1/queues/q:purge", body).await.ok()["purged_count"].clone();
     kill(&server, 2).await;
@@ -161,7 +161,7 @@ async fn a_purge_takes_what_it_is_told_to() {
 }
 
 #[tokio::test]
-async fn a_verb_over_no_queue_is_not_found() {
+async fn verbs_on_a_missing_queue_are_not_found() {
     let server = Server::start().await;
     for verb in ["peek", "purge", "redrive", "replay"] {
         let reply = server.post_nothing(&format!("/v1/queues/q:{verb}")).await;

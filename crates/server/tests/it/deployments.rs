@@ -15,7 +15,7 @@ fn ids(deployment: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_deployment_is_made_replaced_listed_and_removed() {
+async fn a_deployment_is_created_replaced_listed_and_deleted() {
     let server = Server::start().await;
     assert_eq!(server.get("/v1/deployments").await.ok(), json!({ "deployments": [] }));
     let triggers = json!({ "triggers": [trigger("orders", "billing"), trigger("orders", "audit")] });
@@ -60,7 +60,7 @@ async fn a_deployment_is_made_replaced_listed_and_removed() {
 }
 
 #[tokio::test]
-async fn triggers_are_shown_in_the_order_in_which_they_were_given() {
+async fn triggers_are_returned_in_request_order() {
     let server = Server::start().await;
     let groups: Vec<_> = (1..=11).map(|number| trigger("orders", &format!("g{number}"))).collect();
     let made = server.post("/v1/deployments?deployment_id=d", json!({ "triggers": groups })).await.ok();
@@ -70,7 +70,7 @@ async fn triggers_are_shown_in_the_order_in_which_they_were_given() {
 }
 
 #[tokio::test]
-async fn what_a_deployment_cannot_have_is_refused_by_field_and_stores_nothing() {
+async fn an_invalid_deployment_names_the_field_and_stores_nothing() {
     let server = Server::start().await;
     server.post("/v1/triggers?trigger_id=taken-1", trigger("mail", "mailer")).await.ok();
     let good = || trigger("orders", "billing");
@@ -132,7 +132,7 @@ async fn a_target_that_is_not_allowed_refuses_the_deployment() {
 }
 
 #[tokio::test]
-async fn what_was_sent_by_a_deployment_stays_when_it_is_removed() {
+async fn messages_outlive_the_deployment_that_sent_them() {
     let server = Server::start().await;
     server.post("/v1/topics?topic_id=orders", json!({})).await.ok();
     let body = json!({ "triggers": [trigger("orders", "billing")] });

@@ -147,7 +147,7 @@ pub(crate) fn check(method: &Method, path: &str, reply: &Reply) {
 }
 
 #[test]
-fn the_committed_document_is_the_present_one() {
+fn the_committed_document_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/openapi.json");
     let kept = std::fs::read_to_string(path).expect("docs/openapi.json can be read");
     let command = "cargo run -p millpond-server --example openapi > docs/openapi.json";
@@ -193,7 +193,7 @@ async fn every_documented_operation_is_routed() {
 }
 
 #[test]
-fn a_template_takes_its_paths_only() {
+fn a_template_matches_only_its_own_paths() {
     for (template, path, like) in [
         ("/v1/queues/{queue}", "/v1/queues/q", true),
         ("/v1/queues/{queue}", "/v1/queues/q/x", false),
@@ -207,7 +207,7 @@ fn a_template_takes_its_paths_only() {
 }
 
 #[test]
-fn an_answer_that_is_not_documented_fails_its_test() {
+fn an_undocumented_response_fails_its_test() {
     let reply = |status, content_type: &'static str, body: &str| {
         let mut headers = axum::http::HeaderMap::new();
         headers.insert("content-type", axum::http::HeaderValue::from_static(content_type));

@@ -28,7 +28,7 @@ async fn an_error_is_a_problem_with_the_id_of_its_request() {
 }
 
 #[tokio::test]
-async fn a_retryable_error_says_when() {
+async fn a_retryable_error_has_a_retry_delay() {
     let server = Server::with_queue(json!({})).await;
     server.engine.shut_down().await;
     let reply = server.post("/v1/queues/q:send", json!({ "events": [event("1")] })).await;
@@ -50,7 +50,7 @@ async fn a_refused_field_is_named_with_value_and_limit() {
 }
 
 #[tokio::test]
-async fn what_only_the_core_refuses_is_named_by_its_path_too() {
+async fn a_field_rejected_by_the_core_is_named_by_its_request_path() {
     let server = Server::start().await;
     for (spec, field) in [
         (json!({ "delay": "60s", "retention": "60s" }), "spec.delay"),
@@ -67,7 +67,7 @@ async fn what_only_the_core_refuses_is_named_by_its_path_too() {
 }
 
 #[tokio::test]
-async fn json_that_is_none_is_refused_everywhere() {
+async fn malformed_json_is_refused_everywhere() {
     let server = Server::with_queue(json!({})).await;
     for path in
         ["/v1/queues", "/v1/queues/q:send", "/v1/queues/q:lease", "/v1/queues/q:ack", "/v1/queues/q:pause"]
@@ -83,7 +83,7 @@ async fn json_that_is_none_is_refused_everywhere() {
 }
 
 #[tokio::test]
-async fn query_parameters_are_known_and_given_once() {
+async fn unknown_and_repeated_query_parameters_are_refused() {
     let server = Server::with_queue(json!({})).await;
     for (method, path, code) in [
         (Method::GET, "/v1/queues/q?x=1", "unknown_field"),

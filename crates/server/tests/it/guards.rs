@@ -46,7 +46,7 @@ async fn http_1_0_may_omit_the_host_but_not_name_a_foreign_one() {
 }
 
 #[tokio::test]
-async fn hosts_of_ours_are_answered() {
+async fn allowed_hosts_are_served() {
     let server = Server::with_queue(json!({})).await;
     for host in ["127.0.0.1:8400", "localhost:8400", "[::1]:8400", "localhost", "queue.example.com"] {
         server.call(Method::GET, "/v1/queues/q", &[("host", host)], Body::empty()).await.ok();
@@ -54,7 +54,7 @@ async fn hosts_of_ours_are_answered() {
 }
 
 #[tokio::test]
-async fn other_origins_are_refused_whatever_they_ask() {
+async fn other_origins_are_refused_for_every_request() {
     let server = Server::with_queue(json!({})).await;
     for (name, value) in [
         ("origin", "http://evil.example"),

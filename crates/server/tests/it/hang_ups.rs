@@ -34,7 +34,7 @@ async fn waiting_client(server: &Server, address: std::net::SocketAddr) -> TcpSt
 }
 
 #[tokio::test]
-async fn a_client_that_hangs_up_while_it_waits_leaves_the_queue_at_once() {
+async fn a_disconnect_cancels_a_long_poll_immediately() {
     let server = Server::with_queue(json!({ "max_deliveries": 1 })).await;
     let address = listen(&server).await;
     for with_reset in [false, true] {
@@ -53,7 +53,7 @@ async fn a_client_that_hangs_up_while_it_waits_leaves_the_queue_at_once() {
 }
 
 #[tokio::test]
-async fn a_client_that_shuts_its_side_only_is_taken_to_be_gone() {
+async fn a_half_close_counts_as_a_disconnect() {
     let server = Server::with_queue(json!({})).await;
     let address = listen(&server).await;
     let mut client = waiting_client(&server, address).await;
@@ -65,7 +65,7 @@ async fn a_client_that_shuts_its_side_only_is_taken_to_be_gone() {
 }
 
 #[tokio::test]
-async fn a_client_that_stays_gets_the_message_that_another_left() {
+async fn a_waiting_client_gets_the_message_after_another_disconnects() {
     let server = Server::with_queue(json!({})).await;
     let address = listen(&server).await;
     let first = waiting_client(&server, address).await;
@@ -139,7 +139,7 @@ fn random(seed: u64) -> u64 {
 }
 
 /// Sends a request, then disconnects after a few yields or after reading some bytes.
-async fn impatient(mut stream: impl AsyncRead + AsyncWrite + Unpin, number: u64) {
+async fn disconnecting_client(mut stream: impl AsyncRead + AsyncWrite + Unpin, number: u64) {
     let most = 1 + u32::try_from(random(number) % 3).expect("small");
     if stream.write_all(lease_request(most).as_bytes()).await.is_err() {
         return;
@@ -172,17 +172,17 @@ async fn start_pair(
         let (client, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
         let (stream, _) = accepted.expect("a connection");
         tasks.spawn(serve_connection(Recorded { stream, taken: recorded }, router, watch));
-        tasks.spawn(impatient(client.expect("a connection"), number));
+        tasks.spawn(disconnecting_client(client.expect("a connection"), number));
     } else {
         let (client, stream) = duplex(200);
         tasks.spawn(serve_connection(Recorded { stream, taken: recorded }, router, watch));
-        tasks.spawn(impatient(client, number));
+        tasks.spawn(disconnecting_client(client, number));
     }
     taken
 }
 
 #[tokio::test]
-async fn every_spent_delivery_belongs_to_an_answer_that_was_taken_whole() {
+async fn every_counted_delivery_belongs_to_a_fully_written_response() {
     const CLIENTS: u64 = 10_000;
     const AT_ONCE: usize = 256;
     const SEND_EACH: u64 = 8;

@@ -226,13 +226,13 @@ impl Server {
     /// The timeout is well below the 20 s of a long poll, to prove that a disconnect is detected on the
     /// socket and not by the poll's expiry.
     #[track_caller]
-    pub(crate) fn until(&self, is_so: impl Fn(&QueueView) -> bool) -> impl Future<Output = ()> {
+    pub(crate) fn until(&self, condition: impl Fn(&QueueView) -> bool) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
         let begun = Instant::now();
         async move {
             loop {
                 let view = self.view().await;
-                if is_so(&view) {
+                if condition(&view) {
                     return;
                 }
                 assert!(begun.elapsed() < NOTICED_WITHIN, "{caller}: {view:?}");

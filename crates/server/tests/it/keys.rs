@@ -32,7 +32,7 @@ async fn check(server: &Server, method: Method, path: &str, body: Value) -> Valu
 }
 
 #[tokio::test]
-async fn making_changing_and_deleting_can_be_repeated() {
+async fn create_update_and_delete_are_idempotent_with_a_key() {
     let server = Server::start().await;
     let made = check(&server, Method::POST, "/v1/queues", json!({})).await;
     let id = made["name"].as_str().and_then(|name| name.rsplit('/').next()).expect("a name").to_owned();
@@ -58,7 +58,7 @@ async fn making_changing_and_deleting_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn an_etag_that_the_call_itself_made_old_does_not_matter() {
+async fn a_repeat_succeeds_although_the_first_request_changed_the_etag() {
     let server = Server::with_queue(json!({})).await;
     let etag = server.get("/v1/queues/q").await.ok()["meta"]["etag"].as_str().expect("an etag").to_owned();
     check(&server, Method::PATCH, &format!("/v1/queues/q?etag={etag}"), json!({ "spec": { "delay": "1s" } }))
@@ -68,7 +68,7 @@ async fn an_etag_that_the_call_itself_made_old_does_not_matter() {
 }
 
 #[tokio::test]
-async fn verbs_can_be_repeated() {
+async fn verbs_are_idempotent_with_a_key() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1", "2", "3"]).await;
     check(&server, Method::POST, "/v1/queues/q:pause", json!({})).await;
@@ -84,7 +84,7 @@ async fn verbs_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn a_settle_that_was_done_is_not_stale_when_it_is_repeated() {
+async fn a_repeated_settle_is_not_reported_as_stale() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1"]).await;
     let held = server.lease(json!({})).await;
@@ -99,7 +99,7 @@ async fn a_settle_that_was_done_is_not_stale_when_it_is_repeated() {
 }
 
 #[tokio::test]
-async fn what_was_refused_or_only_checked_is_not_remembered() {
+async fn refused_and_validate_only_requests_do_not_store_their_key() {
     let server = Server::start().await;
     let path = "/v1/queues/q:pause";
     let reply = keyed(&server, &Method::POST, path, "k", "{}").await;
@@ -116,7 +116,7 @@ async fn what_was_refused_or_only_checked_is_not_remembered() {
 }
 
 #[tokio::test]
-async fn a_key_is_checked_on_every_call_that_takes_one() {
+async fn a_key_is_validated_on_every_request_that_takes_one() {
     let server = Server::with_queue(json!({})).await;
     let long = "k".repeat(256);
     for (method, path) in [

@@ -26,7 +26,7 @@ fn generation(message: &Value) -> &str {
 }
 
 #[tokio::test]
-async fn an_answer_holds_data_of_256_kib_and_names_where_more_is() {
+async fn payloads_up_to_256_kib_are_inlined_and_larger_ones_get_a_url() {
     let server = Server::with_queue(json!({})).await;
     for bytes in [CHUNK_BYTES, CHUNK_BYTES + 1] {
         send_binary(&server, &[("content-type", "text/plain")], vec![b'x'; bytes]).await.ok();
@@ -48,7 +48,7 @@ async fn an_answer_holds_data_of_256_kib_and_names_where_more_is() {
 }
 
 #[tokio::test]
-async fn whoever_looks_at_large_data_is_told_where_it_is() {
+async fn reading_a_large_message_returns_its_data_url() {
     let server = Server::with_queue(json!({ "max_deliveries": 1 })).await;
     let id = send_large(&server).await;
     let url = format!("/v1/orgs/default/projects/default/envs/default/queues/q/messages/{id}/data");
@@ -74,7 +74,7 @@ async fn whoever_looks_at_large_data_is_told_where_it_is() {
 }
 
 #[tokio::test]
-async fn a_batch_names_large_data_by_the_extension_for_it() {
+async fn a_cloudevents_batch_refers_to_a_large_payload_by_an_extension() {
     let server = Server::with_queue(json!({})).await;
     let id = send_large(&server).await;
     let accept = [("content-type", "application/json"), ("accept", "application/cloudevents-batch+json")];
@@ -87,7 +87,7 @@ async fn a_batch_names_large_data_by_the_extension_for_it() {
 }
 
 #[tokio::test]
-async fn data_comes_as_it_was_sent_and_is_no_page() {
+async fn a_download_is_unchanged_and_cannot_be_rendered_as_a_page() {
     let server = Server::with_queue(json!({})).await;
     for (content_type, body, expected) in [
         (Some("text/html; charset=iso-8859-1"), "<p>", "text/html; charset=iso-8859-1"),
@@ -111,7 +111,7 @@ async fn data_comes_as_it_was_sent_and_is_no_page() {
 }
 
 #[tokio::test]
-async fn ranges_are_what_they_say_across_chunks_and_in_small_data() {
+async fn ranges_work_across_chunks_and_in_small_payloads() {
     let server = Server::with_queue(json!({})).await;
     let large = send_large(&server).await;
     let small = send_binary(&server, &[], made(1_000, true)).await.ok();
@@ -148,7 +148,7 @@ async fn ranges_are_what_they_say_across_chunks_and_in_small_data() {
 }
 
 #[tokio::test]
-async fn data_of_a_leased_message_is_for_its_holder() {
+async fn only_the_lease_holder_can_download_a_leased_message() {
     let server = Server::with_queue(json!({})).await;
     let id = send_large(&server).await;
     let bogus = [("millpond-lease-generation", "7")];
@@ -166,7 +166,7 @@ async fn data_of_a_leased_message_is_for_its_holder() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_not_found() {
+async fn downloading_a_missing_message_is_not_found() {
     let server = Server::with_queue(json!({})).await;
     let id = send_large(&server).await;
     server.post("/v1/queues?queue_id=other", json!({})).await.ok();
@@ -188,7 +188,7 @@ async fn what_is_not_there_is_not_found() {
 }
 
 #[tokio::test]
-async fn who_acks_while_the_data_is_on_its_way_gets_all_of_it() {
+async fn a_download_completes_even_if_the_message_is_acked_meanwhile() {
     let server = Server::with_queue(json!({})).await;
     let id = send_large(&server).await;
     let messages = server.lease(json!({})).await;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::harness::{Server, event, leases, refused};
 
 #[tokio::test]
-async fn a_lease_takes_one_message_unless_told() {
+async fn a_lease_returns_one_message_by_default() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1", "2", "3"]).await;
     let messages = server.post_nothing("/v1/queues/q:lease").await.ok();
@@ -20,7 +20,7 @@ async fn a_lease_takes_one_message_unless_told() {
 }
 
 #[tokio::test]
-async fn a_batch_is_filled_for_at_most_so_long() {
+async fn the_wait_to_fill_a_batch_is_bounded() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1"]).await;
     let call =
@@ -38,7 +38,7 @@ async fn a_batch_is_filled_for_at_most_so_long() {
 }
 
 #[tokio::test]
-async fn a_waiting_call_is_answered_by_a_send() {
+async fn a_send_completes_a_long_poll() {
     let server = Server::with_queue(json!({})).await;
     let call = json!({ "wait": "20s" });
     let (messages, _) = tokio::join!(server.lease(call), async {
@@ -49,7 +49,7 @@ async fn a_waiting_call_is_answered_by_a_send() {
 }
 
 #[tokio::test]
-async fn a_queue_that_goes_away_ends_the_waits_on_it() {
+async fn deleting_a_queue_ends_its_long_polls() {
     let server = Server::with_queue(json!({})).await;
     let (reply, _) = tokio::join!(server.post("/v1/queues/q:lease", json!({ "wait": "20s" })), async {
         server.until(|view| view.waiting > 0).await;
@@ -59,7 +59,7 @@ async fn a_queue_that_goes_away_ends_the_waits_on_it() {
 }
 
 #[tokio::test]
-async fn ack_nack_and_extend_do_what_they_say() {
+async fn ack_nack_and_extend_take_effect() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1", "2", "3"]).await;
     let messages = server.lease(json!({ "max_messages": 3 })).await;
@@ -112,7 +112,7 @@ async fn a_lease_is_settled_through_its_own_queue_only() {
 }
 
 #[tokio::test]
-async fn a_batch_of_cloudevents_is_answered_to_who_asks_for_it() {
+async fn a_lease_returns_a_cloudevents_batch_on_request() {
     let server = Server::with_queue(json!({})).await;
     let mut sent = event("1");
     sent["extensions"] = json!({ "traceid": "t1" });
@@ -131,7 +131,7 @@ async fn a_batch_of_cloudevents_is_answered_to_who_asks_for_it() {
 }
 
 #[tokio::test]
-async fn a_dead_letter_tells_where_it_died() {
+async fn a_dead_letter_names_its_source_queue() {
     let server = Server::start().await;
     server.post_nothing("/v1/queues?queue_id=dead").await.ok();
     let spec = json!({ "dead_letter_queue": "dead", "max_deliveries": 1 });

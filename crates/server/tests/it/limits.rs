@@ -20,7 +20,7 @@ fn in_pieces(body: Vec<u8>) -> Body {
 }
 
 #[tokio::test]
-async fn a_call_of_json_has_1_mib() {
+async fn a_json_request_is_limited_to_1_mib() {
     let server = Server::with_queue(json!({})).await;
     let body = |bytes: usize| {
         let mut body = json!({ "events": [event("1")] }).to_string().into_bytes();
@@ -47,7 +47,7 @@ async fn a_call_of_json_has_1_mib() {
 }
 
 #[tokio::test]
-async fn a_body_that_is_told_to_be_too_long_is_not_read() {
+async fn a_body_with_an_oversized_declared_length_is_not_read() {
     let server = Server::with_queue(json!({})).await;
     let body = Unreadable(u64::try_from(CALL_BYTES_MAX).expect("it fits") + 1);
     let reply = post(&server, PATH, Body::new(body)).await;
@@ -74,7 +74,7 @@ impl http_body::Body for Unreadable {
 }
 
 #[tokio::test]
-async fn an_event_of_json_has_256_kib() {
+async fn a_json_event_is_limited_to_256_kib() {
     let server = Server::with_queue(json!({})).await;
     let padded = |bytes: usize| {
         let mut padded = event("1");
@@ -90,7 +90,7 @@ async fn an_event_of_json_has_256_kib() {
 }
 
 #[tokio::test]
-async fn a_call_has_1_to_100_items() {
+async fn a_request_has_1_to_100_items() {
     let server = Server::with_queue(json!({})).await;
     let events = |count: usize| json!({ "events": vec![event("1"); count] });
     let lease = json!({ "message_id": "m", "lease_generation": "1" });

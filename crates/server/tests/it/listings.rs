@@ -48,7 +48,7 @@ fn named(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn queues_come_in_the_order_of_their_names() {
+async fn queues_are_listed_in_name_order() {
     let server = with_queues(12).await;
     let all = server.get("/v1/queues").await.ok();
     assert_eq!((ids(&all), &all["next_page_token"]), (named(0..12), &json!("")));
@@ -62,7 +62,7 @@ async fn queues_come_in_the_order_of_their_names() {
 }
 
 #[tokio::test]
-async fn a_page_has_50_queues_unless_told() {
+async fn a_page_has_50_queues_by_default() {
     let server = with_queues(51).await;
     let page = server.get("/v1/queues").await.ok();
     assert_eq!(ids(&page).len(), 50);
@@ -71,7 +71,7 @@ async fn a_page_has_50_queues_unless_told() {
 }
 
 #[tokio::test]
-async fn a_filter_chooses() {
+async fn a_filter_selects_matching_queues() {
     let server = with_queues(12).await;
     for (filter, wanted) in [
         ("paused%20=%20true", named([0, 5, 10])),
@@ -90,7 +90,7 @@ async fn a_filter_chooses() {
 }
 
 #[tokio::test]
-async fn a_queue_that_comes_or_goes_between_pages_disturbs_no_other() {
+async fn creating_or_deleting_a_queue_between_pages_affects_no_other() {
     let server = with_queues(6).await;
     let first = server.get("/v1/queues?page_size=3").await.ok();
     server.delete("/v1/queues/q02").await.ok();
@@ -121,7 +121,7 @@ async fn a_token_belongs_to_its_list() {
 }
 
 #[tokio::test]
-async fn parameters_that_make_no_sense_are_refused() {
+async fn invalid_parameters_are_refused() {
     let server = with_queues(1).await;
     for (query, code, field) in [
         ("page_size=-1", "invalid_field", "page_size"),

@@ -60,7 +60,7 @@ fn request_id(reply: &Reply) -> &str {
 }
 
 #[tokio::test]
-async fn a_request_is_told_with_its_id_and_nothing_of_what_was_sent() {
+async fn a_request_is_logged_with_its_id_but_without_its_content() {
     let server = Server::start().await;
     server.post("/v1/queues?queue_id=secret-queue", json!({})).await.ok();
     let log = Log::start("info");
@@ -80,7 +80,7 @@ async fn a_request_is_told_with_its_id_and_nothing_of_what_was_sent() {
 }
 
 #[tokio::test]
-async fn a_method_that_is_none_of_ours_is_not_written_out() {
+async fn an_unknown_method_is_not_logged_verbatim() {
     let server = Server::start().await;
     let log = Log::start("info");
     let method = Method::from_bytes(b"SECRET").expect("a token");
@@ -91,7 +91,7 @@ async fn a_method_that_is_none_of_ours_is_not_written_out() {
 }
 
 #[tokio::test]
-async fn ordinary_requests_are_not_told_unless_asked_for() {
+async fn ordinary_requests_are_not_logged_by_default() {
     let server = Server::with_queue(json!({})).await;
     let log = Log::start("warn");
     server.send(&["1"]).await;
@@ -114,7 +114,7 @@ async fn a_client_may_choose_a_well_formed_id() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_request_is_warned_of_with_its_phases() {
+async fn a_slow_request_logs_a_warning_with_its_phases() {
     let disk = GatedDisk::default();
     let engine = Engine::start(EngineSettings::default(), Arc::new(disk.clone()));
     let server = Server::over(engine).await;

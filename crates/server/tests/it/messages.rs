@@ -38,7 +38,7 @@ async fn a_message_is_shown_with_its_counts_and_times() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_not_there_is_not_found() {
+async fn a_missing_message_is_not_found() {
     let server = Server::with_queue(json!({})).await;
     for path in [UNKNOWN, "/v1/queues/q/messages/1", "/v1/queues/q/messages/%20"] {
         for method in [Method::GET, Method::DELETE] {
@@ -63,7 +63,7 @@ async fn a_deleted_message_is_gone_and_a_leased_one_stays() {
 }
 
 #[tokio::test]
-async fn a_deletion_under_a_key_is_answered_alike_when_repeated() {
+async fn a_repeated_delete_with_a_key_replays_its_response() {
     let server = Server::with_queue(json!({})).await;
     let ids = server.send(&["1"]).await;
     let call = async || server.call(Method::DELETE, &path(&ids[0]), &[("idempotency-key", "k")], "").await;

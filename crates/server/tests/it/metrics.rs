@@ -139,7 +139,7 @@ fn document(name: &str) -> String {
 }
 
 #[tokio::test]
-async fn what_is_exported_is_documented_and_the_other_way_round() {
+async fn the_exported_and_documented_metrics_match() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1"]).await;
     let page = Page::of(&server).await;
@@ -238,7 +238,7 @@ millpond_queue_messages_sent_total environment=HOME queue=q 3
 ";
 
 #[tokio::test]
-async fn counts_change_by_exactly_what_was_done() {
+async fn counters_change_by_exactly_the_work_done() {
     let (server, _) = server_on_a_clock().await;
     let before = Page::of(&server).await;
 
@@ -271,7 +271,7 @@ async fn counts_change_by_exactly_what_was_done() {
     expected.insert("millpond_http_request_body_bytes_total".to_owned(), bytes_in as f64);
     let bytes_out = bytes_out + before.text.len();
     expected.insert("millpond_http_response_body_bytes_total".to_owned(), bytes_out as f64);
-    if Kind::of_tests().tells_flushes() {
+    if Kind::of_tests().reports_flushes() {
         expected.insert("millpond_commit_flush_seconds_count".to_owned(), 4.0);
     }
     assert_eq!(after.changes_since(&before), expected);
@@ -300,7 +300,7 @@ async fn ages_grow_with_the_clock() {
 }
 
 #[tokio::test]
-async fn a_pause_and_calls_that_wait_are_shown() {
+async fn pauses_and_long_polls_are_reported() {
     let (server, clock) = server_on_a_clock().await;
     server.post_nothing("/v1/queues/q:pause").await.ok();
     let (mut client, stream) = duplex(1 << 10);
@@ -323,7 +323,7 @@ async fn a_pause_and_calls_that_wait_are_shown() {
 }
 
 #[tokio::test]
-async fn a_closed_environment_is_remembered_and_not_opened() {
+async fn a_closed_environment_is_reported_without_opening_it() {
     let (server, clock) = server_on_a_clock().await;
     server.send(&["1", "2"]).await;
     let sent_at = clock.now();
@@ -374,7 +374,7 @@ async fn an_environment_that_is_unused_since_startup_is_opened_once() {
 }
 
 #[tokio::test]
-async fn the_front_of_a_backlog_is_read_for_who_asks_again() {
+async fn the_oldest_ready_age_is_loaded_for_a_later_scrape() {
     let (server, clock) = server_on_a_clock().await;
     server.send(&["1"]).await;
     let sent_at = clock.now();
@@ -394,7 +394,7 @@ async fn the_front_of_a_backlog_is_read_for_who_asks_again() {
 }
 
 #[tokio::test]
-async fn queues_beyond_the_limit_are_in_the_sums_alone() {
+async fn queues_beyond_the_limit_appear_only_in_totals() {
     const QUEUES: usize = 600;
     let (engine, _) = engine(EngineSettings::default());
     let server = Server::bounded(engine, 3, CONNECTIONS).await;
@@ -424,7 +424,7 @@ async fn queues_beyond_the_limit_are_in_the_sums_alone() {
 /// Uses real time, because with a paused clock the timeout would fire before the other environment's thread
 /// responds.
 #[tokio::test]
-async fn an_environment_that_does_not_answer_is_left_out() {
+async fn an_unresponsive_environment_is_left_out() {
     const OTHER: &str = "orgs/o/projects/p/envs/other";
     let disk = GatedDisk::default();
     let engine = Engine::start(EngineSettings::default(), Arc::new(disk.clone()));
@@ -449,7 +449,7 @@ async fn an_environment_that_does_not_answer_is_left_out() {
 }
 
 #[tokio::test]
-async fn what_is_refused_for_too_much_work_is_counted() {
+async fn overload_rejections_are_counted() {
     let disk = GatedDisk::default();
     let settings = EngineSettings { mailbox_commands: 1, ..EngineSettings::default() };
     let server = Server::over(Engine::start(settings, Arc::new(disk.clone()))).await;
@@ -468,7 +468,7 @@ async fn what_is_refused_for_too_much_work_is_counted() {
 }
 
 #[tokio::test]
-async fn answers_that_nobody_got_are_counted() {
+async fn undelivered_responses_are_counted() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1", "2", "3"]).await;
     let (mut client, stream) = duplex(64);
@@ -485,7 +485,7 @@ async fn answers_that_nobody_got_are_counted() {
 }
 
 #[tokio::test]
-async fn a_web_page_does_not_get_it() {
+async fn a_cross_site_scrape_is_refused() {
     let server = Server::start().await;
     for (header, status, code) in [
         (("host", "evil.example"), 421, "host_not_allowed"),
@@ -501,7 +501,7 @@ async fn a_web_page_does_not_get_it() {
 }
 
 #[tokio::test]
-async fn it_takes_no_parameters() {
+async fn a_scrape_takes_no_parameters() {
     let server = Server::start().await;
     assert_eq!(server.get("/metrics?name=x").await.refusal(), refused(400, "unknown_field"));
 }

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::harness::{HOME, Server, leases, refused};
 
 #[tokio::test]
-async fn a_new_queue_has_defaults_and_is_shown_alike() {
+async fn a_new_queue_has_defaults_and_reads_back_the_same() {
     let server = Server::start().await;
     let made = server.post("/v1/queues?queue_id=q", json!({})).await.ok();
     assert_eq!(made["name"], format!("{HOME}/queues/q"));
@@ -26,7 +26,7 @@ async fn a_new_queue_has_defaults_and_is_shown_alike() {
 }
 
 #[tokio::test]
-async fn what_was_given_is_kept() {
+async fn specified_settings_are_stored() {
     let server = Server::start().await;
     let meta = json!({ "display_name": "Mail", "labels": { "team": "a" }, "annotations": { "note": "x y" } });
     let spec = json!({
@@ -66,7 +66,7 @@ async fn an_id_comes_from_the_query_the_name_or_the_server() {
 }
 
 #[tokio::test]
-async fn a_name_is_taken_once_and_validation_stores_nothing() {
+async fn names_are_unique_and_validation_stores_nothing() {
     let server = Server::start().await;
     let path = "/v1/queues?queue_id=q";
     assert_eq!(
@@ -79,7 +79,7 @@ async fn a_name_is_taken_once_and_validation_stores_nothing() {
 }
 
 #[tokio::test]
-async fn deleting_heeds_etag_validation_and_absence() {
+async fn delete_honours_etag_validate_only_and_allow_missing() {
     let server = Server::with_queue(json!({})).await;
     let etag = server.get("/v1/queues/q").await.ok()["meta"]["etag"].as_str().expect("an etag").to_owned();
     assert_eq!(server.delete("/v1/queues/q?etag=other").await.refusal(), refused(409, "etag_mismatch"));
@@ -92,7 +92,7 @@ async fn deleting_heeds_etag_validation_and_absence() {
 }
 
 #[tokio::test]
-async fn a_queue_that_takes_dead_letters_is_deleted_by_force_only() {
+async fn deleting_a_dead_letter_queue_requires_force() {
     let server = Server::start().await;
     server.post_nothing("/v1/queues?queue_id=dead").await.ok();
     let full = format!("{HOME}/queues/dead");
@@ -107,7 +107,7 @@ async fn a_queue_that_takes_dead_letters_is_deleted_by_force_only() {
 }
 
 #[tokio::test]
-async fn a_paused_queue_hands_nothing_out_and_says_so() {
+async fn a_paused_queue_delivers_nothing_and_reports_it() {
     let server = Server::with_queue(json!({})).await;
     server.send(&["1"]).await;
     let paused = server.post_nothing("/v1/queues/q:pause").await.ok();
@@ -124,7 +124,7 @@ async fn a_paused_queue_hands_nothing_out_and_says_so() {
 }
 
 #[tokio::test]
-async fn why_tells_what_holds_messages_back() {
+async fn why_reports_what_blocks_delivery() {
     let server = Server::with_queue(json!({ "concurrency_max": 1 })).await;
     let reason = async || server.get("/v1/queues/q:why").await.ok()["why"]["reason"].clone();
     assert_eq!(reason().await, "empty");
@@ -153,7 +153,7 @@ async fn a_purge_counts_what_it_removed() {
 }
 
 #[tokio::test]
-async fn verbs_without_a_queue_find_none() {
+async fn verbs_on_a_missing_queue_are_not_found() {
     let server = Server::start().await;
     for verb in ["lease", "pause", "purge", "resume"] {
         let reply = server.post_nothing(&format!("/v1/queues/q:{verb}")).await;

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::harness::{HOME, Server, event, refused};
 
 #[tokio::test]
-async fn what_is_no_route_is_not_found() {
+async fn an_unknown_path_is_not_found() {
     let server = Server::start().await;
     for path in [
         "/",
@@ -28,7 +28,7 @@ async fn what_is_no_route_is_not_found() {
 }
 
 #[tokio::test]
-async fn a_route_says_which_methods_it_takes() {
+async fn a_405_lists_the_allowed_methods() {
     let server = Server::with_queue(json!({})).await;
     for (method, path, allow) in [
         (Method::PUT, "/v1/queues/q", "GET,HEAD,DELETE,PATCH"),
@@ -79,7 +79,7 @@ async fn short_paths_mean_the_default_environment() {
 }
 
 #[tokio::test]
-async fn environments_are_apart() {
+async fn environments_are_isolated() {
     let server = Server::with_queue(json!({})).await;
     let elsewhere = "/v1/orgs/acme/projects/queues/envs/prod/queues";
     let missing = server.get(&format!("{elsewhere}/q")).await;
@@ -102,7 +102,7 @@ async fn environments_are_apart() {
 }
 
 #[tokio::test]
-async fn health_is_answered_until_the_server_drains() {
+async fn health_checks_pass_until_the_server_drains() {
     let server = Server::start().await;
     assert_eq!(server.get("/healthz").await.ok(), json!({ "status": "ok" }));
     server.shutdown.drain();

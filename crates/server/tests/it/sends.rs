@@ -30,7 +30,7 @@ async fn ids_come_back_in_request_order_and_with_the_messages() {
 }
 
 #[tokio::test]
-async fn the_form_follows_the_content_type_in_any_case() {
+async fn the_content_type_selects_the_format_case_insensitively() {
     let server = Server::with_queue(json!({})).await;
     let native = json!({ "events": [event("1")] }).to_string();
     let (one, two) = (structured().to_string(), json!([structured(), structured()]).to_string());
@@ -79,7 +79,7 @@ async fn headers_make_a_binary_event_of_any_content_type() {
 }
 
 #[tokio::test]
-async fn a_faulty_event_refuses_the_whole_call() {
+async fn one_invalid_event_rejects_the_whole_send() {
     let server = Server::with_queue(json!({})).await;
     let mut faulty = event("2");
     faulty["type"] = json!("");
@@ -90,7 +90,7 @@ async fn a_faulty_event_refuses_the_whole_call() {
 }
 
 #[tokio::test]
-async fn options_stand_in_the_body_or_in_the_query() {
+async fn options_can_be_in_the_body_or_the_query() {
     let server = Server::with_queue(json!({})).await;
     let standard = [("content-type", "application/cloudevents+json")];
     server.post(PATH, json!({ "events": [event("1")], "delay": "43200s" })).await.ok();
@@ -123,7 +123,7 @@ async fn options_stand_in_the_body_or_in_the_query() {
 }
 
 #[tokio::test]
-async fn a_key_makes_a_send_repeatable() {
+async fn a_key_makes_a_send_idempotent() {
     let server = Server::with_queue(json!({})).await;
     let body = json!({ "events": [event("1"), event("2")] }).to_string();
     let headers = [("content-type", "application/json"), ("idempotency-key", "k")];
@@ -149,7 +149,7 @@ async fn a_key_makes_a_send_repeatable() {
 }
 
 #[tokio::test]
-async fn a_binary_event_is_told_from_another_by_its_headers() {
+async fn the_idempotency_digest_covers_a_binary_events_headers() {
     let server = Server::with_queue(json!({})).await;
     let event = |id: &'static str| {
         [

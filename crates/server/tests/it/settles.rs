@@ -28,7 +28,7 @@ async fn with_leases(count: usize) -> (Server, Vec<Value>) {
 }
 
 #[tokio::test]
-async fn everything_is_done_in_one_call() {
+async fn one_request_acks_nacks_extends_and_sends() {
     let (server, held) = with_leases(5).await;
     let body = json!({
         "acks": [lease(&held[0])],
@@ -55,7 +55,7 @@ async fn everything_is_done_in_one_call() {
 }
 
 #[tokio::test]
-async fn stale_leases_are_listed_where_nothing_is_sent() {
+async fn stale_leases_are_listed_if_nothing_is_sent() {
     let (server, held) = with_leases(3).await;
     server.post("/v1/queues/q:ack", leases(&held[1..2])).await.ok();
     let unknown = json!({ "message_id": "no such message", "lease_generation": "1" });
@@ -72,7 +72,7 @@ async fn stale_leases_are_listed_where_nothing_is_sent() {
 }
 
 #[tokio::test]
-async fn one_stale_lease_refuses_all_where_something_is_sent_or_all_is_required() {
+async fn one_stale_lease_rejects_a_settle_that_sends_or_requires_all() {
     let (server, held) = with_leases(2).await;
     let mut old = lease(&held[1]);
     old["lease_generation"] = json!("1");
@@ -98,7 +98,7 @@ async fn one_stale_lease_refuses_all_where_something_is_sent_or_all_is_required(
 }
 
 #[tokio::test]
-async fn what_is_refused_is_named_and_stores_nothing() {
+async fn an_invalid_settle_names_the_field_and_stores_nothing() {
     let (server, held) = with_leases(1).await;
     let ack = json!([lease(&held[0])]);
     let send = |extra: Value| {

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use crate::harness::{Server, lease_request, read_answer};
 
 #[tokio::test]
-async fn a_stop_answers_long_polls_ends_idle_connections_and_takes_no_more() {
+async fn shutdown_ends_long_polls_closes_idle_connections_and_accepts_no_more() {
     let server = Server::with_queue(json!({})).await;
     let listener = bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -39,7 +39,7 @@ async fn a_stop_answers_long_polls_ends_idle_connections_and_takes_no_more() {
 }
 
 #[tokio::test]
-async fn a_stop_lets_a_request_that_is_being_read_come_to_its_end() {
+async fn shutdown_lets_a_partly_read_request_finish() {
     let server = Server::with_queue(json!({})).await;
     let listener = bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -67,7 +67,7 @@ async fn a_stop_lets_a_request_that_is_being_read_come_to_its_end() {
 }
 
 #[tokio::test]
-async fn what_does_not_end_by_itself_is_cut() {
+async fn connections_that_do_not_drain_are_closed() {
     let server = Server::with_queue(json!({})).await;
     let listener = bind(([127, 0, 0, 1], 0).into()).await.expect("a port");
     let address = listener.local_addr().expect("an address");

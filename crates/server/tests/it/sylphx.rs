@@ -99,7 +99,7 @@ async fn s06_a_lease_lasts_30_seconds_or_what_was_asked_for_up_to_12_hours() {
 }
 
 #[tokio::test]
-async fn s07_who_waits_first_is_served_first() {
+async fn s07_long_polls_are_served_in_arrival_order() {
     let server = Server::with_queue(json!({})).await;
     let call = json!({ "wait": "20s" });
     let (first, second, ()) = tokio::join!(
@@ -119,7 +119,7 @@ async fn s07_who_waits_first_is_served_first() {
 }
 
 #[tokio::test]
-async fn s07_a_wait_that_is_over_answers_an_empty_list() {
+async fn s07_an_expired_long_poll_returns_an_empty_list() {
     let timed = Timed::with_queue(json!({})).await;
     let (messages, ()) = tokio::join!(timed.server.lease(json!({ "wait": "20s" })), async {
         timed.server.until(|view| view.waiting == 1).await;
@@ -131,7 +131,7 @@ async fn s07_a_wait_that_is_over_answers_an_empty_list() {
 }
 
 #[tokio::test]
-async fn s11_a_replay_never_expires_what_it_brings_back() {
+async fn s11_a_replayed_message_does_not_expire_immediately() {
     let timed = Timed::with_queue(json!({ "max_deliveries": 1, "retention": "120s" })).await;
     for id in ["1", "2"] {
         timed.send(id, "0s").await;
@@ -171,7 +171,7 @@ async fn s13_a_lease_is_held_for_12_hours_in_all() {
 }
 
 #[tokio::test]
-async fn s15_messages_go_at_the_end_of_their_retention_but_not_under_their_holders() {
+async fn s15_messages_expire_after_their_retention_but_not_while_leased() {
     let timed = Timed::with_queue(json!({ "max_deliveries": 1, "retention": "60s" })).await;
     timed.send("dead", "0s").await;
     let buried = timed.take("30s").await;
@@ -193,7 +193,7 @@ async fn s15_messages_go_at_the_end_of_their_retention_but_not_under_their_holde
 }
 
 #[tokio::test]
-async fn s15_dead_letters_in_the_own_set_live_from_their_send() {
+async fn s15_retention_in_the_dead_letter_set_counts_from_the_send() {
     let timed = Timed::with_queue(json!({ "max_deliveries": 1 })).await;
     timed.send("1", "0s").await;
     timed.pass(3 * DAY);
@@ -215,12 +215,12 @@ async fn s20_a_key_is_remembered_for_24_hours() {
         let headers = [("content-type", "application/json"), ("idempotency-key", path)];
         timed.server.call(Method::POST, path, &headers, body.to_owned()).await
     };
-    let mut answers = Vec::new();
+    let mut results = Vec::new();
     for (path, body) in calls {
-        answers.push(call(path, body).await.ok());
+        results.push(call(path, body).await.ok());
     }
     timed.pass_millis(1_000 * DAY - 1);
-    for ((path, body), first) in calls.iter().zip(&answers) {
+    for ((path, body), first) in calls.iter().zip(&results) {
         let reply = call(path, body).await;
         assert_eq!((reply.header("millpond-idempotent-replay"), &reply.ok()), ("true", first), "{path}");
     }
@@ -229,12 +229,12 @@ async fn s20_a_key_is_remembered_for_24_hours() {
     assert_eq!(call(create.0, create.1).await.refusal(), refused(409, "queue_already_exists"));
     let reply = call(send.0, send.1).await;
     assert_eq!(reply.header("millpond-idempotent-replay"), "");
-    assert_ne!(reply.ok(), answers[1]);
+    assert_ne!(reply.ok(), results[1]);
 }
 
 /// The limit on queued commands takes the place of Sylphx's rate limit.
 #[tokio::test]
-async fn s25_a_server_with_too_much_to_do_says_when_to_come_back() {
+async fn s25_an_overloaded_server_returns_a_retry_delay() {
     let core = CoreSettings { waiters: 1, ..CoreSettings::default() };
     let environment = EnvironmentSettings { core, ..EnvironmentSettings::default() };
     let settings = EngineSettings { environment, ..EngineSettings::default() };

@@ -42,7 +42,7 @@ async fn until_it_ends(client: &mut DuplexStream, serving: JoinHandle<()>) -> Du
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_head_that_does_not_come_ends_the_connection() {
+async fn a_header_timeout_closes_the_connection() {
     let server = Server::start().await;
     for pieces in [&[][..], &["GET /heal"], &["GET /healthz HTTP/1.1\r\n", "host: ", "localhost\r\nx-y: "]] {
         let (mut client, serving) = connect(&server);
@@ -61,7 +61,7 @@ async fn a_head_that_does_not_come_ends_the_connection() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_idle_connection_has_as_long_after_each_answer() {
+async fn the_idle_timeout_restarts_after_each_response() {
     let server = Server::start().await;
     let (mut client, serving) = connect(&server);
     tokio::task::yield_now().await;
@@ -74,7 +74,7 @@ async fn an_idle_connection_has_as_long_after_each_answer() {
 }
 
 #[tokio::test]
-async fn one_connection_too_many_is_told_so() {
+async fn an_excess_connection_gets_an_error_response() {
     let engine = Engine::start(EngineSettings::default(), Arc::new(new_store()));
     let server = Server::bounded(engine, METRICS_QUEUES, 2).await;
     let listener = bind(([127, 0, 0, 1], 0).into()).await.expect("a port");

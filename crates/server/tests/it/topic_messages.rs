@@ -38,7 +38,7 @@ async fn counts(server: &Server, group: &str) -> [String; 3] {
 }
 
 #[tokio::test]
-async fn every_group_gets_every_message_and_is_made_by_its_first_lease() {
+async fn every_group_gets_every_message_and_is_created_by_its_first_lease() {
     let server = with_topic().await;
     send(&server, "", &["1", "2"]).await;
     let first = lease(&server, json!({ "group": "a", "max_messages": 10 })).await;
@@ -106,7 +106,7 @@ async fn leases_of_groups_are_nacked_extended_and_stale() {
 }
 
 #[tokio::test]
-async fn an_extension_ends_with_its_message() {
+async fn a_lease_cannot_be_extended_past_its_messages_expiry() {
     let server = with_topic().await;
     send(&server, "?ttl=60s", &["1"]).await;
     let held = lease(&server, json!({ "group": "g", "visibility_timeout": "30s" })).await;
@@ -118,7 +118,7 @@ async fn an_extension_ends_with_its_message() {
 }
 
 #[tokio::test]
-async fn a_partition_is_made_by_its_first_message_and_read_alone() {
+async fn a_partition_is_created_by_its_first_message_and_can_be_read_alone() {
     let server = with_topic().await;
     send(&server, "", &["none"]).await;
     send(&server, "?partition=p", &["p1", "p2"]).await;
@@ -161,7 +161,7 @@ async fn a_partition_is_made_by_its_first_message_and_read_alone() {
 }
 
 #[tokio::test]
-async fn no_more_than_wanted_are_in_flight() {
+async fn max_in_flight_limits_a_groups_leases() {
     let server = with_topic().await;
     send(&server, "", &["1", "2", "3"]).await;
     let call = json!({ "group": "g", "max_messages": 10, "max_in_flight": 2 });
@@ -174,7 +174,7 @@ async fn no_more_than_wanted_are_in_flight() {
 }
 
 #[tokio::test]
-async fn a_waiting_call_of_a_group_that_was_not_there_is_answered_by_a_send() {
+async fn a_send_completes_the_long_poll_of_a_new_group() {
     let server = with_topic().await;
     let call = json!({ "group": "g", "wait": "20s" });
     let (messages, _) = tokio::join!(lease(&server, call), async {

@@ -22,7 +22,7 @@ fn ids(list: &Value) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn a_topic_is_made_with_the_defaults_of_topics() {
+async fn a_topic_is_created_with_topic_defaults() {
     let server = Server::start().await;
     let made = server.post("/v1/topics?topic_id=Orders_1", json!({})).await.ok();
     assert_eq!(made["name"], format!("{HOME}/topics/Orders_1"));
@@ -49,7 +49,7 @@ async fn a_topic_is_made_with_the_defaults_of_topics() {
 }
 
 #[tokio::test]
-async fn what_a_topic_cannot_have_is_refused_by_field() {
+async fn an_invalid_topic_setting_is_refused_by_field() {
     let server = with_topic().await;
     for (path, body, code, field) in [
         ("/v1/topics?topic_id=a.b", json!({}), "invalid_field", "topic_id"),
@@ -86,7 +86,7 @@ async fn what_a_topic_cannot_have_is_refused_by_field() {
 }
 
 #[tokio::test]
-async fn routes_say_which_methods_and_verbs_they_take() {
+async fn routes_report_their_allowed_methods_and_verbs() {
     let server = with_topic().await;
     for (method, path, allow) in [
         (Method::PUT, "/v1/topics/T", "GET,HEAD,DELETE,PATCH"),
@@ -116,7 +116,7 @@ async fn routes_say_which_methods_and_verbs_they_take() {
 }
 
 #[tokio::test]
-async fn a_group_is_made_changed_paused_and_deleted() {
+async fn a_group_is_created_updated_paused_and_deleted() {
     let server = with_topic().await;
     server.post("/v1/topics/T:send", json!({ "events": [event("1")] })).await.ok();
     let body = json!({ "meta": { "labels": { "team": "a" } }, "spec": { "visibility_timeout": "5s" }, "start": "latest" });
@@ -171,7 +171,7 @@ async fn a_group_is_made_changed_paused_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_topic_is_changed_and_goes_with_all_that_belongs_to_it() {
+async fn a_topic_is_updated_and_its_deletion_cascades() {
     let server = with_topic().await;
     let changed = patch(&server, "/v1/topics/T", json!({ "spec": { "retention": "60s" } })).await.ok();
     assert_eq!((&changed["spec"]["retention"], &changed["meta"]["generation"]), (&json!("60s"), &json!("2")));
@@ -214,7 +214,7 @@ async fn partitions_are_listed_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_repeated_call_with_a_key_is_answered_alike() {
+async fn a_repeated_request_with_a_key_replays_its_response() {
     let server = with_topic().await;
     let headers = [("content-type", "application/json"), ("idempotency-key", "k")];
     for replayed in ["", "true"] {

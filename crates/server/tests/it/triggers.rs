@@ -42,7 +42,7 @@ async fn uid_of(server: &Server, id: &str) -> Uid {
 }
 
 #[tokio::test]
-async fn a_trigger_is_made_shown_listed_and_deleted() {
+async fn a_trigger_is_created_read_listed_and_deleted() {
     let server = Server::start().await;
     assert_eq!(server.get("/v1/triggers").await.ok(), json!({ "triggers": [] }));
     let made = server.post("/v1/triggers?trigger_id=Mail_1", trigger()).await.ok();
@@ -99,7 +99,7 @@ async fn every_setting_is_kept() {
 }
 
 #[tokio::test]
-async fn what_a_trigger_cannot_have_is_refused_by_field_and_stores_nothing() {
+async fn an_invalid_trigger_names_the_field_and_stores_nothing() {
     let server = Server::start().await;
     for (query, body, code, field) in [
         ("trigger_id=a.b", trigger(), "invalid_field", "trigger_id"),
@@ -143,7 +143,7 @@ async fn triggers_of_a_group_do_not_overlap() {
 }
 
 #[tokio::test]
-async fn a_queue_that_takes_dead_letters_of_a_trigger_is_in_use() {
+async fn a_triggers_dead_letter_queue_is_in_use() {
     let server = Server::with_queue(json!({})).await;
     server.post("/v1/triggers?trigger_id=mail", with("dead_letter_queue", json!("q"))).await.ok();
     let reply = server.delete("/v1/queues/q").await;
@@ -154,7 +154,7 @@ async fn a_queue_that_takes_dead_letters_of_a_trigger_is_in_use() {
 }
 
 #[tokio::test]
-async fn only_allowed_targets_are_taken() {
+async fn only_allowed_targets_are_accepted() {
     let (server, pushes) = FakePushes::serve().await;
     let body = with("target", json!("http://10.0.0.7/queue"));
     for query in ["", "?validate_only=true"] {
@@ -174,7 +174,7 @@ async fn only_allowed_targets_are_taken() {
 }
 
 #[tokio::test]
-async fn a_change_is_answered_once_the_pushes_know_of_it() {
+async fn a_change_returns_only_after_push_delivery_has_applied_it() {
     let (server, pushes) = FakePushes::serve().await;
     server.post("/v1/triggers?trigger_id=t", trigger()).await.ok();
     let made = pushes.began.acquire().await.expect("it is open");
@@ -213,7 +213,7 @@ fn record(outcome: PushOutcome, status: Option<u16>, error: Option<&str>) -> Pus
 }
 
 #[tokio::test]
-async fn a_trigger_shows_what_became_of_its_pushes() {
+async fn a_trigger_reports_its_push_statistics() {
     let (server, pushes) = FakePushes::serve().await;
     let made = server.post("/v1/triggers?trigger_id=t", trigger()).await.ok();
     assert_eq!(made["pushes"], Value::Null);
@@ -326,7 +326,7 @@ async fn why_names_the_trigger_that_does_not_push() {
 }
 
 #[tokio::test]
-async fn the_secret_is_made_when_it_is_first_asked_for() {
+async fn the_secret_is_generated_on_first_use() {
     let (server, clock) = on_a_clock().await;
     let first = server.get("/v1/signing-secret").await.ok();
     let text = first["secret"].as_str().expect("a secret");
@@ -342,7 +342,7 @@ async fn the_secret_is_made_when_it_is_first_asked_for() {
 }
 
 #[tokio::test]
-async fn a_secret_that_is_replaced_signs_for_a_while() {
+async fn a_rotated_secret_keeps_signing_for_a_grace_period() {
     let (server, pushes) = FakePushes::serve().await;
     let rotate = "/v1/signing-secret:rotate";
     let first = server.post_nothing(rotate).await.ok();
@@ -364,7 +364,7 @@ async fn a_secret_that_is_replaced_signs_for_a_while() {
 }
 
 #[tokio::test]
-async fn routes_say_which_methods_they_take() {
+async fn a_405_lists_the_allowed_methods() {
     let server = Server::start().await;
     for (method, path, allow) in [
         (Method::DELETE, "/v1/triggers", "GET,HEAD,POST"),
@@ -388,7 +388,7 @@ async fn routes_say_which_methods_they_take() {
 }
 
 #[tokio::test]
-async fn what_a_web_page_can_send_is_not_obeyed() {
+async fn cross_site_requests_are_refused() {
     let server = Server::start().await;
     let calls = [
         (Method::GET, "/v1/signing-secret"),
@@ -415,7 +415,7 @@ async fn what_a_web_page_can_send_is_not_obeyed() {
 }
 
 #[tokio::test]
-async fn an_environment_has_a_thousand_triggers() {
+async fn an_environment_is_limited_to_1000_triggers() {
     let server = Server::start().await;
     let many = |count: usize| {
         let groups = (0..count).map(|number| with("group", json!(format!("g{number}"))));
@@ -432,7 +432,7 @@ async fn an_environment_has_a_thousand_triggers() {
 }
 
 #[test]
-fn limits_of_the_wire_are_those_of_the_core() {
+fn the_api_limits_match_the_cores() {
     assert_eq!(limits::TRIGGERS_MAX, core_limits::TRIGGERS_MAX);
     assert_eq!(limits::TARGET_BYTES_MAX, core_limits::TARGET_BYTES_MAX);
     assert_eq!(limits::TRIGGER_DELIVERIES_MAX, core_limits::PUSH_DELIVERIES_MAX);

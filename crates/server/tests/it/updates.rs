@@ -19,7 +19,7 @@ async fn etag(server: &Server) -> String {
 }
 
 #[tokio::test]
-async fn what_a_body_names_is_changed_and_nothing_else() {
+async fn only_the_fields_in_the_body_are_updated() {
     let server = Server::start().await;
     server.post_nothing("/v1/queues?queue_id=dead").await.ok();
     let meta = json!({ "display_name": "Mail", "labels": { "team": "a" }, "annotations": { "note": "x" } });
@@ -50,7 +50,7 @@ async fn what_a_body_names_is_changed_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_mask_names_what_is_changed() {
+async fn a_mask_selects_the_fields_to_update() {
     let server = Server::start().await;
     let meta = json!({ "display_name": "Mail", "labels": { "team": "a" } });
     let spec = json!({ "max_deliveries": 3, "delay": "5s", "lost_lease": { "in_a_row_max": 7 } });
@@ -76,7 +76,7 @@ async fn a_mask_names_what_is_changed() {
 }
 
 #[tokio::test]
-async fn what_was_read_can_be_changed_and_written_back() {
+async fn a_fetched_queue_can_be_edited_and_written_back() {
     let server = Server::with_queue(json!({ "max_deliveries": 3 })).await;
     let mut queue = server.get("/v1/queues/q").await.ok();
     queue["spec"]["max_deliveries"] = json!(4);
@@ -88,7 +88,7 @@ async fn what_was_read_can_be_changed_and_written_back() {
 }
 
 #[tokio::test]
-async fn an_etag_stands_in_the_query_the_header_or_the_body() {
+async fn an_etag_can_be_in_the_query_the_header_or_the_body() {
     let server = Server::with_queue(json!({})).await;
     let delay = |seconds: u32| json!({ "spec": { "delay": format!("{seconds}s") } });
     let old = etag(&server).await;
@@ -116,7 +116,7 @@ async fn an_etag_stands_in_the_query_the_header_or_the_body() {
 }
 
 #[tokio::test]
-async fn a_missing_queue_is_made_on_request_only() {
+async fn a_missing_queue_is_created_only_on_request() {
     let server = Server::start().await;
     let body = json!({ "spec": { "delay": "1s" }, "meta": { "labels": { "a": "b" } } });
     assert_eq!(patch(&server, "/v1/queues/q", body.clone()).await.refusal(), refused(404, "queue_not_found"));
@@ -152,7 +152,7 @@ async fn validation_stores_nothing() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_what_there_is_is_refused_by_path() {
+async fn an_update_that_conflicts_with_the_current_spec_names_the_field() {
     let server = Server::with_queue(json!({ "retention": "60s", "backoff": { "max": "5s" } })).await;
     for (body, code, field) in [
         (json!({ "spec": { "delay": "60s" } }), "invalid_field", "spec.delay"),
@@ -176,7 +176,7 @@ async fn what_does_not_fit_what_there_is_is_refused_by_path() {
 }
 
 #[tokio::test]
-async fn changes_made_at_once_are_all_kept() {
+async fn concurrent_updates_are_all_applied() {
     let server = Server::with_queue(json!({})).await;
     let change = |number: usize| {
         let body = match number % 3 {
@@ -195,7 +195,7 @@ async fn changes_made_at_once_are_all_kept() {
 }
 
 #[tokio::test]
-async fn a_change_counts_for_what_comes_after_it() {
+async fn raising_the_concurrency_limit_wakes_a_long_poll() {
     let server = Server::with_queue(json!({ "concurrency_max": 1 })).await;
     server.send(&["1", "2"]).await;
     let held = server.lease(json!({ "max_messages": 2 })).await;

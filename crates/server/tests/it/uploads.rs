@@ -33,13 +33,13 @@ pub(crate) fn data(bytes: usize) -> Vec<u8> {
 }
 
 /// A body that is generated as it is read, in frames of an odd size, with or without a declared length.
-struct Made {
+struct GeneratedBody {
     at: usize,
     until: usize,
     told: bool,
 }
 
-impl http_body::Body for Made {
+impl http_body::Body for GeneratedBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -63,7 +63,7 @@ impl http_body::Body for Made {
 }
 
 pub(crate) fn made(bytes: usize, told: bool) -> Body {
-    Body::new(Made { at: 0, until: bytes, told })
+    Body::new(GeneratedBody { at: 0, until: bytes, told })
 }
 
 /// A body whose frames come through a channel.
@@ -100,16 +100,16 @@ pub(crate) async fn send_binary(server: &Server, headers: &[(&str, &str)], body:
 }
 
 /// Polls the store until the condition holds. Each poll waits its turn as a command.
-pub(crate) async fn until_stored(server: &Server, is_so: impl Fn(&Stored) -> bool) {
+pub(crate) async fn until_stored(server: &Server, condition: impl Fn(&Stored) -> bool) {
     eventually_async("the expected chunks are stored", async || {
         server.engine.submit(HOME, Command::Tick).await.expect("a response");
-        is_so(&server.stored())
+        condition(&server.stored())
     })
     .await;
 }
 
 #[tokio::test]
-async fn bytes_come_back_whatever_their_number_and_whether_it_was_told() {
+async fn a_payload_of_any_size_round_trips_with_or_without_a_declared_length() {
     let server = Server::with_queue(json!({})).await;
     let sizes = [
         0,
@@ -138,7 +138,7 @@ async fn bytes_come_back_whatever_their_number_and_whether_it_was_told() {
 }
 
 #[tokio::test]
-async fn a_body_has_100_mib() {
+async fn a_body_is_limited_to_100_mib() {
     let server = Server::with_queue(json!({})).await;
     let sent = send_binary(&server, &[], made(BINARY_BODY_BYTES_MAX, true)).await.ok();
     let id = strings(&sent["message_ids"]).remove(0);
@@ -157,7 +157,7 @@ async fn a_body_has_100_mib() {
 }
 
 #[tokio::test]
-async fn a_deployment_may_take_less() {
+async fn the_payload_limit_can_be_lowered() {
     let engine = Engine::start(EngineSettings::default(), Arc::new(new_store()));
     let most = 3 * CHUNK_BYTES;
     let server = Server::made(engine, 10, |app| app.with_data_bytes(most)).await;
@@ -171,7 +171,7 @@ async fn a_deployment_may_take_less() {
 }
 
 #[tokio::test]
-async fn a_quota_counts_large_data_and_what_it_refuses_is_not_kept() {
+async fn the_byte_quota_counts_uploads_and_a_refused_one_is_not_kept() {
     let mut settings = EngineSettings::default();
     settings.environment.core.bytes = 4 * CHUNK_BYTES as u64;
     let server = Server::on(settings, new_store()).await;
@@ -188,7 +188,7 @@ async fn a_quota_counts_large_data_and_what_it_refuses_is_not_kept() {
 }
 
 #[tokio::test]
-async fn what_can_be_refused_is_refused_before_a_byte_is_read() {
+async fn an_invalid_upload_is_refused_before_its_body_is_read() {
     let server = Server::with_queue(json!({})).await;
     let large = 4 * CHUNK_BYTES;
     let path = |path: &str| path.to_owned();
@@ -216,7 +216,7 @@ async fn what_can_be_refused_is_refused_before_a_byte_is_read() {
 }
 
 #[tokio::test]
-async fn a_client_that_hangs_up_in_the_middle_leaves_nothing() {
+async fn a_disconnect_during_an_upload_leaves_nothing_stored() {
     let server = Server::with_queue(json!({})).await;
     for told in [Some(8 * CHUNK_BYTES), None] {
         let (frames, body) = held(told);
@@ -237,7 +237,7 @@ async fn a_client_that_hangs_up_in_the_middle_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_key_stands_for_the_bytes_however_they_come() {
+async fn the_idempotency_digest_covers_the_payload_however_it_is_framed() {
     let server = Server::with_queue(json!({})).await;
     let key = [("idempotency-key", "k"), ("content-type", "video/mp4")];
     let bytes = 3 * CHUNK_BYTES + 1;
@@ -284,7 +284,7 @@ async fn there_are_at_most_64_uploads_at_once() {
 }
 
 #[tokio::test]
-async fn bodies_that_do_not_fit_together_wait_for_each_other() {
+async fn uploads_that_exceed_the_budget_together_wait_their_turn() {
     let server = Server::with_queue(json!({})).await;
     let large = 100 << 20;
     let begin = |bytes: usize| {

@@ -31,7 +31,7 @@ pub struct CopyModel {
     /// Its initial delivery row.
     row: DeliveryRow,
     /// The commit that created it, until that commit is durable.
-    made_by: Option<CommitSequence>,
+    created_by: Option<CommitSequence>,
 }
 
 impl Auditor {
@@ -43,7 +43,7 @@ impl Auditor {
 
     fn is_copy(&self, sequence: Sequence) -> bool {
         self.copies.contains_key(&sequence)
-            || self.copies_told.iter().any(|(_, row, _)| row.sequence == sequence)
+            || self.pending_copies.iter().any(|(_, row, _)| row.sequence == sequence)
     }
 
     /// Removes copies from a redrive without a destination. In this model every message of a topic is for all its groups,
@@ -60,7 +60,7 @@ impl Auditor {
 
     /// Returns whether a message is a copy whose commit is not durable yet.
     pub(super) fn is_tentative(&self, message: &Message) -> bool {
-        self.copies.get(&message.id.sequence).is_some_and(|copy| copy.made_by.is_some())
+        self.copies.get(&message.id.sequence).is_some_and(|copy| copy.created_by.is_some())
     }
 
     /// Returns whether a group's delivery ended in a dead-letter copy.
@@ -74,7 +74,7 @@ impl Auditor {
     }
 
     /// Records the copies of a commit in flight.
-    pub(super) fn told_copies(&mut self, changes: &ChangeSet, index: u64) -> Verdict {
+    pub(super) fn record_copies(&mut self, changes: &ChangeSet, index: u64) -> Verdict {
         let mut made = BTreeSet::new();
         for copy in &changes.copies {
             let row = changes.deliveries.iter().find_map(|change| match change {
@@ -85,18 +85,18 @@ impl Auditor {
                 return Err(Breach(format!("{} is copied and is nobody's", copy.from)));
             };
             demand!(made.insert(copy.to), "{} is made twice", copy.to);
-            self.copies_told.push((copy.from, row.clone(), changes.commit));
+            self.pending_copies.push((copy.from, row.clone(), changes.commit));
         }
         self.know_copies(index)
     }
 
     /// Adds the copies whose source is known. A send's response can arrive after its message was copied.
     fn know_copies(&mut self, index: u64) -> Verdict {
-        for (from, row, commit) in std::mem::take(&mut self.copies_told) {
+        for (from, row, commit) in std::mem::take(&mut self.pending_copies) {
             let source = self.by_id.iter().find(|(id, _)| id.sequence == from).map(|(_, token)| *token);
             match source {
                 Some(source) => self.admit_copy(&row, source, commit, index)?,
-                None => self.copies_told.push((from, row, commit)),
+                None => self.pending_copies.push((from, row, commit)),
             }
         }
         Ok(())
@@ -150,7 +150,7 @@ impl Auditor {
             ..sent.clone()
         };
         let token = COPIES | id.sequence.0;
-        let copy = CopyModel { source, group, row: row.clone(), made_by: Some(commit) };
+        let copy = CopyModel { source, group, row: row.clone(), created_by: Some(commit) };
         self.copies.insert(id.sequence, copy);
         self.by_id.insert(id, token);
         self.messages.insert(token, made);
@@ -165,9 +165,9 @@ impl Auditor {
         now: Timestamp,
     ) -> Result<Vec<Sequence>, Breach> {
         self.know_copies(index)?;
-        let unknown = self.copies_told.iter().find(|(_, _, made_by)| *made_by <= commit);
+        let unknown = self.pending_copies.iter().find(|(_, _, created_by)| *created_by <= commit);
         demand!(unknown.is_none(), "copies were made of what was never sent: {unknown:?}");
-        let made = self.copies.iter().filter(|(_, copy)| copy.made_by == Some(commit));
+        let made = self.copies.iter().filter(|(_, copy)| copy.created_by == Some(commit));
         let made: Vec<Sequence> = made.map(|(sequence, _)| *sequence).collect();
         for sequence in &made {
             self.check_given_up(*sequence, &Doubt::about(&[], self), now)?;
@@ -203,7 +203,7 @@ impl Auditor {
 
     fn copy_stays(&mut self, sequence: Sequence, index: u64) {
         let Some(copy) = self.copies.get_mut(&sequence) else { return };
-        copy.made_by = None;
+        copy.created_by = None;
         let (group, source) = (copy.group, copy.source);
         let unseen = self.messages.get(&source).and_then(|sent| self.unseen_of(Some(group), sent.id));
         if let Some(own) = self.progress.get_mut(&(group, source)) {
@@ -219,8 +219,8 @@ impl Auditor {
         (now, index): (Timestamp, u64),
     ) -> Verdict {
         self.know_copies(index)?;
-        self.copies_told.clear();
-        let open = self.copies.iter().filter(|(_, copy)| copy.made_by.is_some());
+        self.pending_copies.clear();
+        let open = self.copies.iter().filter(|(_, copy)| copy.created_by.is_some());
         let open: Vec<Sequence> = open.map(|(sequence, _)| *sequence).collect();
         for sequence in open {
             let token = COPIES | sequence.0;

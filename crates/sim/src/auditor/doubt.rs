@@ -27,7 +27,7 @@ pub(super) struct Doubt<'a> {
     /// deleted, replayed or moved.
     pub(super) messages: BTreeSet<(Reader, MessageId)>,
     /// Messages that may have been replayed or moved.
-    pub(super) afresh: BTreeSet<MessageId>,
+    pub(super) replayed_or_moved: BTreeSet<MessageId>,
     /// Sends that may have been applied.
     pub(super) sends: Vec<&'a Send>,
     /// Queue updates that may have been applied.
@@ -44,7 +44,7 @@ impl<'a> Doubt<'a> {
             doubt.note(&submitted.command, submitted.index, auditor);
         }
         doubt.messages.extend(doubt.leases.iter().map(|(reader, message, _)| (*reader, *message)));
-        doubt.messages.extend(doubt.afresh.iter().map(|message| (None, *message)));
+        doubt.messages.extend(doubt.replayed_or_moved.iter().map(|message| (None, *message)));
         doubt
     }
 
@@ -82,8 +82,8 @@ impl<'a> Doubt<'a> {
             Command::LeaseMessage(lease) if !lease.reading.look => {
                 self.note_taken(lease, since, auditor);
             }
-            Command::MoveMessages(moves) => self.afresh.extend(&moves.messages),
-            Command::Revive(revive) => self.afresh.extend(&revive.messages),
+            Command::MoveMessages(moves) => self.replayed_or_moved.extend(&moves.messages),
+            Command::Revive(revive) => self.replayed_or_moved.extend(&revive.messages),
             Command::Send(send) => self.sends.push(send),
             Command::Settle(settle) => {
                 self.sends.extend(&settle.sends);
@@ -144,7 +144,7 @@ impl<'a> Doubt<'a> {
     }
 
     /// Returns whether an update with `allow_missing` may have created the queue.
-    pub(super) fn may_be_made(&self, name: &str) -> bool {
+    pub(super) fn may_be_created(&self, name: &str) -> bool {
         self.updates.iter().any(|update| update.allow_missing && *update.name == *name)
     }
 }

@@ -63,7 +63,7 @@ impl Auditor {
             self.check_in_flight(number, asked, grants.len(), first.leased_at)?;
         }
         if !asked.by_id {
-            self.hand_out_of_logs(number, asked.reading, grants, answered);
+            self.record_log_deliveries(number, asked.reading, grants, answered);
         } else if let Some(group) = self.queues.get_mut(&number) {
             group.runs.1.extend(grants.iter().map(|grant| grant.message));
         }

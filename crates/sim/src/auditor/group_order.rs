@@ -13,7 +13,7 @@ use crate::names::id_of;
 
 /// The result of a group's lease request, for one log.
 #[derive(Clone, Debug)]
-pub(super) struct HandedOfLog {
+pub(super) struct LogLeaseResult {
     /// The time of the lease, or an upper bound on it.
     at: Timestamp,
     /// The index at which the request was submitted.
@@ -34,7 +34,7 @@ struct Got {
     sent_index: u64,
 }
 
-impl HandedOfLog {
+impl LogLeaseResult {
     fn reads(&self, log: &str) -> bool {
         let of_none = !log.contains("/partitions/");
         self.pinned.as_deref().is_none_or(|pinned| if of_none { self.unpinned } else { id_of(log) == pinned })
@@ -43,7 +43,7 @@ impl HandedOfLog {
 
 impl Auditor {
     /// Records deliveries for later order checks.
-    pub(super) fn hand_out_of_logs(
+    pub(super) fn record_log_deliveries(
         &mut self,
         number: QueueNumber,
         reading: &Reading,
@@ -62,10 +62,10 @@ impl Auditor {
             reading.in_flight_max.is_some() || by_triggers || group.specs_since(asked).any(is_limited);
         let prompt = answered.stamp.since(answered.submitted.stamp) < LEASE_MIN;
         let (pinned, unpinned) = (&reading.partition, reading.unpinned);
-        let made = |at, got| HandedOfLog { at, asked, pinned: pinned.clone(), unpinned, got };
-        let mut handed = Vec::new();
+        let made = |at, got| LogLeaseResult { at, asked, pinned: pinned.clone(), unpinned, got };
+        let mut lease_results = Vec::new();
         if grants.is_empty() && !limited && prompt {
-            handed.push(made(answered.stamp, None));
+            lease_results.push(made(answered.stamp, None));
         }
         for grant in grants {
             let Some(message) = self.message(&grant.message) else { continue };
@@ -76,11 +76,11 @@ impl Auditor {
             let unseen = self.unseen_of(Some(number), grant.message).is_some();
             let first = !unseen && known.is_some_and(Message::was_granted_once);
             if sent_index > group.order_changed && (retried || first) {
-                handed.push(made(grant.leased_at, Some(Got { log, retried, sent_index })));
+                lease_results.push(made(grant.leased_at, Some(Got { log, retried, sent_index })));
             }
         }
         if let Some(group) = self.queues.get_mut(&number) {
-            group.handed_of_logs.extend(handed);
+            group.log_lease_results.extend(lease_results);
         }
     }
 
@@ -100,12 +100,14 @@ impl Auditor {
         if !known || self.is_behind(number, message, token) != Some(false) {
             return Ok(());
         }
-        for handed in group.handed_of_logs.iter().filter(|handed| handed.reads(&log.name)) {
-            if handed.asked <= sent || handed.at >= at {
+        for lease_results in
+            group.log_lease_results.iter().filter(|lease_results| lease_results.reads(&log.name))
+        {
+            if lease_results.asked <= sent || lease_results.at >= at {
                 continue;
             }
-            let wrong = match handed.got {
-                None => !group.paused && group.pause_changed < handed.asked,
+            let wrong = match lease_results.got {
+                None => !group.paused && group.pause_changed < lease_results.asked,
                 Some(got) if got.log != message.queue => false,
                 Some(got) if got.retried => group.spec.fresh_first,
                 Some(got) => got.sent_index > sent,
@@ -114,7 +116,7 @@ impl Auditor {
                 let (name, id) = (&group.name, message.id);
                 return Err(Breach(format!(
                     "{id} was ready for {name} at {:?} when a call got {:?}; it was granted at {at:?}",
-                    handed.at, handed.got
+                    lease_results.at, lease_results.got
                 )));
             }
         }

@@ -10,7 +10,7 @@ use millpond_core::spec::{AttemptLimit, Counted, QueueSpec};
 use millpond_core::time::Timestamp;
 
 use crate::auditor::group_lease::Asked;
-use crate::auditor::order::{Handed, ReadyPosition};
+use crate::auditor::order::{LeaseResult, ReadyPosition};
 use crate::auditor::queue::within;
 use crate::auditor::{Answered, Auditor, Breach, Ended, Grant, Hold, Life, Message, Reader, Verdict, demand};
 use crate::names::{Kind, kind_of};
@@ -44,7 +44,7 @@ impl Auditor {
         if let Some(first) = grants.first() {
             self.check_concurrency(number, first.leased_at, answered)?;
         }
-        self.hand_out(number, grants, answered);
+        self.record_deliveries(number, grants, answered);
         Ok(())
     }
 
@@ -349,15 +349,15 @@ impl Auditor {
     }
 
     /// Records deliveries for later order checks.
-    fn hand_out(&mut self, number: QueueNumber, grants: &[Granted], answered: &Answered<'_>) {
+    fn record_deliveries(&mut self, number: QueueNumber, grants: &[Granted], answered: &Answered<'_>) {
         let Some(queue) = self.queues.get(&number) else { return };
-        let mut handed = Vec::new();
+        let mut lease_results = Vec::new();
         let asked = answered.submitted.index;
         let is_limited = |spec: &QueueSpec| spec.concurrency_max.is_some() || spec.leased_max < 1_000;
         let limited = queue.specs_since(asked).any(is_limited);
         let prompt = answered.stamp.since(answered.submitted.stamp) < LEASE_MIN;
         if grants.is_empty() && !limited && prompt {
-            handed.push(Handed { at: answered.stamp, asked, place: None });
+            lease_results.push(LeaseResult { at: answered.stamp, asked, place: None });
         }
         for grant in grants {
             let Some(message) = self.message(&grant.message) else { continue };
@@ -365,10 +365,10 @@ impl Auditor {
                 continue;
             }
             let place = Some(ReadyPosition::of(message, queue, grant.delivery_count > 1));
-            handed.push(Handed { at: grant.leased_at, asked, place });
+            lease_results.push(LeaseResult { at: grant.leased_at, asked, place });
         }
         if let Some(queue) = self.queues.get_mut(&number) {
-            queue.handed.extend(handed);
+            queue.lease_results.extend(lease_results);
         }
     }
 }

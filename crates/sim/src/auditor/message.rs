@@ -88,7 +88,7 @@ impl Grant {
     }
 
     /// Returns whether it may have been revoked.
-    pub(super) fn is_as_if_never(&self) -> bool {
+    pub(super) fn may_be_revoked(&self) -> bool {
         matches!(self.ended, Ended::Undone | Ended::PerhapsUndone) || self.void
     }
 
@@ -234,13 +234,13 @@ impl Message {
     /// policy applied to them.
     pub(super) fn asked_before(&self, generation: LeaseGeneration) -> u64 {
         let mut grants = self.grants.range(..generation).map(|(_, grant)| grant);
-        grants.rfind(|grant| !grant.is_as_if_never()).map_or(0, |grant| grant.asked)
+        grants.rfind(|grant| !grant.may_be_revoked()).map_or(0, |grant| grant.asked)
     }
 
     /// As [`Self::last_asked`], also skipping the leases for which `taken_back` is true.
     pub(super) fn asked_without(&self, taken_back: impl Fn(LeaseGeneration) -> bool) -> u64 {
         let stands = |(generation, grant): &(&LeaseGeneration, &Grant)| {
-            !grant.is_as_if_never() && !taken_back(**generation)
+            !grant.may_be_revoked() && !taken_back(**generation)
         };
         self.grants.iter().rfind(stands).map_or(0, |(_, grant)| grant.asked)
     }
@@ -267,8 +267,8 @@ impl Message {
     #[must_use]
     pub fn deliveries(&self) -> (u32, u32) {
         let back =
-            self.base.leased && self.grants.get(&self.base.generation).is_none_or(Grant::is_as_if_never);
-        let certain = self.recent().filter(|(_, grant)| !grant.is_as_if_never()).count();
+            self.base.leased && self.grants.get(&self.base.generation).is_none_or(Grant::may_be_revoked);
+        let certain = self.recent().filter(|(_, grant)| !grant.may_be_revoked()).count();
         let possible = self.recent().filter(|(_, grant)| grant.ended != Ended::Undone).count();
         let plus = |count: usize| self.base.deliveries + u32::try_from(count).unwrap_or(u32::MAX);
         (plus(certain).saturating_sub(u32::from(back)), plus(possible))
@@ -344,7 +344,7 @@ impl Message {
 
     /// Resets its counts and leases after a replay or move. `unseen` is the highest generation of a lease
     /// whose response has not arrived, and which may precede or follow the reset.
-    pub(super) fn begin_afresh(&mut self, unseen: LeaseGeneration, index: u64) {
+    pub(super) fn reset_attempts(&mut self, unseen: LeaseGeneration, index: u64) {
         self.floor = self.highest();
         self.unsure = unseen.max(self.floor);
         self.base = Base { generation: self.floor, ..Base::default() };

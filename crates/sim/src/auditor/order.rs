@@ -9,7 +9,7 @@ use crate::auditor::{Auditor, Breach, Message, QueueModel, Verdict};
 
 /// The result of a lease request.
 #[derive(Clone, Debug)]
-pub(super) struct Handed {
+pub(super) struct LeaseResult {
     /// The time of the lease, or an upper bound on it.
     pub(super) at: Timestamp,
     /// The index at which the request was submitted.
@@ -59,20 +59,20 @@ impl Auditor {
             return Ok(());
         }
         let own = ReadyPosition::of(message, queue, false);
-        for handed in &queue.handed {
-            if handed.asked <= message.sent_index || handed.at >= at {
+        for lease_results in &queue.lease_results {
+            if lease_results.asked <= message.sent_index || lease_results.at >= at {
                 continue;
             }
-            let wrong = match &handed.place {
+            let wrong = match &lease_results.place {
                 None => queue.pause_changed < message.sent_index,
                 Some(place) => place.is_behind(&own, queue.spec.fresh_first),
             };
             if wrong {
-                let what = if handed.place.is_some() { "a message behind it" } else { "nothing" };
+                let what = if lease_results.place.is_some() { "a message behind it" } else { "nothing" };
                 let (name, id) = (&queue.name, message.id);
                 return Err(Breach(format!(
                     "{id} of {name} was ready at {:?} when a call got {what}; it was granted at {at:?}",
-                    handed.at
+                    lease_results.at
                 )));
             }
         }

@@ -8,8 +8,8 @@ use millpond_core::row::{QueueRow, Role};
 use millpond_core::spec::QueueSpec;
 use millpond_core::time::Timestamp;
 
-use crate::auditor::group_order::HandedOfLog;
-use crate::auditor::order::Handed;
+use crate::auditor::group_order::LogLeaseResult;
+use crate::auditor::order::LeaseResult;
 use crate::auditor::{Answered, Auditor, Token, Verdict, demand};
 use crate::names::{id_of, topic_of};
 
@@ -49,9 +49,9 @@ pub struct QueueModel {
     /// The highest sequence that such a purge is known to have covered.
     pub dead_purged_through: Sequence,
     /// Its deliveries in this era.
-    pub(super) handed: Vec<Handed>,
+    pub(super) lease_results: Vec<LeaseResult>,
     /// For a group, its deliveries in this era.
-    pub(super) handed_of_logs: Vec<HandedOfLog>,
+    pub(super) log_lease_results: Vec<LogLeaseResult>,
     /// For a group, its start, if a client has seen it.
     pub(super) begun: Option<Begun>,
     /// For a group, the index of the last comparison with the store, and the messages that then preceded its start.
@@ -91,8 +91,8 @@ impl QueueModel {
             purged_through: row.purged_through,
             dead_emptied: 0,
             dead_purged_through: row.dead_purged_through,
-            handed: Vec::new(),
-            handed_of_logs: Vec::new(),
+            lease_results: Vec::new(),
+            log_lease_results: Vec::new(),
             begun: None,
             behind: None,
             perhaps_skipped: BTreeMap::new(),
@@ -146,7 +146,7 @@ impl Auditor {
         self.names.insert(row.name.clone(), row.number);
         self.name_changes.insert(row.name.clone(), index);
         if row.role == Role::Topic {
-            self.topic_made(id_of(&row.name));
+            self.topic_created(id_of(&row.name));
         }
         let mut made = QueueModel::new(row, index);
         made.begun = match (row.role, start) {

@@ -137,11 +137,11 @@ impl Auditor {
         {
             return Some(behind.contains(&token));
         }
-        let (index, made_by) = match group.begun? {
+        let (index, created_by) = match group.begun? {
             Begun::Earliest => return Some(false),
-            Begun::Latest(index, made_by) => (index, made_by),
+            Begun::Latest(index, created_by) => (index, created_by),
         };
-        if message.sent_index > index || message.id.sent_at.plus(message.delay) > made_by {
+        if message.sent_index > index || message.id.sent_at.plus(message.delay) > created_by {
             return Some(false);
         }
         message.was_ready_at_once().then_some(true)
@@ -260,7 +260,7 @@ impl Auditor {
             self.progress.insert((group, token), made);
             return self.compare_delivery(Some(group), token, stored, doubt, now);
         };
-        let certain = known.grants.values().any(|grant| !grant.is_as_if_never());
+        let certain = known.grants.values().any(|grant| !grant.may_be_revoked());
         demand!(row.is_none() || had != Some(false), "{id} is with group {group}, and before it as well");
         if row.is_none() && had == Some(false) {
             demand!(

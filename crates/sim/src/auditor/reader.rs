@@ -107,7 +107,7 @@ impl Auditor {
                 }
             }
         }
-        self.told_copies(changes, index)
+        self.record_copies(changes, index)
     }
 
     fn know_owner(&mut self, row: &DeliveryRow) {

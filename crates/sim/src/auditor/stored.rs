@@ -135,7 +135,7 @@ impl Auditor {
             row.lease_generation
         );
         demand!(row.sequence == message.delivery, "{id} is stored as delivery {}", row.sequence);
-        if doubt.afresh.contains(&id) {
+        if doubt.replayed_or_moved.contains(&id) {
             return Ok(());
         }
         demand!(
@@ -209,7 +209,7 @@ impl Auditor {
             message.queue = place;
             message.moved = true;
         }
-        if doubt.afresh.contains(&message.id) {
+        if doubt.replayed_or_moved.contains(&message.id) {
             message.revived = true;
             // If the replay was committed, the delay of an earlier nack no longer applies.
             message.not_before = None;
@@ -321,8 +321,8 @@ impl Auditor {
         let grants = self.progress.values_mut().flat_map(|own| own.grants.values_mut());
         grants.for_each(|grant| grant.asked_at = None);
         for queue in self.queues.values_mut() {
-            queue.handed.clear();
-            queue.handed_of_logs.clear();
+            queue.lease_results.clear();
+            queue.log_lease_results.clear();
         }
     }
 

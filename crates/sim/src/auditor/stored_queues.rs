@@ -29,7 +29,7 @@ impl Auditor {
                 self.compare_queue(&with_policies(row, dump), doubt, index)?;
                 continue;
             }
-            let unused = self.unused_go && matches!(kind_of(&name), Kind::Group | Kind::Partition);
+            let unused = self.deletes_unused && matches!(kind_of(&name), Kind::Group | Kind::Partition);
             let unused = unused && !self.is_fed(&name);
             demand!(doubt.is_about_name(&name) || unused, "queue {name} is not stored any more");
             // It may have been changed before it was deleted.
@@ -40,7 +40,7 @@ impl Auditor {
         }
         let named = || dump.queues.iter().filter(|row| !row.role.is_cursor());
         for row in named().filter(|row| !row.deleted && !self.names.contains_key(&row.name)) {
-            let known = doubt.is_about_name(&row.name) || doubt.may_be_made(&row.name);
+            let known = doubt.is_about_name(&row.name) || doubt.may_be_created(&row.name);
             demand!(known, "queue {} is stored and was never made", row.name);
         }
         let new = named().filter(|row| !self.queues.contains_key(&row.number));

@@ -242,14 +242,14 @@ impl Auditor {
     }
 
     /// Records the creation of a topic.
-    pub(super) fn topic_made(&mut self, topic: &str) {
+    pub(super) fn topic_created(&mut self, topic: &str) {
         if self.triggers.rows.values().any(|row| is_for(&row.topic, topic)) {
             self.triggers.owed.push(PushNotice::Topic(topic.into()));
         }
     }
 
     /// Checks that a push notice was expected.
-    pub fn told_pushers(&mut self, notice: &PushNotice) -> Verdict {
+    pub fn push_notice_received(&mut self, notice: &PushNotice) -> Verdict {
         let owed = &mut self.triggers.owed;
         if let Some(at) = owed.iter().position(|one| one == notice) {
             owed.remove(at);
@@ -262,7 +262,7 @@ impl Auditor {
     }
 
     /// Checks that all expected push notices have arrived. With `at_rest`, that includes the notice of the opening.
-    pub fn check_pushers_told(&self, at_rest: bool) -> Verdict {
+    pub fn check_push_notices(&self, at_rest: bool) -> Verdict {
         let owed = &self.triggers.owed;
         demand!(owed.is_empty(), "those who push were not told of {owed:?}");
         demand!(!at_rest || !self.triggers.owed_for_opening, "those who push were not told of the opening");

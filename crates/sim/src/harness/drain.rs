@@ -72,8 +72,8 @@ impl World {
             self.lease_all(queue);
         }
         self.rest()?;
-        let hands = std::mem::take(&mut self.workload.hands);
-        for chunk in hands.chunks(50) {
+        let held_leases = std::mem::take(&mut self.workload.held_leases);
+        for chunk in held_leases.chunks(50) {
             let settlements = chunk.iter().filter(|hand| self.auditor.queue(&hand.queue).is_some());
             let settlements: Vec<_> = settlements
                 .map(|hand| Settlement {
@@ -92,7 +92,7 @@ impl World {
                 self.submit(Command::Settle(settle));
             }
         }
-        self.workload.retired.extend(hands);
+        self.workload.retired.extend(held_leases);
         self.rest()
     }
 
@@ -117,7 +117,7 @@ impl World {
     /// Checks that unused groups and empty partitions are deleted automatically. A group stays while it is
     /// read or has a trigger.
     fn leave_unused(&mut self) -> Verdict {
-        self.auditor.unused_go = true;
+        self.auditor.deletes_unused = true;
         self.leave_unused_but_fed()?;
         let groups = self.auditor.names.keys().filter(|name| kind_of(name) == Kind::Group);
         for group in groups.cloned().collect::<Vec<_>>() {

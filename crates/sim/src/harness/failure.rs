@@ -159,7 +159,7 @@ impl World {
         self.tickets.clear();
         self.abandoned.clear();
         self.walks.clear();
-        self.workload.retired.append(&mut self.workload.hands);
+        self.workload.retired.append(&mut self.workload.held_leases);
         self.trusts_clock = true;
         self.clock.set_right();
         self.clock.pass_all_history(self.openings, self.highest_stamp);

@@ -7,7 +7,7 @@ use super::World;
 use crate::auditor::Verdict;
 use crate::clock::ClockFault;
 use crate::faults::{Fault, draw_commit_fault};
-use crate::io::{Event, Question};
+use crate::io::{Event, ReadRequest};
 
 impl World {
     pub(super) fn carry_out(&mut self, actions: Vec<Action>) -> Verdict {
@@ -20,14 +20,14 @@ impl World {
                 }
                 Action::Rows(id, keys) => {
                     self.trace.note(|| format!("read {id}: {keys:?}"));
-                    self.io.ask(id, Question::Rows(keys));
+                    self.io.ask(id, ReadRequest::Rows(keys));
                 }
-                Action::Contents(id, messages) => self.io.ask(id, Question::Contents(messages)),
+                Action::Contents(id, messages) => self.io.ask(id, ReadRequest::Contents(messages)),
                 Action::Scan(id, scan) => {
                     self.trace.note(|| format!("read {id}: {scan:?}"));
-                    self.io.ask(id, Question::Scan(scan));
+                    self.io.ask(id, ReadRequest::Scan(scan));
                 }
-                Action::External(id, limit) => self.io.ask(id, Question::External(limit)),
+                Action::External(id, limit) => self.io.ask(id, ReadRequest::External(limit)),
                 Action::Answer(ticket, answer) => self.answer(ticket, &answer)?,
                 Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {
                     return Err(crate::auditor::Breach(format!("#{ticket} was not an event command")));
@@ -36,11 +36,11 @@ impl World {
                 Action::Push(notice) => {
                     self.trace.note(|| format!("push: {notice:?}"));
                     self.coverage.notice(&notice);
-                    self.auditor.told_pushers(&notice)?;
+                    self.auditor.push_notice_received(&notice)?;
                 }
             }
         }
-        self.auditor.check_pushers_told(false)
+        self.auditor.check_push_notices(false)
     }
 
     pub(super) fn handle(&mut self, event: Event) -> Verdict {

@@ -7,7 +7,7 @@ use millpond_core::LeaseKey;
 use millpond_core::external::ExternalSend;
 use millpond_core::id::{MessageId, Sequence};
 use millpond_core::job::{ExternalJob, JobAction, JobState};
-use millpond_store::{BesideError, MemoryBeside};
+use millpond_store::{AppTransactionError, MemoryAppTransaction};
 
 use super::World;
 use super::commands::EVENTS;
@@ -19,7 +19,7 @@ use crate::auditor::{Verdict, demand};
 const OPEN_MAX: usize = 4;
 
 pub(super) struct Transaction {
-    beside: MemoryBeside,
+    app: MemoryAppTransaction,
     claimed: Vec<LeaseKey>,
     has_edit: bool,
 }
@@ -45,10 +45,10 @@ impl World {
         let mut open = if index < self.transactions.len() {
             self.transactions.swap_remove(index)
         } else {
-            let Some(beside) = self.driver.disk.begin_transaction() else { return Ok(()) };
-            Transaction { beside, claimed: Vec::new(), has_edit: false }
+            let Some(app) = self.driver.disk.begin_transaction() else { return Ok(()) };
+            Transaction { app, claimed: Vec::new(), has_edit: false }
         };
-        open.beside.set_now(self.driver.now());
+        open.app.set_now(self.driver.now());
         let written = self.write(&mut open);
         self.driver.trace.note(|| format!("SQL: {written:?}, holding {:?}", open.claimed));
         if self.driver.streams.ids.chance(if open.claimed.is_empty() && !open.has_edit { 300 } else { 700 }) {
@@ -66,31 +66,27 @@ impl World {
         if !open.claimed.is_empty() {
             self.driver.note("SQL settlements");
         }
-        let committed = open.beside.commit();
+        let committed = open.app.commit();
         demand!(committed.is_ok(), "a transaction did not commit: {committed:?}");
         self.stored.dump.external = self.driver.dump()?.external;
         self.driver.trace.note(|| format!("SQL: commit; the intake is {:?}", self.stored.dump.external));
         Ok(())
     }
 
-    fn write(&mut self, open: &mut Transaction) -> Result<(), BesideError> {
+    fn write(&mut self, open: &mut Transaction) -> Result<(), AppTransactionError> {
         let (now, workload) = (self.driver.now(), &mut self.workload);
         let queue = workload.queue();
         match workload.random.below(22) {
-            0 | 1 => open.beside.job(ExternalJob::Send(queue, workload.jobs(now))),
-            2 | 3 => open.beside.job(ExternalJob::Flow(workload.flow(now))),
+            0 | 1 => open.app.job(ExternalJob::Send(queue, workload.jobs(now))),
+            2 | 3 => open.app.job(ExternalJob::Flow(workload.flow(now))),
             4 => {
                 let event = workload.one_of(&EVENTS).into();
-                open.beside.job(ExternalJob::Publish(
-                    event,
-                    Box::new(workload.published(now)),
-                    BTreeMap::new(),
-                ))
+                open.app.job(ExternalJob::Publish(event, Box::new(workload.published(now)), BTreeMap::new()))
             }
             5 => {
                 let ids = workload.pick_ids(&self.stored, &queue, |job| job.state() <= JobState::Active);
                 let settle = settlement(JobAction::Cancel, ids.into_iter().map(target).collect());
-                open.beside.job(ExternalJob::Settle(queue, settle))
+                open.app.job(ExternalJob::Settle(queue, settle))
             }
             6 => {
                 let (message, content) =
@@ -98,32 +94,32 @@ impl World {
                 let send =
                     ExternalSend { queue, partition: None, message, content, visible_at: None, key: None };
                 // After a clock jump and a restart, `now` can be ahead of the server, which the invariants reject.
-                open.beside.set_now(self.stored.now());
-                open.beside.send(send).map(drop)
+                open.app.set_now(self.stored.now());
+                open.app.send(send).map(drop)
             }
-            7 => open.beside.allow_settle(&queue),
+            7 => open.app.allow_settle(&queue),
             8..14 => {
                 let edit = workload.edit(&self.stored, now);
                 open.has_edit |= edit.is_some();
-                edit.map_or(Ok(()), |edit| open.beside.job(edit))
+                edit.map_or(Ok(()), |edit| open.app.job(edit))
             }
             _ => self.settle_held(open),
         }
     }
 
-    fn settle_held(&mut self, open: &mut Transaction) -> Result<(), BesideError> {
+    fn settle_held(&mut self, open: &mut Transaction) -> Result<(), AppTransactionError> {
         use JobAction::{Complete, Delete, Fail};
         let Some(held) = self.workload.pick_held() else { return Ok(()) };
         let mut fenced = target(held.id);
         fenced.generation = Some(held.lease.generation);
         match self.workload.random.below(8) {
-            0 => return open.beside.extend(&held.queue, held.lease, std::time::Duration::from_secs(5)),
-            1 => return open.beside.cancel(&held.queue, held.lease.message),
-            2 => open.beside.complete(held.lease, None)?,
+            0 => return open.app.extend(&held.queue, held.lease, std::time::Duration::from_secs(5)),
+            1 => return open.app.cancel(&held.queue, held.lease.message),
+            2 => open.app.complete(held.lease, None)?,
             _ => {
                 let settle =
                     settlement(self.workload.one_of(&[Complete, Complete, Fail, Delete]), vec![fenced]);
-                open.beside.settle_job(held.lease, ExternalJob::Settle(held.queue, settle))?;
+                open.app.settle_job(held.lease, ExternalJob::Settle(held.queue, settle))?;
             }
         }
         open.claimed.push(LeaseKey { delivery: held.lease.delivery, generation: held.lease.generation });

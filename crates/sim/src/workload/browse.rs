@@ -28,7 +28,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     {
         return Command::Browse(seen);
     }
-    let queue = scene.shelf();
+    let queue = scene.browsable();
     let state = match scene.random.below(100) {
         0..35 => DeliveryState::Ready,
         35..65 => DeliveryState::Dead,

@@ -8,7 +8,7 @@ use crate::auditor::{Answered, Auditor, Verdict, demand};
 use crate::names::{Kind, kind_of};
 
 pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
-    let held = scene.random.pick(&scene.workload.hands).filter(|_| scene.random.chance(250));
+    let held = scene.random.pick(&scene.workload.held_leases).filter(|_| scene.random.chance(250));
     Command::DeleteMessage(match held {
         Some(hand) => MessageRef { queue: hand.queue.clone(), message: hand.lease.message },
         None => scene.message(),

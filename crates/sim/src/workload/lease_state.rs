@@ -3,12 +3,16 @@
 use millpond_core::command::LeaseRef;
 use millpond_core::{Command, Outcome, Rejection};
 
-use super::{NOBODY, Scene};
+use super::{Scene, UNKNOWN_MESSAGE};
 use crate::auditor::{Answered, Auditor, Verdict, demand};
 
 pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
-    let hand = scene.workload.draw_hand(scene.random, true);
-    let nobody = LeaseRef { delivery: NOBODY.sequence, message: NOBODY, generation: Default::default() };
+    let hand = scene.workload.draw_lease(scene.random, true);
+    let nobody = LeaseRef {
+        delivery: UNKNOWN_MESSAGE.sequence,
+        message: UNKNOWN_MESSAGE,
+        generation: Default::default(),
+    };
     let (queue, lease) = match hand {
         Some(hand) if !scene.random.chance(40) => (hand.queue, hand.lease),
         Some(hand) => (scene.anything(), hand.lease),

@@ -4,7 +4,7 @@ use millpond_core::command::MessageRef;
 use millpond_core::id::MessageId;
 use millpond_core::row::Role;
 
-use super::{NOBODY, Scene};
+use super::{Scene, UNKNOWN_MESSAGE};
 use crate::auditor::{Life, Message};
 use crate::names::{self, Kind};
 use crate::random::Random;
@@ -40,7 +40,7 @@ impl Theme {
     /// Returns the multiplier of a run's length. A mixed run is twice as long, to exercise queues and topics
     /// as much as a run of either.
     #[must_use]
-    pub fn halves(self) -> u64 {
+    pub fn length_factor(self) -> u64 {
         if self == Self::Both { 2 } else { 1 }
     }
 
@@ -165,7 +165,7 @@ impl Scene<'_> {
     }
 
     /// Draws a queue, topic or partition to browse, or sometimes a group.
-    pub(super) fn shelf(&mut self) -> Box<str> {
+    pub(super) fn browsable(&mut self) -> Box<str> {
         if !self.about_topics() {
             return self.any_queue();
         }
@@ -235,11 +235,11 @@ impl Scene<'_> {
         let drawn = self.random.pick(&alive).copied().filter(|_| !self.random.chance(100));
         let Some((message, number)) = drawn else {
             let gone: Vec<MessageId> = self.auditor.by_id.keys().copied().collect();
-            let message = self.random.pick(&gone).copied().unwrap_or(NOBODY);
-            return MessageRef { queue: self.shelf(), message };
+            let message = self.random.pick(&gone).copied().unwrap_or(UNKNOWN_MESSAGE);
+            return MessageRef { queue: self.browsable(), message };
         };
         let queue = self.auditor.queues.get(&number).map(|queue| queue.name.clone());
-        let queue = queue.unwrap_or_else(|| self.shelf());
+        let queue = queue.unwrap_or_else(|| self.browsable());
         // Messages of partitions are messages of the topic, too.
         match names::topic_of(&queue).map(Box::from) {
             Some(topic) if self.random.chance(300) => MessageRef { queue: topic, message },
@@ -280,6 +280,6 @@ impl Scene<'_> {
         if wanted.is_empty() {
             wanted = own().map(|one| one.id).collect();
         }
-        self.random.pick(&wanted).copied().unwrap_or(NOBODY)
+        self.random.pick(&wanted).copied().unwrap_or(UNKNOWN_MESSAGE)
     }
 }

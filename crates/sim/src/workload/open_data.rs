@@ -5,22 +5,22 @@ use millpond_core::id::LeaseGeneration;
 use millpond_core::row::Data;
 use millpond_core::{Command, Outcome, Rejection};
 
-use super::{Hand, Scene, lease};
+use super::{HeldLease, Scene, lease};
 use crate::auditor::{Answered, Auditor, Life, Verdict, demand};
 use crate::names;
 
 pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
-    let large = |hand: &&Hand| {
+    let large = |hand: &&HeldLease| {
         let message = scene.auditor.message(&hand.lease.message);
         message.is_some_and(|message| matches!(message.content.data, Data::Chunked { .. }))
     };
-    let all = || scene.workload.hands.iter().chain(&scene.workload.retired);
-    let mut hands: Vec<Hand> = scene.workload.hands.iter().filter(large).cloned().collect();
-    if hands.is_empty() || scene.random.chance(400) {
-        hands = all().cloned().collect();
+    let all = || scene.workload.held_leases.iter().chain(&scene.workload.retired);
+    let mut held_leases: Vec<HeldLease> = scene.workload.held_leases.iter().filter(large).cloned().collect();
+    if held_leases.is_empty() || scene.random.chance(400) {
+        held_leases = all().cloned().collect();
     }
     if scene.random.chance(600)
-        && let Some(hand) = scene.random.pick(&hands)
+        && let Some(hand) = scene.random.pick(&held_leases)
     {
         let generation = if scene.random.chance(250) { None } else { Some(hand.lease.generation) };
         let (queue, message) = (hand.queue.clone(), hand.lease.message);
@@ -38,7 +38,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let alive: Vec<_> = alive.map(|message| (message.id, message.queue)).collect();
     let Some(&(message, number)) = scene.random.pick(&alive) else { return lease::generate(scene) };
     let queue = scene.auditor.queues.get(&number).map(|queue| queue.name.clone());
-    let queue = queue.filter(|_| !scene.random.chance(30)).unwrap_or_else(|| scene.shelf());
+    let queue = queue.filter(|_| !scene.random.chance(30)).unwrap_or_else(|| scene.browsable());
     let generation = scene.random.chance(50).then_some(LeaseGeneration(7));
     Command::OpenData(OpenData { queue, message, generation })
 }

@@ -9,7 +9,7 @@ use millpond_core::outcome::Sent;
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome, Rejection};
 
-use super::{Hand, Scene, send};
+use super::{HeldLease, Scene, send};
 use crate::auditor::{Answered, Auditor, Hold, Life, Verdict, demand};
 use crate::names::{Kind, id_of, kind_of};
 use crate::random::Random;
@@ -38,7 +38,7 @@ pub fn is_poisoned(auditor: &Auditor, message: &MessageId) -> bool {
 }
 
 /// Draws a settlement's holder fields. Sometimes they, the queue or the delivery are wrong.
-fn draw_holder(scene: &mut Scene<'_>, hand: &mut Hand) -> Holder {
+fn draw_holder(scene: &mut Scene<'_>, hand: &mut HeldLease) -> Holder {
     if kind_of(&hand.queue) != Kind::Group && !scene.random.chance(5) {
         return Holder::default();
     }
@@ -61,8 +61,8 @@ fn draw_holder(scene: &mut Scene<'_>, hand: &mut Hand) -> Holder {
 }
 
 /// Returns a group's recently acked lease, to retry an ack whose response was lost.
-fn last_acked(scene: &Scene<'_>) -> Option<Hand> {
-    let is_acked = |hand: &&Hand| {
+fn last_acked(scene: &Scene<'_>) -> Option<HeldLease> {
+    let is_acked = |hand: &&HeldLease| {
         let reader = scene.auditor.reader_named(&hand.queue);
         let own = scene.auditor.delivery(reader, &hand.lease.message).filter(|_| reader.is_some());
         own.is_some_and(|own| own.life == Life::Acked)
@@ -71,22 +71,24 @@ fn last_acked(scene: &Scene<'_>) -> Option<Hand> {
 }
 
 /// Picks a group's recent lease.
-fn fresh_of_group(scene: &mut Scene<'_>) -> Option<Hand> {
-    let of_group = |hand: &&Hand| kind_of(&hand.queue) == Kind::Group;
-    let hands: Vec<&Hand> = scene.workload.hands.iter().rev().filter(of_group).take(3).collect();
-    scene.random.pick(&hands).map(|hand| (*hand).clone())
+fn fresh_of_group(scene: &mut Scene<'_>) -> Option<HeldLease> {
+    let of_group = |hand: &&HeldLease| kind_of(&hand.queue) == Kind::Group;
+    let held_leases: Vec<&HeldLease> =
+        scene.workload.held_leases.iter().rev().filter(of_group).take(3).collect();
+    scene.random.pick(&held_leases).map(|hand| (*hand).clone())
 }
 
 /// Picks a lease that was extended or reserved.
-fn not_as_granted(scene: &mut Scene<'_>) -> Option<Hand> {
+fn not_as_granted(scene: &mut Scene<'_>) -> Option<HeldLease> {
     let auditor = scene.auditor;
-    let is_other = |hand: &&Hand| {
+    let is_other = |hand: &&HeldLease| {
         let own = auditor.delivery(auditor.reader_named(&hand.queue), &hand.lease.message);
         let grant = own.and_then(|own| own.grants.get(&hand.lease.generation));
         grant.is_some_and(|grant| matches!(grant.hold, Hold::Extended | Hold::Reserved))
     };
-    let hands: Vec<&Hand> = scene.workload.hands.iter().rev().filter(is_other).take(6).collect();
-    scene.random.pick(&hands).map(|hand| (*hand).clone())
+    let held_leases: Vec<&HeldLease> =
+        scene.workload.held_leases.iter().rev().filter(is_other).take(6).collect();
+    scene.random.pick(&held_leases).map(|hand| (*hand).clone())
 }
 
 pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
@@ -95,7 +97,7 @@ pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     for _ in 0..count {
         let mut action = draw_action(scene.random);
         let keep = matches!(action, SettleAction::Extend(_) | SettleAction::Reserve);
-        let mut known = scene.workload.draw_hand(scene.random, keep);
+        let mut known = scene.workload.draw_lease(scene.random, keep);
         if action == SettleAction::EndCall && scene.random.chance(700) {
             known = not_as_granted(scene).or(known);
         }

@@ -8,8 +8,8 @@ use crate::auditor::{Answered, Auditor, Verdict, demand};
 
 pub(super) fn generate(scene: &mut Scene<'_>) -> Command {
     let count = scene.random.size(1, 3);
-    let hands = (0..count).filter_map(|_| scene.workload.draw_hand(scene.random, false));
-    Command::Undo(hands.map(|hand| hand.lease).collect())
+    let held_leases = (0..count).filter_map(|_| scene.workload.draw_lease(scene.random, false));
+    Command::Undo(held_leases.map(|hand| hand.lease).collect())
 }
 
 pub(super) fn predict(auditor: &mut Auditor, leases: &[LeaseRef], answered: &Answered<'_>) -> Verdict {

@@ -94,9 +94,9 @@ pub(super) fn predict(auditor: &mut Auditor, update: &UpdateQueue, answered: &An
             Ok(())
         }
         Outcome::Rejected(Rejection::QueueNotFound { .. }) => {
-            let may_be_made =
+            let may_be_created =
                 update.allow_missing && update.etag.is_none() && create_queue::has_topic(auditor, name);
-            demand!(known.is_none() && !may_be_made, "{name} was not found");
+            demand!(known.is_none() && !may_be_created, "{name} was not found");
             Ok(())
         }
         Outcome::Rejected(rejection) => {

@@ -2,7 +2,7 @@
 
 use millpond_sim::{EventCounts, Failure, Trace};
 
-use crate::seeds::{live_through, number, report};
+use crate::seeds::{number, report, run_seeds};
 
 /// A run takes several times as long as one of the other simulations, so it gets this fraction of `SIM_SEEDS`.
 const SHARE: u64 = 20;
@@ -25,7 +25,7 @@ pub(crate) fn assert_seeds_pass(run: Run, seeds_min: u64, events: &[&str]) {
 pub(crate) fn assert_range_passes(run: Run, seeds: u64, events: &[&str]) {
     let from = number("SIM_FROM").unwrap_or(0);
     let (mut all, mut failures) = (EventCounts::new(), Vec::new());
-    for (_, result) in live_through(from..from + seeds, |seed| run(seed, Trace::default())) {
+    for (_, result) in run_seeds(from..from + seeds, |seed| run(seed, Trace::default())) {
         match result {
             Ok((met, _)) => {
                 met.into_iter().for_each(|(event, count)| *all.entry(event).or_default() += count)

@@ -1,7 +1,6 @@
 //! The simulator's tests.
 
 mod apps;
-mod beside;
 mod copies;
 mod damage;
 mod driven;
@@ -15,4 +14,5 @@ mod pools;
 mod power_cuts;
 mod redrive;
 mod seeds;
+mod transactions;
 mod workers;

@@ -1,14 +1,14 @@
 //! Tests the simulator itself: it must detect each planted fault within a bounded number of seeds.
 
 use millpond_core::planted::PlantedFault;
-use millpond_sim::{Trace, run, run_apps, run_beside, run_fan_out, run_jobs, run_pools, run_workers};
+use millpond_sim::{Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_transactions, run_workers};
 
 /// The number of seeds within which a fault must be detected.
 const SEEDS: u64 = 500;
 
 fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
     PlantedFault::plant(Some(fault));
-    let beside = PlantedFault::BESIDE.contains(&fault);
+    let in_transactions = PlantedFault::TRANSACTIONS.contains(&fault);
     let found = (0..SEEDS).find_map(|seed| {
         if PlantedFault::EVENTS.contains(&fault) {
             run_fan_out(seed).err()
@@ -20,8 +20,8 @@ fn first_seed_that_fails(fault: PlantedFault) -> Option<(u64, String)> {
             run_pools(seed, Trace::default()).err()
         } else if PlantedFault::WORKERS.contains(&fault) {
             run_workers(seed, Trace::default()).err()
-        } else if beside {
-            run_beside(seed, Trace::default()).err()
+        } else if in_transactions {
+            run_transactions(seed, Trace::default()).err()
         } else {
             run(seed, Trace::default()).err()
         }

@@ -11,7 +11,7 @@ use std::time::Instant;
 use millpond_sim::{Coverage, Trace, run_with_power_cuts};
 use millpond_store_sqlite::Synchronous;
 
-use crate::seeds::{live_through, number, report};
+use crate::seeds::{number, report, run_seeds};
 
 const SEEDS_BY_DEFAULT: u64 = 40;
 /// The minimum power cuts and commands per seed, so that a trivial run cannot pass.
@@ -29,7 +29,7 @@ fn commands(coverage: &Coverage) -> u64 {
 }
 
 #[test]
-fn every_answered_operation_is_there_after_a_power_cut() {
+fn every_acknowledged_operation_survives_a_power_cut() {
     if let Some(seed) = number("MILLPOND_POWER_CUT_SEED") {
         if let Err(failure) = run_with_power_cuts(seed, Trace::recording(), Synchronous::Full) {
             panic!("{}", report(&failure));
@@ -42,7 +42,7 @@ fn every_answered_operation_is_there_after_a_power_cut() {
     let mut coverage = Coverage::expected_with_power_cuts();
     let mut failures = Vec::new();
     let live = |seed| run_with_power_cuts(seed, Trace::default(), Synchronous::Full);
-    for (seed, result) in live_through(from..from + seeds, live) {
+    for (seed, result) in run_seeds(from..from + seeds, live) {
         match result {
             Ok((met, _)) => {
                 let (cuts, commands) = (met.times("fault Crash"), commands(&met));
@@ -61,7 +61,7 @@ fn every_answered_operation_is_there_after_a_power_cut() {
 }
 
 #[test]
-fn a_build_that_flushes_nothing_is_found_out() {
+fn a_store_that_never_flushes_fails_the_checks() {
     let mut missed = Vec::new();
     for seed in 0..SEEDS_UNFLUSHED {
         match run_with_power_cuts(seed, Trace::default(), Synchronous::Off) {
@@ -76,7 +76,7 @@ fn a_build_that_flushes_nothing_is_found_out() {
 }
 
 #[test]
-fn a_seed_always_gives_the_same_power_cuts() {
+fn a_seed_replays_the_same_power_cuts() {
     let lines = |seed| match run_with_power_cuts(seed, Trace::recording(), Synchronous::Full) {
         Ok((_, trace)) => trace.lines().to_vec(),
         Err(failure) => failure.trace.lines().to_vec(),

@@ -38,7 +38,7 @@ pub(crate) fn report(failure: &Failure) -> String {
 }
 
 /// Runs these seeds in parallel, and returns their results in order.
-pub(crate) fn live_through<R: Send>(
+pub(crate) fn run_seeds<R: Send>(
     seeds: Range<u64>,
     live: impl Fn(u64) -> R + Sync,
 ) -> impl Iterator<Item = (u64, R)> {
@@ -59,7 +59,7 @@ pub(crate) fn live_through<R: Send>(
 }
 
 #[test]
-fn a_seed_always_gives_the_same_world() {
+fn a_seed_replays_the_same_run() {
     let lines = |seed| match run(seed, Trace::recording()) {
         Ok((_, trace)) => trace.lines().to_vec(),
         Err(failure) => failure.trace.lines().to_vec(),
@@ -70,7 +70,7 @@ fn a_seed_always_gives_the_same_world() {
 }
 
 #[test]
-fn no_seed_breaks_a_promise() {
+fn queues_and_topics_keep_their_guarantees_under_faults() {
     if let Some(seed) = number("SIM_SEED") {
         if let Err(failure) = run(seed, Trace::recording()) {
             panic!("{}", report(&failure));
@@ -82,7 +82,7 @@ fn no_seed_breaks_a_promise() {
     let started = Instant::now();
     let mut coverage = Coverage::expected();
     let mut failures = Vec::new();
-    for (_, result) in live_through(from..from + seeds, |seed| run(seed, Trace::default())) {
+    for (_, result) in run_seeds(from..from + seeds, |seed| run(seed, Trace::default())) {
         match result {
             Ok((met, _)) => coverage.merge(&met),
             Err(failure) => failures.push(format!("{failure} # at commit {}", commit())),

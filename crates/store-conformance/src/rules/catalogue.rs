@@ -22,7 +22,7 @@ pub(super) fn environments_do_not_see_each_other(place: &mut dyn Place) {
     assert_eq!(third.content(4), None);
 }
 
-pub(super) fn an_environment_is_made_known_once(place: &mut dyn Place) {
+pub(super) fn an_environment_is_created_once(place: &mut dyn Place) {
     let factory = place.factory();
     assert!(!factory.has_environment("a").expect("the place is reachable"));
     assert!(factory.create_environment("a").expect("the place is reachable"));
@@ -41,7 +41,7 @@ pub(super) fn an_environment_is_made_known_once(place: &mut dyn Place) {
     }
 }
 
-pub(super) fn names_are_only_names(place: &mut dyn Place) {
+pub(super) fn environment_names_are_opaque(place: &mut dyn Place) {
     let factory = place.factory();
     let long = "n".repeat(4_096);
     let names =

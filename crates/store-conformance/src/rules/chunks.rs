@@ -32,7 +32,7 @@ fn present(owner: &mut Owner, sequence: u64) -> Vec<u32> {
     (0..8).filter(|&number| owner.chunk(sequence, number).is_some()).collect()
 }
 
-pub(super) fn chunks_come_back_byte_for_byte(place: &mut dyn Place) {
+pub(super) fn chunks_round_trip_byte_for_byte(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     let all_bytes: Vec<u8> = (0..=255).collect();
@@ -63,7 +63,7 @@ pub(super) fn chunks_come_back_byte_for_byte(place: &mut dyn Place) {
     assert_all_there(&mut Owner::open(factory.as_ref()));
 }
 
-pub(super) fn whole_data_in_one_chunk_comes_back_whole(place: &mut dyn Place) {
+pub(super) fn a_single_chunk_payload_is_returned_in_full(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let data: Vec<u8> = (0..=255).cycle().take(100_000).collect();
     owner.commit(|changes| {
@@ -81,7 +81,7 @@ pub(super) fn whole_data_in_one_chunk_comes_back_whole(place: &mut dyn Place) {
     assert_eq!((owner.chunk(1, 1), owner.chunk(3, 0)), (None, None));
 }
 
-pub(super) fn data_in_many_chunks_is_named_by_its_length(place: &mut dyn Place) {
+pub(super) fn a_multi_chunk_payload_is_returned_as_its_length(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.commit(|changes| {
         changes.chunks.extend([chunk(1, 0), chunk(1, 1), chunk(1, 2)]);
@@ -132,7 +132,7 @@ pub(super) fn ranges_of_chunks_are_removed_exactly(place: &mut dyn Place) {
     assert_eq!(present(&mut owner, 6), [0, 1, 2, 3, 4, 5]);
 }
 
-pub(super) fn chunks_that_do_not_fit_change_nothing(place: &mut dyn Place) {
+pub(super) fn invalid_chunk_changes_have_no_effect(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.commit(|changes| changes.chunks.extend([chunk(1, 0), chunk(1, 1)]));
     let twice = owner.try_commit(|changes| changes.chunks.extend([chunk(1, 2), chunk(1, 1)]));
@@ -148,7 +148,7 @@ pub(super) fn chunks_that_do_not_fit_change_nothing(place: &mut dyn Place) {
     assert_eq!((owner.delivery(1), owner.chunk(1, 1)), (None, Some(chunk(1, 1).data.to_vec())));
 }
 
-pub(super) fn uploads_are_written_over_and_removed(place: &mut dyn Place) {
+pub(super) fn uploads_are_overwritten_and_removed(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     owner.commit(|changes| changes.uploads_put.extend([upload(3, 1), upload(2, u32::MAX)]));

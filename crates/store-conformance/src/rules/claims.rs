@@ -7,7 +7,7 @@ use millpond_core::external::{ExternalAction, ExternalCommand, ExternalSettle};
 use millpond_core::id::{LeaseGeneration, Sequence};
 use millpond_core::row::{DeliveryRow, DeliveryState};
 use millpond_core::{Claim, DeliveryChange, LeaseKey, RowKey};
-use millpond_store::BesideError;
+use millpond_store::AppTransactionError;
 
 use crate::Place;
 use crate::rows::{Owner, at, delivery, queue};
@@ -57,12 +57,12 @@ pub(super) fn a_free_claim_is_final(place: &mut dyn Place) {
     let row = leased(1);
     first.send([row.clone()]);
     assert_eq!(claim(&mut first, &row), Claim::Free);
-    assert_eq!(begin(place).complete(lease(&row)), Err(BesideError::Stale));
-    assert_eq!(begin(place).fail(lease(&row), None), Err(BesideError::Stale));
+    assert_eq!(begin(place).complete(lease(&row)), Err(AppTransactionError::Stale));
+    assert_eq!(begin(place).fail(lease(&row), None), Err(AppTransactionError::Stale));
     assert_eq!(claim(&mut first, &row), Claim::Free, "it stays the owner's");
     drop(first);
     let mut second = Owner::open(factory.as_ref());
-    assert_eq!(begin(place).complete(lease(&row)), Err(BesideError::Stale), "also after a crash");
+    assert_eq!(begin(place).complete(lease(&row)), Err(AppTransactionError::Stale), "also after a crash");
     assert_eq!(claim(&mut second, &row), Claim::Free);
     assert_eq!(settlements(&mut second), []);
 }
@@ -72,14 +72,14 @@ pub(super) fn a_claim_that_a_transaction_holds_is_free_when_that_rolls_back(plac
     let mut owner = owner(factory.as_ref());
     let row = leased(1);
     owner.send([row.clone(), leased(2)]);
-    let mut beside = begin(place);
-    beside.complete(lease(&row)).expect("it is held");
+    let mut app = begin(place);
+    app.complete(lease(&row)).expect("it is held");
     assert_eq!(claim(&mut owner, &row), Claim::Held);
     assert_eq!(claim(&mut owner, &row), Claim::Held);
     assert_eq!(claim(&mut owner, &leased(2)), Claim::Free, "another lease is not concerned");
-    beside.roll_back();
+    app.roll_back();
     assert_eq!(claim(&mut owner, &row), Claim::Free);
-    assert_eq!(begin(place).complete(lease(&row)), Err(BesideError::Stale));
+    assert_eq!(begin(place).complete(lease(&row)), Err(AppTransactionError::Stale));
 }
 
 pub(super) fn a_settlement_that_is_committed_wins(place: &mut dyn Place) {
@@ -87,11 +87,11 @@ pub(super) fn a_settlement_that_is_committed_wins(place: &mut dyn Place) {
     let mut owner = owner(factory.as_ref());
     let (one, other) = (leased(1), leased(2));
     owner.send([one.clone(), other.clone()]);
-    let mut beside = begin(place);
-    beside.complete(lease(&one)).expect("it is held");
-    beside.fail(lease(&other), Some(Duration::from_secs(3))).expect("it is held");
+    let mut app = begin(place);
+    app.complete(lease(&one)).expect("it is held");
+    app.fail(lease(&other), Some(Duration::from_secs(3))).expect("it is held");
     assert_eq!(claim(&mut owner, &one), Claim::Held);
-    beside.commit().expect("it commits");
+    app.commit().expect("it commits");
     assert_eq!(claim(&mut owner, &one), Claim::Settled);
     assert_eq!(claim(&mut owner, &other), Claim::Settled);
     let complete = ExternalAction::Complete { output: None };
@@ -114,15 +114,19 @@ pub(super) fn a_lease_is_settled_once(place: &mut dyn Place) {
     let mut owner = owner(factory.as_ref());
     let row = leased(1);
     owner.send([row.clone()]);
-    let mut beside = begin(place);
-    beside.complete(lease(&row)).expect("it is held");
-    assert_eq!(beside.fail(lease(&row), None), Err(BesideError::Stale), "in one transaction");
-    drop(beside);
-    let mut beside = begin(place);
-    beside.complete(lease(&row)).expect("it is held");
-    assert_eq!(begin(place).complete(lease(&row)), Err(BesideError::Waits), "in two at once");
-    beside.commit().expect("it commits");
-    assert_eq!(begin(place).complete(lease(&row)), Err(BesideError::Stale), "in two, one after the other");
+    let mut app = begin(place);
+    app.complete(lease(&row)).expect("it is held");
+    assert_eq!(app.fail(lease(&row), None), Err(AppTransactionError::Stale), "in one transaction");
+    drop(app);
+    let mut app = begin(place);
+    app.complete(lease(&row)).expect("it is held");
+    assert_eq!(begin(place).complete(lease(&row)), Err(AppTransactionError::Waits), "in two at once");
+    app.commit().expect("it commits");
+    assert_eq!(
+        begin(place).complete(lease(&row)),
+        Err(AppTransactionError::Stale),
+        "in two, one after the other"
+    );
     assert_eq!(settlements(&mut owner).len(), 1);
 }
 
@@ -138,26 +142,30 @@ pub(super) fn only_a_lease_that_is_held_is_settled(place: &mut dyn Place) {
     owner.send([held.clone(), ready.clone(), elsewhere.clone(), void.clone()]);
     let complete = |place: &mut dyn Place, lease| begin(place).complete(lease);
     let wrong = LeaseRef { generation: GENERATION.next(), ..lease(&held) };
-    assert_eq!(complete(place, wrong), Err(BesideError::Stale), "another generation");
+    assert_eq!(complete(place, wrong), Err(AppTransactionError::Stale), "another generation");
     let wrong = LeaseRef { delivery: Sequence(9), ..lease(&held) };
-    assert_eq!(complete(place, wrong), Err(BesideError::Stale), "no such delivery");
-    assert_eq!(complete(place, lease(&ready)), Err(BesideError::Stale), "not leased");
-    assert_eq!(complete(place, lease(&void)), Err(BesideError::Stale), "found in a restored copy");
-    assert_eq!(complete(place, lease(&elsewhere)), Err(BesideError::NotAllowed), "its queue does not say so");
+    assert_eq!(complete(place, wrong), Err(AppTransactionError::Stale), "no such delivery");
+    assert_eq!(complete(place, lease(&ready)), Err(AppTransactionError::Stale), "not leased");
+    assert_eq!(complete(place, lease(&void)), Err(AppTransactionError::Stale), "found in a restored copy");
+    assert_eq!(
+        complete(place, lease(&elsewhere)),
+        Err(AppTransactionError::NotAllowed),
+        "its queue does not say so"
+    );
     assert_eq!(complete(place, lease(&held)), Ok(()));
 }
 
-pub(super) fn other_commands_come_as_they_were_written(place: &mut dyn Place) {
+pub(super) fn other_commands_are_read_unchanged(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     let row = leased(1);
     owner.send([row.clone()]);
-    let mut beside = begin(place);
+    let mut app = begin(place);
     let by = Duration::from_millis(90_500);
-    beside.extend("queue-1", lease(&row), by).expect("it is written");
-    beside.cancel("queue-1", row.message_id()).expect("it is written");
-    beside.allow_settle("queue-1").expect("it is written");
-    beside.commit().expect("it commits");
+    app.extend("queue-1", lease(&row), by).expect("it is written");
+    app.cancel("queue-1", row.message_id()).expect("it is written");
+    app.allow_settle("queue-1").expect("it is written");
+    app.commit().expect("it commits");
     let message = millpond_core::command::MessageRef { queue: "queue-1".into(), message: row.message_id() };
     let expected = [
         ExternalCommand::Extend { queue: "queue-1".into(), lease: lease(&row), by },
@@ -173,14 +181,14 @@ pub(super) fn a_claim_on_a_lease_that_is_not_held_keeps_nothing(place: &mut dyn 
     let row = leased(1);
     assert_eq!(claim(&mut owner, &row), Claim::Free, "there is no such lease");
     owner.send([row.clone()]);
-    let mut beside = begin(place);
-    beside.complete(lease(&row)).expect("by now there is");
-    beside.roll_back();
+    let mut app = begin(place);
+    app.complete(lease(&row)).expect("by now there is");
+    app.roll_back();
     assert_eq!(claim(&mut owner, &row), Claim::Free);
-    assert_eq!(begin(place).complete(lease(&row)), Err(BesideError::Stale));
+    assert_eq!(begin(place).complete(lease(&row)), Err(AppTransactionError::Stale));
 }
 
-pub(super) fn claims_are_answered_along_with_rows(place: &mut dyn Place) {
+pub(super) fn claims_are_returned_along_with_rows(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     let (one, other) = (leased(1), leased(2));

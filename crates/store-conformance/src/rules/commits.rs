@@ -49,7 +49,7 @@ pub(super) fn a_delivery_is_inserted_updated_and_removed(place: &mut dyn Place) 
     assert_eq!(owner.delivery(2), Some(delivery(2)));
 }
 
-pub(super) fn every_field_of_a_delivery_comes_back(place: &mut dyn Place) {
+pub(super) fn every_field_of_a_delivery_round_trips(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let last = (1 << 40) - 1;
     let mut rows = vec![odd_delivery(1), delivery(2), odd_delivery(last)];
@@ -82,7 +82,7 @@ pub(super) fn every_field_of_a_delivery_comes_back(place: &mut dyn Place) {
     }
 }
 
-pub(super) fn every_hold_comes_back_in_every_state(place: &mut dyn Place) {
+pub(super) fn every_hold_round_trips_in_every_state(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     let holds = [Hold::Granted, Hold::Extended, Hold::Reserved];
@@ -121,7 +121,7 @@ pub(super) fn every_hold_comes_back_in_every_state(place: &mut dyn Place) {
     assert_all_there(&mut Owner::open(factory.as_ref()), &rows);
 }
 
-pub(super) fn queues_and_counters_come_back(place: &mut dyn Place) {
+pub(super) fn queues_and_counters_round_trip(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     owner.commit(|changes| {
@@ -162,7 +162,7 @@ pub(super) fn removing_a_queue_removes_its_counters(place: &mut dyn Place) {
     assert_eq!(queues.len(), 2);
 }
 
-pub(super) fn a_remembered_send_is_written_over_and_forgotten(place: &mut dyn Place) {
+pub(super) fn an_idempotency_record_is_overwritten_and_deleted(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let first = dedup(1, "k", 5);
     owner.commit(|changes| changes.dedup_put = vec![first.clone(), dedup(2, "k", 6)]);
@@ -177,7 +177,7 @@ pub(super) fn a_remembered_send_is_written_over_and_forgotten(place: &mut dyn Pl
     assert_eq!(owner.dedup(&other.key), Some(other));
 }
 
-pub(super) fn a_remembered_call_comes_back_whatever_its_answer(place: &mut dyn Place) {
+pub(super) fn idempotency_records_round_trip_with_every_response(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let rows: Vec<DedupRow> = (0..)
         .zip(every_answer())
@@ -238,14 +238,14 @@ fn every_answer() -> Vec<Remembered> {
     ];
     let counters = counters(7, (1 << 62) - 100);
     let view = |why| QueueView { queue: odd_queue(7), counters, waiting: u64::MAX, why };
-    let mut answers: Vec<Remembered> =
+    let mut results: Vec<Remembered> =
         whys.into_iter().map(|why| Remembered::Queue(Box::new(view(why)))).collect();
     let topic = QueueNumber(u32::MAX);
     for role in [Role::Queue, Role::Topic, Role::Partition { topic }, Role::Group { topic }] {
         let queue = QueueRow { role, name: "topics/t/groups/g".into(), ..queue(7) };
-        answers.push(Remembered::Queue(Box::new(QueueView { queue, ..view(Why::Empty) })));
+        results.push(Remembered::Queue(Box::new(QueueView { queue, ..view(Why::Empty) })));
     }
-    answers.extend([
+    results.extend([
         Remembered::Done,
         Remembered::MessageDeleted,
         Remembered::Tallied(Tally { done: u64::MAX, skipped: 0 }),
@@ -256,10 +256,10 @@ fn every_answer() -> Vec<Remembered> {
         Remembered::Settled { stale: Vec::new(), sent: Vec::new() },
         Remembered::Settled { stale, sent: vec![sent, Sent { ids: Vec::new(), repeated: true }] },
     ]);
-    answers
+    results
 }
 
-pub(super) fn keys_of_remembered_sends_are_compared_by_bytes(place: &mut dyn Place) {
+pub(super) fn idempotency_keys_are_compared_bytewise(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let longest = "ü".repeat(127) + "x";
     let keys =
@@ -277,7 +277,7 @@ pub(super) fn keys_of_remembered_sends_are_compared_by_bytes(place: &mut dyn Pla
     }
 }
 
-pub(super) fn a_commit_that_does_not_fit_changes_nothing(place: &mut dyn Place) {
+pub(super) fn an_invalid_commit_changes_nothing(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     owner.send([delivery(1), delivery(2)]);
@@ -319,7 +319,7 @@ pub(super) fn a_commit_that_does_not_fit_changes_nothing(place: &mut dyn Place) 
     assert_eq!((opened.triggers, opened.secret), (vec![], SecretRow::default()));
 }
 
-pub(super) fn a_commit_of_thousands_of_rows_is_whole(place: &mut dyn Place) {
+pub(super) fn a_commit_of_thousands_of_rows_is_complete(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.send((1..=3_000).map(delivery));
     let is_removed = |sequence: u64| sequence.is_multiple_of(3) || (1_000..1_500).contains(&sequence);
@@ -351,7 +351,7 @@ pub(super) fn a_commit_of_thousands_of_rows_is_whole(place: &mut dyn Place) {
     }
 }
 
-pub(super) fn answers_come_in_the_order_asked_for(place: &mut dyn Place) {
+pub(super) fn rows_are_returned_in_request_order(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.send([delivery(5), delivery(1), delivery(3)]);
     owner.commit(|changes| changes.dedup_put = vec![dedup(1, "b", 1), dedup(1, "a", 2)]);
@@ -372,7 +372,7 @@ pub(super) fn answers_come_in_the_order_asked_for(place: &mut dyn Place) {
     assert_eq!(contents, expected);
 }
 
-pub(super) fn readers_see_whole_commits_while_others_are_made(place: &mut dyn Place) {
+pub(super) fn concurrent_readers_see_only_complete_commits(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.send([delivery(1), delivery(2)]);
     let mut reader = owner.store.reader().expect("an open store gives readers");

@@ -32,7 +32,7 @@ pub(super) fn odd_contents() -> Vec<MessageContent> {
         .collect()
 }
 
-pub(super) fn contents_come_back_byte_for_byte(place: &mut dyn Place) {
+pub(super) fn contents_round_trip_byte_for_byte(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     let contents: Vec<Arc<MessageContent>> = odd_contents().into_iter().map(Arc::new).collect();
@@ -55,7 +55,7 @@ pub(super) fn contents_come_back_byte_for_byte(place: &mut dyn Place) {
     assert_all_there(&mut Owner::open(factory.as_ref()));
 }
 
-pub(super) fn contents_leave_with_their_delivery(place: &mut dyn Place) {
+pub(super) fn contents_are_deleted_with_their_delivery(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.send([delivery(1), delivery(2)]);
     let mut changed = delivery(1);

@@ -120,7 +120,7 @@ pub(super) fn a_copy_has_the_chunks_of_its_source(place: &mut dyn Place) {
     assert_all_there(&mut Owner::open(factory.as_ref()));
 }
 
-pub(super) fn a_copy_is_made_before_its_source_leaves(place: &mut dyn Place) {
+pub(super) fn a_message_is_copied_before_it_is_deleted(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     fill(&mut owner);
     owner.commit(|changes| {
@@ -172,7 +172,7 @@ pub(super) fn chunks_of_a_copy_are_removed_without_those_of_its_source(place: &m
 }
 
 /// Asserts that a commit with many kinds of change has no effect if `fill` adds an invalid copy.
-fn assert_does_not_fit(owner: &mut Owner, fill: impl FnOnce(&mut ChangeSet)) {
+fn assert_copy_is_rejected(owner: &mut Owner, fill: impl FnOnce(&mut ChangeSet)) {
     let result = owner.try_commit(|changes| {
         changes.deliveries.push(DeliveryChange::Remove(Sequence(1)));
         changes.queues_put.push(queue(1));
@@ -198,17 +198,17 @@ fn assert_opens_as_filled(owner: Owner, place: &mut dyn Place) {
     assert_eq!((opened.triggers, opened.secret), (vec![], Default::default()));
 }
 
-pub(super) fn a_copy_of_nothing_changes_nothing(place: &mut dyn Place) {
+pub(super) fn copying_a_missing_message_changes_nothing(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     fill(&mut owner);
-    assert_does_not_fit(&mut owner, |changes| insert_copy(changes, 9, delivery(70)));
+    assert_copy_is_rejected(&mut owner, |changes| insert_copy(changes, 9, delivery(70)));
     // Chunks without a message row cannot be copied.
-    assert_does_not_fit(&mut owner, |changes| insert_copy(changes, 4, delivery(70)));
-    assert_does_not_fit(&mut owner, |changes| {
+    assert_copy_is_rejected(&mut owner, |changes| insert_copy(changes, 4, delivery(70)));
+    assert_copy_is_rejected(&mut owner, |changes| {
         crate::rows::insert(changes, delivery(9));
         insert_copy(changes, 9, delivery(70));
     });
-    assert_does_not_fit(&mut owner, |changes| {
+    assert_copy_is_rejected(&mut owner, |changes| {
         insert_copy(changes, 1, delivery(70));
         insert_copy(changes, 70, delivery(71));
     });
@@ -221,14 +221,14 @@ pub(super) fn a_copy_of_nothing_changes_nothing(place: &mut dyn Place) {
     assert_opens_as_filled(owner, place);
 }
 
-pub(super) fn a_copy_onto_something_changes_nothing(place: &mut dyn Place) {
+pub(super) fn copying_onto_existing_rows_changes_nothing(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     fill(&mut owner);
     let onto = |to| MessageCopy { from: Sequence(2), to: Sequence(to) };
-    assert_does_not_fit(&mut owner, |changes| changes.copies.push(onto(3)));
-    assert_does_not_fit(&mut owner, |changes| changes.copies.push(onto(2)));
+    assert_copy_is_rejected(&mut owner, |changes| changes.copies.push(onto(3)));
+    assert_copy_is_rejected(&mut owner, |changes| changes.copies.push(onto(2)));
     // A copy must not overwrite existing chunks.
-    assert_does_not_fit(&mut owner, |changes| insert_copy(changes, 2, delivery(4)));
+    assert_copy_is_rejected(&mut owner, |changes| insert_copy(changes, 2, delivery(4)));
     assert_eq!((owner.content(4), owner.chunk(4, 0)), (None, Some(chunk(4, 0).data.to_vec())));
     assert!(owner.content(2).is_some_and(|content| content.data == Data::from(parts().swap_remove(0))));
     assert_opens_as_filled(owner, place);

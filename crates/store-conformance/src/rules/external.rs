@@ -8,10 +8,10 @@ use millpond_core::command::NewMessage;
 use millpond_core::external::{ExternalCommand, ExternalId, ExternalSend};
 use millpond_core::id::{MessageId, Sequence};
 use millpond_core::time::Timestamp;
-use millpond_store::{BesideError, ExternalPage, StoreErrorKind, StoreFactory};
+use millpond_store::{AppTransactionError, ExternalPage, StoreErrorKind, StoreFactory};
 
 use crate::rows::{ENVIRONMENT, Owner, assert_fails, delivery, insert, message, queue};
-use crate::{Beside, Place};
+use crate::{AppTransaction, Place};
 
 /// The timeout for a wake-up.
 const WAKE_MAX: Duration = Duration::from_secs(20);
@@ -28,8 +28,8 @@ pub(super) fn owner(factory: &dyn StoreFactory) -> Owner {
 }
 
 /// Begins an application transaction. The backend must support them.
-pub(super) fn begin(place: &mut dyn Place) -> Box<dyn Beside> {
-    place.beside(ENVIRONMENT).expect("a place that has them gives them")
+pub(super) fn begin(place: &mut dyn Place) -> Box<dyn AppTransaction> {
+    place.app_transaction(ENVIRONMENT).expect("a place that has them gives them")
 }
 
 fn sent(number: u64) -> ExternalSend {
@@ -71,17 +71,17 @@ fn take(owner: &mut Owner, ids: &[ExternalId]) {
     owner.commit(|changes| changes.external_taken = ids.to_vec());
 }
 
-pub(super) fn a_committed_send_comes_as_it_was_written(place: &mut dyn Place) {
+pub(super) fn a_committed_send_is_read_unchanged(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     let empty = page(&mut owner, 9);
     assert!(empty.commands.is_empty() && !empty.more, "{empty:?}");
-    let mut beside = begin(place);
+    let mut app = begin(place);
     let sends: Vec<ExternalSend> = (1..=5).map(sent).collect();
-    let given: Vec<_> = sends.iter().map(|send| beside.send(send.clone()).expect("it is sent")).collect();
+    let given: Vec<_> = sends.iter().map(|send| app.send(send.clone()).expect("it is sent")).collect();
     assert!(given.iter().all(|id| id.sequence.is_external()), "sequences are drawn above the owner's");
     assert_eq!(waiting(&mut owner), [], "nothing is seen before it is committed");
-    beside.commit().expect("it commits");
+    app.commit().expect("it commits");
     let found = page(&mut owner, 100);
     assert_eq!(found.snapshot.0, owner.commit);
     let expected = sends.into_iter().zip(&given).map(|(send, id)| ExternalSend { message: *id, ..send });
@@ -90,7 +90,7 @@ pub(super) fn a_committed_send_comes_as_it_was_written(place: &mut dyn Place) {
     assert_eq!(commands, expected);
 }
 
-pub(super) fn a_large_message_comes_as_it_was_written(place: &mut dyn Place) {
+pub(super) fn a_large_message_is_read_unchanged(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     let mut send = sent(1);
@@ -98,14 +98,14 @@ pub(super) fn a_large_message_comes_as_it_was_written(place: &mut dyn Place) {
     content.data = (0..256 * 1024).map(|at| u8::try_from(at % 251).unwrap_or(0)).collect::<Vec<u8>>().into();
     content.data_kind = millpond_core::row::DataKind::Binary;
     send.content.content = Arc::new(content);
-    let mut beside = begin(place);
-    send.message = beside.send(send.clone()).expect("it is sent");
-    beside.commit().expect("it commits");
+    let mut app = begin(place);
+    send.message = app.send(send.clone()).expect("it is sent");
+    app.commit().expect("it commits");
     let found = page(&mut owner, 1).commands.pop().expect("one waits").command;
     assert_eq!(found, ExternalCommand::Send(Box::new(send)));
 }
 
-pub(super) fn what_is_rolled_back_never_comes(place: &mut dyn Place) {
+pub(super) fn rolled_back_commands_are_never_read(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     let mut undone = begin(place);
@@ -136,27 +136,27 @@ pub(super) fn overlapping_transactions_are_all_seen(place: &mut dyn Place) {
     assert_eq!(waiting(&mut owner), [first, third], "it committed behind one with a higher number");
 }
 
-pub(super) fn transactions_come_in_order_each_as_a_whole(place: &mut dyn Place) {
+pub(super) fn transactions_are_read_in_order_and_contiguously(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     let mut expected = Vec::new();
     for number in 0..5 {
-        let mut beside = begin(place);
+        let mut app = begin(place);
         for part in 1..=3 {
-            expected.push(beside.send(sent(number * 10 + part)).expect("it is sent"));
+            expected.push(app.send(sent(number * 10 + part)).expect("it is sent"));
         }
-        beside.commit().expect("it commits");
+        app.commit().expect("it commits");
     }
     assert_eq!(waiting(&mut owner), expected);
 }
 
-pub(super) fn pages_of_the_intake_are_its_front(place: &mut dyn Place) {
+pub(super) fn a_page_is_a_prefix_of_the_intake(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
     for number in 1..=7 {
-        let mut beside = begin(place);
-        beside.send(sent(number)).expect("it is sent");
-        beside.commit().expect("it commits");
+        let mut app = begin(place);
+        app.send(sent(number)).expect("it is sent");
+        app.commit().expect("it commits");
     }
     let all = ids(&page(&mut owner, 100));
     let mut seen = Vec::new();
@@ -168,11 +168,11 @@ pub(super) fn pages_of_the_intake_are_its_front(place: &mut dyn Place) {
     }
     assert_eq!(seen, all);
     assert_eq!(page(&mut owner, 3).commands, []);
-    let mut beside = begin(place);
+    let mut app = begin(place);
     for number in 1..=3 {
-        beside.send(sent(number)).expect("it is sent");
+        app.send(sent(number)).expect("it is sent");
     }
-    beside.commit().expect("it commits");
+    app.commit().expect("it commits");
     assert!(!page(&mut owner, 3).more, "a page that holds all of it is the last");
 }
 
@@ -205,12 +205,12 @@ pub(super) fn a_page_has_all_of_each_transaction(place: &mut dyn Place) {
     assert_eq!(seen, all);
 }
 
-pub(super) fn what_was_taken_does_not_come_back(place: &mut dyn Place) {
+pub(super) fn consumed_commands_are_not_read_again(place: &mut dyn Place) {
     let factory = place.factory();
     let mut first = owner(factory.as_ref());
-    let mut beside = begin(place);
-    let ids_sent: Vec<_> = (1..=3).map(|number| beside.send(sent(number)).expect("it is sent")).collect();
-    beside.commit().expect("it commits");
+    let mut app = begin(place);
+    let ids_sent: Vec<_> = (1..=3).map(|number| app.send(sent(number)).expect("it is sent")).collect();
+    app.commit().expect("it commits");
     let found = ids(&page(&mut first, 9));
     take(&mut first, &[found[1]]);
     assert_eq!(waiting(&mut first), [ids_sent[0], ids_sent[2]]);
@@ -224,12 +224,12 @@ pub(super) fn what_was_taken_does_not_come_back(place: &mut dyn Place) {
     assert_eq!(waiting(&mut Owner::open(factory.as_ref())), []);
 }
 
-pub(super) fn taking_what_is_not_there_is_corrupt(place: &mut dyn Place) {
+pub(super) fn consuming_a_missing_command_is_corrupt(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = owner(factory.as_ref());
-    let mut beside = begin(place);
-    beside.send(sent(1)).expect("it is sent");
-    beside.commit().expect("it commits");
+    let mut app = begin(place);
+    app.send(sent(1)).expect("it is sent");
+    app.commit().expect("it commits");
     let one = ids(&page(&mut owner, 9))[0];
     let unknown = ExternalId(one.0 + 1_000);
     for taken in [vec![unknown], vec![one, unknown], vec![one, one]] {
@@ -245,12 +245,12 @@ pub(super) fn taking_what_is_not_there_is_corrupt(place: &mut dyn Place) {
     assert_fails(owner.try_commit(|changes| changes.external_taken = vec![one]), StoreErrorKind::Corrupt);
 }
 
-pub(super) fn a_deposed_owner_takes_nothing(place: &mut dyn Place) {
+pub(super) fn a_fenced_owner_cannot_consume_commands(place: &mut dyn Place) {
     let factory = place.factory();
     let mut first = owner(factory.as_ref());
-    let mut beside = begin(place);
-    let id = beside.send(sent(1)).expect("it is sent");
-    beside.commit().expect("it commits");
+    let mut app = begin(place);
+    let id = app.send(sent(1)).expect("it is sent");
+    app.commit().expect("it commits");
     let found = ids(&page(&mut first, 9));
     let mut second = Owner::open(factory.as_ref());
     let result = first.try_commit(|changes| changes.external_taken = found.clone());
@@ -264,28 +264,28 @@ pub(super) fn environments_have_intakes_of_their_own(place: &mut dyn Place) {
     let factory = place.factory();
     let mut own = owner(factory.as_ref());
     let mut other = Owner::open_named(factory.as_ref(), "orgs/o/projects/p/envs/other");
-    let mut beside = begin(place);
-    let id = beside.send(sent(1)).expect("it is sent");
-    beside.commit().expect("it commits");
+    let mut app = begin(place);
+    let id = app.send(sent(1)).expect("it is sent");
+    app.commit().expect("it commits");
     assert_eq!(waiting(&mut own), [id]);
     assert_eq!(waiting(&mut other), []);
 }
 
-pub(super) fn nothing_is_sent_to_a_queue_that_is_not(place: &mut dyn Place) {
+pub(super) fn a_send_to_a_missing_queue_is_rejected(place: &mut dyn Place) {
     let factory = place.factory();
     let owner = owner(factory.as_ref());
-    let mut beside = begin(place);
+    let mut app = begin(place);
     let missing = ExternalSend { queue: "missing".into(), ..sent(1) };
-    assert_eq!(beside.send(missing), Err(BesideError::NoQueue));
+    assert_eq!(app.send(missing), Err(AppTransactionError::NoQueue));
     drop(owner);
 }
 
 pub(super) fn a_restored_copy_brings_its_intake_back(place: &mut dyn Place) {
     let factory = place.factory();
     let mut first = owner(factory.as_ref());
-    let mut beside = begin(place);
-    let id = beside.send(sent(1)).expect("it is sent");
-    beside.commit().expect("it commits");
+    let mut app = begin(place);
+    let id = app.send(sent(1)).expect("it is sent");
+    app.commit().expect("it commits");
     first.close();
     drop(factory);
     place.back_up();
@@ -303,12 +303,12 @@ pub(super) fn a_restored_copy_brings_its_intake_back(place: &mut dyn Place) {
     take(&mut second, &found);
 }
 
-pub(super) fn whoever_watches_is_woken(place: &mut dyn Place) {
+pub(super) fn the_watcher_is_woken(place: &mut dyn Place) {
     let factory = place.factory();
     let mut first = owner(factory.as_ref());
-    let mut beside = begin(place);
-    beside.send(sent(1)).expect("it is sent");
-    beside.commit().expect("it commits");
+    let mut app = begin(place);
+    app.send(sent(1)).expect("it is sent");
+    app.commit().expect("it commits");
     let (sender, woken) = mpsc::channel();
     factory.watch(Arc::new(move |environment: &str| drop(sender.send(environment.to_owned()))));
     assert_eq!(woken.recv_timeout(WAKE_MAX).as_deref(), Ok(ENVIRONMENT), "of what waits already");
@@ -322,9 +322,9 @@ pub(super) fn whoever_watches_is_woken(place: &mut dyn Place) {
             take(&mut first, &found);
         }
         while woken.try_recv().is_ok() {}
-        let mut beside = begin(place);
-        let id = beside.send(sent(2)).expect("it is sent");
-        beside.commit().expect("it commits");
+        let mut app = begin(place);
+        let id = app.send(sent(2)).expect("it is sent");
+        app.commit().expect("it commits");
         assert_eq!(woken.recv_timeout(WAKE_MAX).as_deref(), Ok(ENVIRONMENT));
         assert_eq!(waiting(&mut first).last(), Some(&id), "what woke can be read");
     }

@@ -95,7 +95,7 @@ pub(super) fn a_commit_that_did_not_happen_is_lost_for_ever(place: &mut dyn Plac
     assert_eq!(next.commit, 3);
 }
 
-pub(super) fn a_deposed_owner_resolves_nothing(place: &mut dyn Place) {
+pub(super) fn a_fenced_owner_cannot_resolve_commits(place: &mut dyn Place) {
     let factory = place.factory();
     let mut first = Owner::open(factory.as_ref());
     first.send([delivery(1)]);

@@ -16,7 +16,7 @@ fn reopened(owner: Owner, factory: &dyn StoreFactory) -> (Owner, Vec<SegmentRow>
     (owner, segments, runs)
 }
 
-pub(super) fn segments_and_runs_come_back(place: &mut dyn Place) {
+pub(super) fn segments_and_runs_round_trip(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     let full = SegmentRow { live: [u64::MAX; SegmentRow::WORDS], ..segment(7, 1 << 53) };
@@ -147,7 +147,7 @@ pub(super) fn progress_may_be_replaced_in_one_commit(place: &mut dyn Place) {
     assert_eq!(owner.progress(5, 1), None);
 }
 
-pub(super) fn progress_answers_come_in_the_order_asked_for(place: &mut dyn Place) {
+pub(super) fn progress_rows_are_returned_in_request_order(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.send([delivery(1), delivery(2), progress(10, 5, 1), progress(11, 5, 2)]);
     owner.send([progress(12, u32::MAX, 1)]);
@@ -164,7 +164,7 @@ pub(super) fn progress_answers_come_in_the_order_asked_for(place: &mut dyn Place
     assert_eq!(found, wanted.into_iter().zip(expected).collect::<Vec<_>>());
 }
 
-pub(super) fn progress_is_in_the_orders_like_any_delivery(place: &mut dyn Place) {
+pub(super) fn progress_rows_are_indexed_like_any_delivery(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let leased =
         |row: DeliveryRow, due_at| DeliveryRow { state: DeliveryState::Leased, due_at: at(due_at), ..row };

@@ -140,7 +140,7 @@ pub(super) fn a_restore_is_not_forgotten_by_an_owner_that_never_commits(place: &
     assert!(owner.opened.lineage == Lineage::Restored || marked, "leases found would live on");
 }
 
-pub(super) fn a_copy_put_back_at_once_still_works(place: &mut dyn Place) {
+pub(super) fn a_copy_restored_immediately_still_works(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     owner.send([delivery(1)]);

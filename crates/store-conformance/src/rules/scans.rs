@@ -153,7 +153,7 @@ pub(super) fn expiry_order_spans_queues_and_states(place: &mut dyn Place) {
     assert!(!page.end);
 }
 
-pub(super) fn remembered_sends_are_scanned_from_a_time_on(place: &mut dyn Place) {
+pub(super) fn idempotency_records_are_scanned_from_a_given_time(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let rows = [dedup(2, "z", 10), dedup(1, "y", 20), dedup(1, "x", -5), dedup(1, "w", i64::MAX)];
     owner.commit(|changes| changes.dedup_put = rows.to_vec());
@@ -178,7 +178,7 @@ pub(super) fn remembered_sends_are_scanned_from_a_time_on(place: &mut dyn Place)
     assert_eq!((page.dedup, page.end), (vec![moved], false));
 }
 
-pub(super) fn nothing_of_a_time_lies_behind_its_last_sequence(place: &mut dyn Place) {
+pub(super) fn no_row_of_a_timestamp_follows_its_last_sequence(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let rows = [ready_row(1, 0, false, 10), ready_row(2, 0, false, 10), ready_row(3, 0, false, 11)];
     owner.send(rows.clone());
@@ -186,7 +186,7 @@ pub(super) fn nothing_of_a_time_lies_behind_its_last_sequence(place: &mut dyn Pl
     assert_eq!(sequences(&owner.scan(&ready(1, Some(last), 9)).deliveries), [3]);
 }
 
-pub(super) fn pages_behind_a_key_join_without_gap_or_repeat(place: &mut dyn Place) {
+pub(super) fn consecutive_pages_have_no_gaps_or_duplicates(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     let rows = (1..=100).map(|n| {
         let state = if n % 2 == 0 { DeliveryState::Ready } else { DeliveryState::Delayed };
@@ -226,7 +226,7 @@ pub(super) fn pages_behind_a_key_join_without_gap_or_repeat(place: &mut dyn Plac
     }
 }
 
-pub(super) fn pages_are_right_with_removals_in_front(place: &mut dyn Place) {
+pub(super) fn pages_are_correct_after_earlier_rows_are_deleted(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     owner.send((1..=2_000).map(delivery));
@@ -261,7 +261,7 @@ pub(super) fn the_end_is_exact(place: &mut dyn Place) {
     assert!(owner.scan(&ready(2, None, 0)).end, "nothing lies behind an empty page of nothing");
 }
 
-pub(super) fn a_row_is_in_the_order_of_its_present_state_only(place: &mut dyn Place) {
+pub(super) fn a_row_is_only_in_the_index_of_its_current_state(place: &mut dyn Place) {
     let mut owner = Owner::open(place.factory().as_ref());
     owner.send([delivery(1), delivery(2)]);
     let steps = [

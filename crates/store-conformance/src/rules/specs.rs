@@ -12,13 +12,16 @@ use proptest::test_runner::{Config, TestRunner};
 use crate::Place;
 use crate::rows::{Owner, odd_queue, queue};
 
-pub(super) fn every_field_of_a_queue_comes_back(place: &mut dyn Place) {
+pub(super) fn every_field_of_a_queue_round_trips(place: &mut dyn Place) {
     let row = odd_queue(u32::MAX);
-    comes_back(place, vec![row.clone(), queue(1)]);
-    comes_back(place, vec![queue(u32::MAX), QueueRow { number: QueueNumber(1), name: "two".into(), ..row }]);
+    assert_round_trips(place, vec![row.clone(), queue(1)]);
+    assert_round_trips(
+        place,
+        vec![queue(u32::MAX), QueueRow { number: QueueNumber(1), name: "two".into(), ..row }],
+    );
 }
 
-pub(super) fn every_role_comes_back(place: &mut dyn Place) {
+pub(super) fn every_role_round_trips(place: &mut dyn Place) {
     let (topic, log) = (QueueNumber(1), QueueNumber(2));
     let cursor = |group, log, start| Role::Cursor { group, log, start: LogNumber(start) };
     let group = QueueNumber(u32::MAX);
@@ -35,28 +38,28 @@ pub(super) fn every_role_comes_back(place: &mut dyn Place) {
         .zip(rows)
         .map(|(number, (name, role))| QueueRow { name: name.into(), role, ..queue(number) })
         .collect();
-    comes_back(place, rows.clone());
+    assert_round_trips(place, rows.clone());
     // The same queue numbers with different roles.
     let roles: Vec<Role> = rows.iter().map(|row| row.role).collect();
     for (row, role) in rows.iter_mut().zip(roles.into_iter().rev()) {
         row.role = role;
     }
-    comes_back(place, rows);
+    assert_round_trips(place, rows);
 }
 
-pub(super) fn any_policy_comes_back(place: &mut dyn Place) {
+pub(super) fn any_policy_round_trips(place: &mut dyn Place) {
     let mut rows = Vec::new();
     let mut runner = TestRunner::deterministic();
     for number in 1..=Config::default().cases {
         let spec = any_spec().new_tree(&mut runner).expect("any spec can be made").current();
         rows.push(QueueRow { spec, ..queue(number) });
     }
-    comes_back(place, rows);
+    assert_round_trips(place, rows);
 }
 
 /// Writes queues, reopens the environment and asserts that they are loaded. `rows` must include all existing
 /// queues.
-fn comes_back(place: &mut dyn Place, mut rows: Vec<QueueRow>) {
+fn assert_round_trips(place: &mut dyn Place, mut rows: Vec<QueueRow>) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     owner.commit(|changes| changes.queues_put.clone_from(&rows));

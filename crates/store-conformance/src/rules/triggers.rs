@@ -28,7 +28,7 @@ fn assert_secret(found: &SecretRow, expected: &SecretRow) {
     assert_eq!(found.since, expected.since);
 }
 
-pub(super) fn triggers_come_back_in_the_order_of_their_ids(place: &mut dyn Place) {
+pub(super) fn triggers_are_loaded_in_id_order(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     let longest = "ü".repeat(127) + "x";
@@ -72,7 +72,7 @@ pub(super) fn triggers_are_removed_then_written(place: &mut dyn Place) {
     assert_eq!(found, []);
 }
 
-pub(super) fn any_trigger_comes_back(place: &mut dyn Place) {
+pub(super) fn any_trigger_round_trips(place: &mut dyn Place) {
     let factory = place.factory();
     let mut owner = Owner::open(factory.as_ref());
     let mut runner = TestRunner::deterministic();

@@ -59,7 +59,7 @@ struct Call<'a> {
     session: &'a Session,
     environment: i32,
     epoch: i64,
-    answers: HashMap<LeaseKey, Claim>,
+    results: HashMap<LeaseKey, Claim>,
 }
 
 impl Claims {
@@ -70,7 +70,7 @@ impl Claims {
         (environment, epoch): (i32, i64),
         keys: &[LeaseKey],
     ) -> Result<HashMap<LeaseKey, Claim>, StoreError> {
-        let mut call = Call { session, environment, epoch, answers: HashMap::new() };
+        let mut call = Call { session, environment, epoch, results: HashMap::new() };
         let (mut last, mut first) = self.known(keys);
         fastrand::shuffle(&mut first);
         fastrand::shuffle(&mut last);
@@ -82,10 +82,10 @@ impl Claims {
             if begun.elapsed() < TIME {
                 self.note(some, &call.each(some)?);
             } else {
-                call.answers.extend(some.iter().map(|key| (*key, Claim::Held)));
+                call.results.extend(some.iter().map(|key| (*key, Claim::Held)));
             }
         }
-        Ok(call.answers)
+        Ok(call.results)
     }
 
     /// Splits keys into those last found held and the rest.
@@ -156,7 +156,7 @@ impl Call<'_> {
             let place = usize::try_from(get::<i32>(row, 0)?).ok().and_then(|place| place.checked_sub(1));
             held.extend(place.and_then(|place| keys.get(place)));
         }
-        self.answers.extend(held.iter().map(|key| (*key, Claim::Held)));
+        self.results.extend(held.iter().map(|key| (*key, Claim::Held)));
         let others: Vec<_> = keys.iter().filter(|key| !held.contains(key)).copied().collect();
         self.ask(&others)?;
         Ok(held)
@@ -175,7 +175,7 @@ impl Call<'_> {
                 delivery: Sequence(unsigned(&row, 0)?),
                 generation: LeaseGeneration(unsigned(&row, 1)?),
             };
-            self.answers.insert(key, if get(&row, 2)? { Claim::Free } else { Claim::Settled });
+            self.results.insert(key, if get(&row, 2)? { Claim::Free } else { Claim::Settled });
         }
         Ok(())
     }

@@ -132,14 +132,14 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_is_read_as_postgresql_writes_it() {
+    fn snapshots_are_parsed_from_postgresqls_text_format() {
         assert_eq!(Horizon::parse("10:20:17,10,14"), Some(Horizon { next: 20, open: vec![10, 14, 17] }));
         assert_eq!(Horizon::parse("20:20:"), Some(Horizon { next: 20, open: Vec::new() }));
         assert_eq!(Horizon::parse("20"), None);
     }
 
     #[test]
-    fn what_was_open_is_looked_at_again_and_nothing_else_that_is_gone() {
+    fn open_transactions_are_read_again_and_consumed_ones_are_not() {
         let horizon = Horizon { next: 100, open: vec![7, 60] };
         let first = Reach::default().after(&horizon, &[], false);
         assert_eq!(first, reach(100, &[7, 60]));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_behind_a_full_page_is_within_reach() {
+    fn rows_after_a_full_page_stay_covered() {
         let horizon = Horizon { next: 200, open: vec![8, 150] };
         assert_eq!(reach(100, &[7, 8, 9]).after(&horizon, &[7, 9], true), reach(100, &[7, 8, 9]));
         assert_eq!(reach(100, &[5, 7, 9]).after(&horizon, &[7], true), reach(100, &[7, 8, 9]));
@@ -159,13 +159,13 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_a_crash_may_give_again_stay_within_reach() {
+    fn transaction_ids_that_a_crash_may_reuse_stay_covered() {
         let horizon = Horizon { next: 200, open: vec![7, 160] }.up_to(150);
         assert_eq!(Reach::default().after(&horizon, &[], false), reach(151, &[7]));
     }
 
     #[test]
-    fn transactions_of_another_cluster_do_not_hide_those_to_come() {
+    fn transaction_ids_from_another_cluster_do_not_hide_future_ones() {
         let horizon = Horizon { next: 200, open: Vec::new() };
         assert_eq!(Reach::default().after(&horizon, &[9_000], false), reach(200, &[]));
     }

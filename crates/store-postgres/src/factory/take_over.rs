@@ -60,7 +60,7 @@ fn take_over_in_transaction(
     let head = rows.first().ok_or_else(gone)?;
     let (stored, mut environment) = stored(known, head)?;
     let seen = shared.presence.memory.of(name);
-    let judged = judge(&stored, identity, seen, shared.presence.lived_lately());
+    let judged = judge(&stored, identity, seen, shared.presence.had_recent_server());
     // A server that kept running treats a copy with all commits as a restart, but it is still a different database.
     if judged == Lineage::Restored || !stored.identity.is_same_database(identity) {
         // Stored transaction IDs may be from the source cluster, so ended claims are marked as having ended now.

@@ -10,7 +10,7 @@ use millpond_store::{Outage, StoreError};
 
 use super::{Shared, replication};
 use crate::factory::FactoryState;
-use crate::presence::{ANSWER_WITHIN, RENEW_EVERY, ServerRow};
+use crate::presence::{RENEW_EVERY, RENEWAL_TIMEOUT, ServerRow};
 use crate::schema;
 use crate::session::Session;
 
@@ -33,7 +33,7 @@ impl Shared {
             if is_report_due {
                 reported_at = Some(Instant::now());
             }
-            let connected = session.take().map_or_else(|| self.pool.connect_for(ANSWER_WITHIN), Ok);
+            let connected = session.take().map_or_else(|| self.pool.connect_for(RENEWAL_TIMEOUT), Ok);
             match connected.and_then(|connected| self.refresh(&connected, is_report_due).map(|()| connected))
             {
                 Ok(connected) => {

@@ -7,7 +7,7 @@ use std::time::Instant;
 use millpond_store::{StoreError, StoreErrorKind};
 
 use super::rows::has_ended;
-use super::{FREE_AFTER, LATELY_MICROS, Presence, lock};
+use super::{FREE_AFTER, Presence, RECENT_MICROS, lock};
 use crate::lineage::Identity;
 use crate::pool::Pool;
 use crate::row::get;
@@ -27,13 +27,13 @@ const IS_OLD: &str = "(select clock_timestamp() - greatest(seen_at, pg_postmaste
      from pg_control_checkpoint() c)";
 
 /// The result of an attempt to acquire the ownership lease.
-pub(super) enum Asked {
+pub(super) enum Acquisition {
     Taken(Taken),
     Busy(Busy),
 }
 
 pub(super) struct Taken {
-    lived_lately: bool,
+    had_recent_server: bool,
     identity: Identity,
     /// In microseconds.
     seen_at: i64,
@@ -77,7 +77,7 @@ impl Presence {
         if self.url.set(url.to_owned()).is_err() {
             return Ok(());
         }
-        let timeline = (!self.lived_lately()).then(|| lock(&self.renewed).0.timeline);
+        let timeline = (!self.had_recent_server()).then(|| lock(&self.renewed).0.timeline);
         pool.with(|session| self.advertise(session, url, timeline))
     }
 
@@ -102,35 +102,35 @@ impl Presence {
     }
 
     /// Acquires the ownership lease unless another server holds a conflicting one.
-    pub(super) fn ask(&self, pool: &Pool) -> Result<Asked, StoreError> {
+    pub(super) fn ask(&self, pool: &Pool) -> Result<Acquisition, StoreError> {
         let sent = self.begun.elapsed();
         // Before the hold changes, so that nothing is opened under the new hold until the others have yielded.
         self.term.store(fastrand::i64(1..), Ordering::Release);
         let asked = pool.with(|session| {
             let result = self.ask_in_transaction(session, &pool.settings().schema);
-            if !matches!(result, Ok(Asked::Taken(_))) {
+            if !matches!(result, Ok(Acquisition::Taken(_))) {
                 // The original error takes precedence over a failed rollback.
                 let _: Result<(), StoreError> = session.batch("rollback", CONTEXT);
             }
             result
         })?;
-        if let Asked::Taken(Taken { lived_lately, identity, seen_at, replaced }) = &asked {
+        if let Acquisition::Taken(Taken { had_recent_server, identity, seen_at, replaced }) = &asked {
             replaced.iter().for_each(|server| end_transactions(pool, server));
             *lock(&self.renewed) = (identity.clone(), *seen_at);
-            self.lived_lately.store(*lived_lately, Ordering::Release);
+            self.had_recent_server.store(*had_recent_server, Ordering::Release);
             self.hold.fetch_add(1, Ordering::AcqRel);
             self.note_renewed(sent);
         }
         Ok(asked)
     }
 
-    fn ask_in_transaction(&self, session: &Session, schema: &str) -> Result<Asked, StoreError> {
+    fn ask_in_transaction(&self, session: &Session, schema: &str) -> Result<Acquisition, StoreError> {
         let identity = Identity::of(session)?;
         session.batch(LOCK, CONTEXT)?;
         schema::check_supported(session, schema)?;
         let others = self.others(session, identity.has_control_data())?;
         // After a point-in-time recovery, the first server's row must not make the next one see a failover.
-        let lived_lately = others.iter().any(|other| other.busy.age * 1e6 < LATELY_MICROS as f64)
+        let had_recent_server = others.iter().any(|other| other.busy.age * 1e6 < RECENT_MICROS as f64)
             && others.iter().all(|other| other.restored_timeline != Some(identity.timeline));
         let mut replaced = Vec::new();
         for other in others {
@@ -141,7 +141,7 @@ impl Presence {
             if other.is_free {
                 replaced.push(other.busy.id);
             } else if urls.is_none() || is_unreachable {
-                return Ok(Asked::Busy(Busy { is_unreachable, ..other.busy }));
+                return Ok(Acquisition::Busy(Busy { is_unreachable, ..other.busy }));
             }
         }
         let sql = "with replaced as (delete from server where id::text = any($4)) \
@@ -151,10 +151,10 @@ impl Presence {
         let rows = session.query(sql, &[&self.id, &process::name(), &process::this(), &replaced], CONTEXT)?;
         let seen_at = rows.first().map_or(Ok(0), |row| get(row, 0))?;
         if let Some(url) = self.url.get() {
-            self.advertise(session, url, (!lived_lately).then_some(identity.timeline))?;
+            self.advertise(session, url, (!had_recent_server).then_some(identity.timeline))?;
         }
         session.batch("commit", CONTEXT)?;
-        Ok(Asked::Taken(Taken { lived_lately, identity, seen_at, replaced }))
+        Ok(Acquisition::Taken(Taken { had_recent_server, identity, seen_at, replaced }))
     }
 
     fn advertise(

@@ -94,7 +94,7 @@ pub(crate) const INSERT_MESSAGES: &str = "insert into message \
 
 /// Advances `external_sequence` past an imported sequence. The wide margin keeps it from moving backwards
 /// under concurrent senders, and makes this a no-op for most pages of an import.
-pub(crate) const PASS_SEQUENCE: &str = "select setval('external_sequence', least($1::bigint + 1000000, 281474976710655)) \
+pub(crate) const ADVANCE_SEQUENCE: &str = "select setval('external_sequence', least($1::bigint + 1000000, 281474976710655)) \
      from external_sequence where last_value <= $1::bigint";
 
 pub(super) fn write_deliveries(steps: &mut Steps, environment: i32, changes: &ChangeSet) {
@@ -137,7 +137,7 @@ pub(super) fn write_deliveries(steps: &mut Steps, environment: i32, changes: &Ch
     // If the commit ingests no commands, these sequences were allocated elsewhere and are being imported.
     let external = inserted.iter().map(|row| row.sequence).filter(|sequence| sequence.is_external());
     if let Some(highest) = external.max().filter(|_| changes.external_taken.is_empty()) {
-        step!(steps, PASS_SEQUENCE, highest.0.cast_signed());
+        step!(steps, ADVANCE_SEQUENCE, highest.0.cast_signed());
     }
 }
 

@@ -24,7 +24,7 @@ fn owner_of(factory: &PostgresFactory, environment: &str, name: &str, role: Role
 
 /// U+10FFFF escapes U+0000 in text that the server stores, but text written from SQL is taken literally.
 #[test]
-fn any_text_that_sql_writes_is_taken_in() {
+fn any_text_written_from_sql_is_ingested() {
     const ODD: &str = "\u{10FFFF}";
     let (cluster, factory) = world();
     let mut owner = owner_of(&factory, DEFAULT, "topics/t", Role::Topic);
@@ -52,7 +52,7 @@ fn any_text_that_sql_writes_is_taken_in() {
 
 /// Options are validated by the same rules as in the HTTP API (SQLSTATE 22023).
 #[test]
-fn options_that_cannot_be_are_refused_by_their_names() {
+fn invalid_options_are_rejected_by_name() {
     let (cluster, factory) = world();
     let mut owner = owner_of(&factory, DEFAULT, "topics/t", Role::Topic);
     let mut client = postgres::Client::connect(&cluster.url("postgres"), postgres::NoTls).expect("it runs");
@@ -107,7 +107,7 @@ fn options_that_cannot_be_are_refused_by_their_names() {
 }
 
 #[test]
-fn a_text_with_a_zero_byte_keeps_no_view_from_being_read() {
+fn text_with_a_zero_byte_does_not_break_any_view() {
     let (cluster, factory) = world();
     let mut owner = owner_of(&factory, DEFAULT, "q", Role::Queue);
     owner.commit(|changes| insert(changes, delivery(1)));
@@ -121,7 +121,7 @@ fn a_text_with_a_zero_byte_keeps_no_view_from_being_read() {
 
 /// A role that takes another role's name does not get its access.
 #[test]
-fn access_is_a_roles_and_not_a_names() {
+fn access_belongs_to_a_role_and_not_to_its_name() {
     let (cluster, factory) = world();
     let _owners = [DEFAULT, ENVIRONMENT].map(|name| owner_of(&factory, name, "q", Role::Queue));
     let sql = |text: &str| cluster.sql("postgres", text);
@@ -143,7 +143,7 @@ fn access_is_a_roles_and_not_a_names() {
 
 /// A dump records privileges by role name, so role OIDs in the target cluster do not matter.
 #[test]
-fn access_in_a_dump_is_that_of_the_same_roles_elsewhere() {
+fn a_loaded_dump_grants_access_to_the_same_role_names() {
     let (cluster, factory) = world();
     let _owners = [DEFAULT, ENVIRONMENT].map(|name| owner_of(&factory, name, "q", Role::Queue));
     let sql = |text: &str| cluster.sql("postgres", text).expect(text);
@@ -174,7 +174,7 @@ fn access_in_a_dump_is_that_of_the_same_roles_elsewhere() {
 /// A view's functions run as its reader. Another role must not be able to substitute its own, even if it can
 /// create objects in a schema on the reader's search path.
 #[test]
-fn nobodys_functions_and_operators_are_run_by_who_reads_a_view() {
+fn reading_a_view_runs_no_other_roles_functions_or_operators() {
     let (cluster, factory) = world();
     let mut owner = owner_of(&factory, DEFAULT, "q", Role::Queue);
     owner.commit(|changes| insert(changes, delivery(1)));
@@ -223,7 +223,7 @@ fn nobodys_functions_and_operators_are_run_by_who_reads_a_view() {
 
 /// The HTTP API has the same rules, because one such value would make a whole response unparsable.
 #[test]
-fn json_that_not_every_parser_takes_is_refused() {
+fn json_that_some_parsers_cannot_read_is_rejected() {
     let (cluster, factory) = world();
     let mut owner = owner_of(&factory, DEFAULT, "q", Role::Queue);
     let mut client = postgres::Client::connect(&cluster.url("postgres"), postgres::NoTls).expect("it runs");
@@ -261,7 +261,7 @@ fn json_that_not_every_parser_takes_is_refused() {
 }
 
 #[test]
-fn calls_that_the_server_could_do_nothing_with_are_refused() {
+fn calls_that_the_server_could_not_apply_are_rejected() {
     let (cluster, factory) = world();
     let mut owner = owner_of(&factory, DEFAULT, "topics/t", Role::Topic);
     let id = "'msg_00000000000000000000000000'";
@@ -286,7 +286,7 @@ fn a_negative_duration_does_not_make_the_intake_unreadable() {
 }
 
 #[test]
-fn bytes_whose_content_type_is_null_are_not_called_json() {
+fn bytes_with_a_null_content_type_are_not_labelled_json() {
     let (cluster, factory) = world();
     let mut owner = owner_of(&factory, DEFAULT, "q", Role::Queue);
     cluster

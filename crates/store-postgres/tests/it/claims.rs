@@ -63,9 +63,9 @@ fn claim_until(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>, left
     let mut known = Vec::new();
     let mut asked: Vec<u64> = sequences.into_iter().collect();
     for _ in 0..CALLS_MAX {
-        let answers = claim(owner, asked.iter().copied());
+        let results = claim(owner, asked.iter().copied());
         let (held, others): (Vec<_>, Vec<_>) =
-            answers.into_iter().partition(|(_, claim)| *claim == Claim::Held);
+            results.into_iter().partition(|(_, claim)| *claim == Claim::Held);
         known.extend(others);
         asked = held.into_iter().map(|(sequence, _)| sequence).collect();
         if asked.len() as u64 == left {
@@ -77,7 +77,7 @@ fn claim_until(owner: &mut Owner, sequences: impl IntoIterator<Item = u64>, left
 }
 
 #[test]
-fn a_claim_takes_a_bounded_time_however_many_leases_a_transaction_ends() {
+fn claiming_takes_bounded_time_however_many_leases_a_transaction_settles() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let factory = factory(&url);
@@ -96,8 +96,8 @@ fn a_claim_takes_a_bounded_time_however_many_leases_a_transaction_ends() {
     let found = claim_until(&mut owner, 1..=HELD, HELD);
     assert_eq!(found, []);
     // The held keys are known by now, so they do not delay the others.
-    let answers = claim(&mut owner, 1..=HELD + 2 * FREE);
-    let found: Vec<_> = answers.into_iter().filter(|(_, claim)| *claim != Claim::Held).collect();
+    let results = claim(&mut owner, 1..=HELD + 2 * FREE);
+    let found: Vec<_> = results.into_iter().filter(|(_, claim)| *claim != Claim::Held).collect();
     assert_eq!(found, [free(HELD + 1), free(HELD + 1 + FREE)].concat());
 
     open.commit().expect("it commits");
@@ -106,7 +106,7 @@ fn a_claim_takes_a_bounded_time_however_many_leases_a_transaction_ends() {
 }
 
 #[test]
-fn what_a_savepoint_undid_is_free_and_what_a_prepared_transaction_ended_is_held() {
+fn a_savepoint_rollback_frees_a_claim_and_a_prepared_transaction_holds_it() {
     let cluster =
         Cluster::start_with(&[("max_prepared_transactions", "2")]).expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
@@ -139,7 +139,7 @@ fn await_keys(cluster: &Cluster, left: &str) {
 }
 
 #[test]
-fn keys_of_leases_that_ended_are_gone_soon_however_many_there_are() {
+fn claims_of_ended_leases_are_swept_promptly_however_many_there_are() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));
     let mut owner = owner(&factory);
@@ -155,7 +155,7 @@ fn keys_of_leases_that_ended_are_gone_soon_however_many_there_are() {
 }
 
 #[test]
-fn a_copy_in_another_cluster_does_not_keep_keys_for_ever() {
+fn claims_copied_from_another_cluster_are_swept() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));
     let mut first = owner(&factory);

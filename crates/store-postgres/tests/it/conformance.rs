@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use millpond_store::StoreFactory;
-use millpond_store_conformance::{Beside, Place, exercise};
+use millpond_store_conformance::{AppTransaction, Place, exercise};
 use millpond_test_postgres::{Cluster, unique_name};
 
-use crate::beside::SqlBeside;
+use crate::app_transaction::SqlAppTransaction;
 use crate::factory;
 
 /// A dedicated database. Restoring its copy yields a different database, as loading a dump does.
@@ -50,8 +50,8 @@ impl Place for Database {
         self.sql(&format!("create database {} template {}", self.name, self.copy));
     }
 
-    fn beside(&mut self, environment: &str) -> Option<Box<dyn Beside>> {
-        Some(Box::new(SqlBeside::begin(&self.cluster.url(&self.name), environment)))
+    fn app_transaction(&mut self, environment: &str) -> Option<Box<dyn AppTransaction>> {
+        Some(Box::new(SqlAppTransaction::begin(&self.cluster.url(&self.name), environment)))
     }
 }
 
@@ -63,7 +63,7 @@ impl Drop for Database {
 }
 
 #[test]
-fn the_postgres_store_keeps_the_contract() {
+fn the_postgres_store_passes_the_conformance_suite() {
     let cluster = Rc::new(Cluster::start().expect("PostgreSQL is installed"));
     assert!(exercise(|| Box::new(Database::new(&cluster))).is_empty(), "nothing is left out");
 }

@@ -60,7 +60,7 @@ fn prepare(cluster: &Cluster, owner: &mut Owner) {
 }
 
 #[test]
-fn the_sql_of_the_page_works() {
+fn the_examples_in_the_sql_reference_run() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));
     let mut owner = Owner::open_named(&factory, DEFAULT);
@@ -79,7 +79,7 @@ fn the_sql_of_the_page_works() {
 }
 
 #[test]
-fn every_function_that_a_role_is_granted_has_its_section_and_every_view_its_columns() {
+fn every_granted_function_and_every_view_column_is_documented() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _factory = factory(&cluster.url("postgres"));
     let described = "select proname from pg_proc p join pg_description d on d.objoid = p.oid \

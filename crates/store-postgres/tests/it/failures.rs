@@ -37,7 +37,9 @@ pub(crate) fn wait_for(cluster: &Cluster, condition: &str) {
 }
 
 /// Retries while the database or the ownership lease is unavailable.
-pub(crate) fn until_reached<T>(mut work: impl FnMut() -> Result<T, StoreError>) -> Result<T, StoreError> {
+pub(crate) fn retry_while_unavailable<T>(
+    mut work: impl FnMut() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
     loop {
         match work() {
             Err(error) if error.kind == StoreErrorKind::Unavailable => {}
@@ -60,10 +62,10 @@ pub(crate) fn sending(commit: u64) -> ChangeSet {
 /// Commits, resolves an unknown outcome, and returns whether the commit succeeded.
 pub(crate) fn commit(owner: &mut Owner) -> Result<bool, StoreError> {
     let changes = sending(owner.commit + 1);
-    let result = until_reached(|| owner.store.commit(&changes));
+    let result = retry_while_unavailable(|| owner.store.commit(&changes));
     let happened = match result {
         Err(error) if error.kind == StoreErrorKind::Unknown => {
-            until_reached(|| owner.store.resolve(changes.commit))? == Resolution::Happened
+            retry_while_unavailable(|| owner.store.resolve(changes.commit))? == Resolution::Happened
         }
         result => result.map(|()| true)?,
     };
@@ -73,7 +75,7 @@ pub(crate) fn commit(owner: &mut Owner) -> Result<bool, StoreError> {
 }
 
 #[test]
-fn a_copy_that_is_put_back_under_an_owner_fences_it_and_opens_as_restored() {
+fn a_restore_under_a_running_owner_fences_it_and_opens_as_restored() {
     let mut cluster = cluster();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let copy = directory.path().join("copy");
@@ -92,14 +94,14 @@ fn a_copy_that_is_put_back_under_an_owner_fences_it_and_opens_as_restored() {
     cluster.run().expect("it can be started");
     assert_fails(commit(&mut owner), StoreErrorKind::Fenced);
     drop(owner);
-    let (_store, opened) = until_reached(|| factory.open(ENVIRONMENT)).expect("it opens");
+    let (_store, opened) = retry_while_unavailable(|| factory.open(ENVIRONMENT)).expect("it opens");
     assert_eq!(opened.lineage, Lineage::Restored);
     assert_eq!(opened.commit, CommitSequence(1), "the copy's");
     assert_eq!(opened.environment.leases_void_below, LeaseGeneration::HIGHEST);
 }
 
 #[test]
-fn another_server_is_refused_while_the_first_lives_and_takes_over_when_it_is_gone() {
+fn a_second_server_is_rejected_while_the_first_runs_and_takes_over_afterwards() {
     let cluster = cluster();
     let url = cluster.url(DATABASE);
     drop(factory(&url));
@@ -135,7 +137,7 @@ fn another_server_is_refused_while_the_first_lives_and_takes_over_when_it_is_gon
 }
 
 #[test]
-fn a_schema_of_a_later_version_and_a_database_that_is_read_only_are_refused() {
+fn a_newer_schema_and_a_read_only_database_are_rejected() {
     let cluster = cluster();
     let url = cluster.url(DATABASE);
     drop(factory(&url));
@@ -159,7 +161,7 @@ const OF_THE_STORE: &str = "from pg_stat_activity where pid <> pg_backend_pid() 
                             and datname = 'postgres'";
 
 #[test]
-fn connections_that_are_lost_between_commits_cost_nothing() {
+fn connections_lost_between_commits_are_harmless() {
     let cluster = cluster();
     let factory = factory(&cluster.url(DATABASE));
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
@@ -173,7 +175,7 @@ fn connections_that_are_lost_between_commits_cost_nothing() {
 }
 
 #[test]
-fn a_connection_that_is_lost_before_a_commit_happens_loses_the_commit() {
+fn a_connection_lost_before_a_commit_resolves_as_lost() {
     let cluster = cluster();
     let factory = factory(&cluster.url(DATABASE));
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
@@ -205,7 +207,7 @@ fn a_connection_that_is_lost_before_a_commit_happens_loses_the_commit() {
 }
 
 #[test]
-fn a_connection_that_is_lost_behind_a_commit_has_not_lost_it() {
+fn a_connection_lost_after_a_commit_resolves_as_happened() {
     let cluster = cluster();
     let factory = factory(&cluster.url(DATABASE));
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
@@ -219,7 +221,7 @@ fn a_connection_that_is_lost_behind_a_commit_has_not_lost_it() {
         let store = &mut owner.store;
         let resolved = scope.spawn(|| {
             assert_fails(store.commit(&changes), StoreErrorKind::Unknown);
-            until_reached(|| store.resolve(changes.commit))
+            retry_while_unavailable(|| store.resolve(changes.commit))
         });
         let waits = "from pg_stat_activity where wait_event = 'SyncRep' and query = 'commit'";
         wait_for(&cluster, &format!("(select count(*) = 1 {waits})"));
@@ -237,7 +239,7 @@ fn a_connection_that_is_lost_behind_a_commit_has_not_lost_it() {
 /// A commit that only the primary has can be lost in a failover, so finding it there does not prove it
 /// durable.
 #[test]
-fn a_commit_that_no_standby_has_is_not_known_to_have_happened() {
+fn a_commit_that_no_standby_has_stays_unknown() {
     let cluster = cluster();
     let factory = factory(&cluster.url(DATABASE));
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
@@ -264,8 +266,8 @@ fn a_commit_that_no_standby_has_is_not_known_to_have_happened() {
     drop(owner);
     sql(&cluster, "alter system reset synchronous_standby_names");
     sql(&cluster, "select pg_reload_conf()");
-    let mut owner =
-        until_reached(|| factory.open(ENVIRONMENT)).map(|_| Owner::open_named(&factory, ENVIRONMENT));
+    let mut owner = retry_while_unavailable(|| factory.open(ENVIRONMENT))
+        .map(|_| Owner::open_named(&factory, ENVIRONMENT));
     assert!(
         owner.as_mut().expect("it opens").delivery(changes.commit.0).is_some(),
         "it was there all the time"
@@ -275,7 +277,7 @@ fn a_commit_that_no_standby_has_is_not_known_to_have_happened() {
 /// `resolve` can claim the commit number and then lose its response. A retry cannot tell whether the claim or
 /// the commit took the number.
 #[test]
-fn a_question_whose_answer_is_lost_is_not_taken_for_the_commit() {
+fn a_resolve_whose_response_is_lost_is_not_mistaken_for_the_commit() {
     let cluster = cluster();
     let factory = factory(&cluster.url(DATABASE));
     let mut owner = Owner::open_named(&factory, ENVIRONMENT);
@@ -290,7 +292,7 @@ fn a_question_whose_answer_is_lost_is_not_taken_for_the_commit() {
         let resolved = scope.spawn(|| {
             assert_fails(store.commit(&changes), StoreErrorKind::Unknown);
             assert_fails(store.resolve(changes.commit), StoreErrorKind::Unavailable);
-            until_reached(|| store.resolve(changes.commit))
+            retry_while_unavailable(|| store.resolve(changes.commit))
         });
         wait_for(&cluster, waits);
         sql(&cluster, "select pg_terminate_backend(pid, 5000) from pg_locks where not granted");
@@ -314,7 +316,7 @@ fn a_question_whose_answer_is_lost_is_not_taken_for_the_commit() {
 
 /// Just after the database starts, an old row may have been renewed a moment ago on the former primary.
 #[test]
-fn a_place_in_a_database_that_was_started_just_now_is_not_free_at_once() {
+fn an_ownership_lease_is_not_free_immediately_after_a_database_start() {
     let mut cluster = cluster();
     let url = cluster.url(DATABASE);
     drop(factory(&url));

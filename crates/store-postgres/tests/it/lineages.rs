@@ -11,7 +11,7 @@ use millpond_test_postgres::{Cluster, Relay};
 use millpond_test_wait::eventually;
 
 use crate::factory;
-use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, sql, until_reached, wait_for};
+use crate::failures::{DATABASE, ENVIRONMENT, cluster, commit, retry_while_unavailable, sql, wait_for};
 use crate::sql::taken;
 
 const OTHER: &str = "orgs/default/projects/default/envs/other";
@@ -23,7 +23,7 @@ fn found(url: &str) -> Lineage {
 }
 
 fn lineage(factory: &PostgresFactory, environment: &str) -> Lineage {
-    until_reached(|| factory.open(environment)).expect("it opens").1.lineage
+    retry_while_unavailable(|| factory.open(environment)).expect("it opens").1.lineage
 }
 
 /// Sets when the last server was seen.
@@ -32,7 +32,7 @@ fn seen(cluster: &Cluster, when: &str) {
 }
 
 #[test]
-fn what_was_copied_is_told_from_what_only_stopped() {
+fn a_copy_is_distinguished_from_a_restart() {
     let mut cluster = cluster();
     let url = cluster.url(DATABASE);
     assert_eq!(found(&url), Lineage::New);
@@ -62,7 +62,7 @@ fn what_was_copied_is_told_from_what_only_stopped() {
 }
 
 #[test]
-fn a_timeline_that_rose_is_a_failover_if_a_server_was_there_within_a_minute() {
+fn a_higher_timeline_is_a_failover_if_a_server_ran_within_a_minute() {
     let mut cluster = cluster();
     let url = cluster.url(DATABASE);
     assert_eq!(found(&url), Lineage::New);
@@ -84,7 +84,7 @@ fn a_timeline_that_rose_is_a_failover_if_a_server_was_there_within_a_minute() {
 
 /// A server remembers no commits of an environment that it has not opened, so it relies on its own recent renewal.
 #[test]
-fn a_server_that_lives_through_a_failover_takes_all_for_what_it_was() {
+fn a_server_that_survives_a_failover_opens_every_environment_as_restarted() {
     let mut cluster = cluster();
     let url = cluster.url(DATABASE);
     drop(Owner::open_named(&factory(&url), OTHER));
@@ -101,7 +101,7 @@ fn a_server_that_lives_through_a_failover_takes_all_for_what_it_was() {
 
 /// After a restore, the epoch counts up again from its restored value and must not be compared with the lost one.
 #[test]
-fn a_database_that_went_back_once_is_not_taken_for_one_that_does_so_each_time() {
+fn a_restore_is_detected_once_and_later_opens_are_restarts() {
     let mut cluster = cluster();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let copy = directory.path().join("copy");
@@ -126,7 +126,7 @@ fn a_database_that_went_back_once_is_not_taken_for_one_that_does_so_each_time() 
 }
 
 #[test]
-fn a_server_that_finds_an_older_database_holds_its_place_anew() {
+fn a_server_that_finds_an_older_database_reacquires_its_ownership_lease() {
     let mut cluster = cluster();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let copy = directory.path().join("copy");
@@ -146,7 +146,7 @@ fn a_server_that_finds_an_older_database_holds_its_place_anew() {
 
 /// After a crash, PostgreSQL reuses the IDs of transactions that left nothing durable.
 #[test]
-fn what_is_sent_under_numbers_that_a_crash_gave_again_is_taken_in() {
+fn sends_with_transaction_ids_reused_after_a_crash_are_ingested() {
     let mut cluster = cluster();
     let url = cluster.url(DATABASE);
     let factory = factory(&url);
@@ -164,13 +164,13 @@ fn what_is_sent_under_numbers_that_a_crash_gave_again_is_taken_in() {
     cluster.run().expect("it can be started");
     assert!(number(&cluster, last) < before + 9, "they are given again");
     sql(&cluster, "select millpond.send('q', '1')");
-    let found = until_reached(|| owner.reader.external(9)).expect("it is reached again");
+    let found = retry_while_unavailable(|| owner.reader.external(9)).expect("it is reached again");
     assert_eq!(found.commands.len(), 1);
 }
 
 /// The transaction IDs already read in the source cluster are higher than those of a new cluster.
 #[test]
-fn what_is_sent_to_a_copy_before_it_is_served_wakes_the_server() {
+fn a_send_to_a_copy_before_it_is_served_wakes_the_server() {
     let (old, new) = (cluster(), cluster());
     let first = factory(&old.url(DATABASE));
     read_far(&first, &old, DATABASE);
@@ -185,7 +185,7 @@ fn what_is_sent_to_a_copy_before_it_is_served_wakes_the_server() {
 }
 
 #[test]
-fn what_is_sent_to_a_copy_is_read_by_a_server_that_lives_on() {
+fn a_send_to_a_copy_is_read_by_a_server_that_kept_running() {
     let (old, new) = (cluster(), cluster());
     old.create_database("shop").expect("it is made");
     let relay = Relay::to(old.port()).expect("a port is free");
@@ -193,9 +193,9 @@ fn what_is_sent_to_a_copy_is_read_by_a_server_that_lives_on() {
     read_far(&factory, &old, "shop");
     old.load_dump("shop", &new, "shop").expect("it is loaded");
     new.sql("shop", "select millpond.send('q', '1')").expect("it is a copy");
-    relay.lead_to(new.port());
+    relay.redirect_to(new.port());
     relay.cut();
-    let read = until_reached(|| factory.open(ENVIRONMENT)?.0.reader()?.external(9));
+    let read = retry_while_unavailable(|| factory.open(ENVIRONMENT)?.0.reader()?.external(9));
     assert_eq!(read.expect("it is reached again").commands.len(), 1);
 }
 

@@ -1,6 +1,6 @@
 //! Integration tests of the PostgreSQL store, on dedicated clusters.
 
-mod beside;
+mod app_transaction;
 mod checks;
 mod claims;
 mod conformance;

@@ -26,7 +26,7 @@ fn refusal(bouncer: &Bouncer) -> String {
 }
 
 #[test]
-fn a_store_behind_a_pooler_in_session_mode_goes_on_after_the_pooler_was_killed() {
+fn a_store_recovers_after_its_session_mode_pooler_is_killed() {
     let cluster = cluster();
     let mut bouncer = bouncer(&cluster, &[]);
     let factory = factory(&bouncer.url(DATABASE));
@@ -83,7 +83,7 @@ fn a_pooler_with_room_for_one_connection_is_refused() {
 }
 
 #[test]
-fn a_commit_whose_answer_the_pooler_lost_is_not_taken_for_refused() {
+fn a_commit_whose_response_the_pooler_lost_is_not_treated_as_rejected() {
     let cluster = cluster();
     let relay = Relay::to(cluster.port()).expect("a port is free");
     let bouncer = Bouncer::to(relay.port(), &[]).expect("PgBouncer is installed");

@@ -12,7 +12,7 @@ const END_ALL: &str = "select pg_terminate_backend(pid) from pg_stat_activity \
      where backend_type = 'client backend' and pid <> pg_backend_pid()";
 
 #[test]
-fn settings_of_the_role_that_a_connection_makes_itself_stand_in_no_ones_way() {
+fn role_level_settings_do_not_break_the_store() {
     let cluster = cluster();
     // Role settings apply only to later logins.
     let mut before = postgres::Client::connect(&cluster.url(DATABASE), postgres::NoTls).expect("it runs");
@@ -48,7 +48,7 @@ fn settings_of_the_role_that_a_connection_makes_itself_stand_in_no_ones_way() {
 }
 
 #[test]
-fn connections_stay_although_the_role_ends_those_that_are_idle() {
+fn connections_survive_the_roles_idle_session_timeout() {
     let cluster = cluster();
     sql(&cluster, "alter role postgres set idle_session_timeout = '200ms'");
     let factory = factory(&cluster.url(DATABASE));

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use millpond_store::{Lineage, StoreFactory as _};
 
 use crate::factory;
-use crate::failures::{DATABASE, ENVIRONMENT, cluster, sql, until_reached};
+use crate::failures::{DATABASE, ENVIRONMENT, cluster, retry_while_unavailable, sql};
 
 /// Starts a server, and returns the lineage that it finds and its log.
 fn start(url: &str) -> (Lineage, String) {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().expect("it exists")));
     let factory = tracing::subscriber::with_default(subscriber.finish(), || factory(url));
-    let lineage = until_reached(|| factory.open(ENVIRONMENT)).expect("it opens").1.lineage;
+    let lineage = retry_while_unavailable(|| factory.open(ENVIRONMENT)).expect("it opens").1.lineage;
     (lineage, std::fs::read_to_string(log.path()).expect("it exists"))
 }
 

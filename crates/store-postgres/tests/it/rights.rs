@@ -14,7 +14,7 @@ const EVIL: &str = "create role evil login; grant create on database postgres to
 /// PostgreSQL runs an index's functions as the table's owner, whatever the session user. That includes
 /// automatic maintenance, which runs as a superuser.
 #[test]
-fn upkeep_of_somebodys_table_lends_that_role_nobodys_rights() {
+fn maintenance_of_a_roles_table_does_not_escalate_its_privileges() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let (_factory, mut owners) = environments(&cluster);
     owners.iter_mut().for_each(|owner| owner.commit(|changes| insert(changes, delivery(1))));
@@ -77,7 +77,7 @@ fn a_schema_in_which_others_may_change_functions_is_refused() {
 
 /// A session keeps the name from `set role`, which another role may have taken since.
 #[test]
-fn a_role_that_was_set_and_renamed_is_not_who_has_its_name_now() {
+fn a_renamed_role_does_not_act_as_the_role_that_took_its_name() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _environments = environments(&cluster);
     let sql = |text: &str| cluster.sql("postgres", text).expect(text);
@@ -116,7 +116,7 @@ fn number(cluster: &Cluster, environment: &str) -> String {
 }
 
 #[test]
-fn nothing_of_a_roles_own_and_nothing_that_everybody_has_stands_for_a_grant() {
+fn neither_a_roles_own_objects_nor_public_privileges_count_as_a_grant() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _environments = environments(&cluster);
     let sql = |text: &str| cluster.sql("postgres", text);
@@ -149,7 +149,7 @@ fn nothing_of_a_roles_own_and_nothing_that_everybody_has_stands_for_a_grant() {
 /// A session that compiles a function under its own search path could substitute its own types, whose
 /// functions would then run as the schema's owner.
 #[test]
-fn nobody_puts_a_type_of_their_own_into_a_function() {
+fn a_role_cannot_inject_its_own_type_into_a_function() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _environments = environments(&cluster);
     let sql = |text: &str| cluster.sql("postgres", text);
@@ -185,7 +185,7 @@ fn nobody_puts_a_type_of_their_own_into_a_function() {
 
 /// Starts from the state that loading a dump without privileges leaves.
 #[test]
-fn a_grant_takes_away_what_everybody_has_and_goes_to_roles_only() {
+fn a_grant_revokes_public_privileges_and_cannot_be_given_to_public() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _environments = environments(&cluster);
     let sql = |text: &str| cluster.sql("postgres", text).expect(text);
@@ -202,7 +202,7 @@ fn a_grant_takes_away_what_everybody_has_and_goes_to_roles_only() {
 }
 
 #[test]
-fn access_is_taken_away_also_while_an_environment_is_imported() {
+fn access_can_be_revoked_during_an_import() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _environments = environments(&cluster);
     let sql = |text: &str| cluster.sql("postgres", text);
@@ -216,7 +216,7 @@ fn access_is_taken_away_also_while_an_environment_is_imported() {
 }
 
 #[test]
-fn servers_that_are_started_at_once_make_one_schema() {
+fn servers_started_concurrently_create_one_schema() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let opened: Vec<_> = std::thread::scope(|scope| {
@@ -233,7 +233,7 @@ fn servers_that_are_started_at_once_make_one_schema() {
 /// The server's role often also creates the application's tables, and has default privileges that grant all
 /// of them.
 #[test]
-fn default_privileges_of_the_owner_open_nothing() {
+fn default_privileges_of_the_owner_expose_nothing() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let sql = |text: &str| cluster.sql("postgres", text);
     sql(EVIL).expect("it is made");
@@ -257,7 +257,7 @@ fn default_privileges_of_the_owner_open_nothing() {
 /// `explain analyze` counts the rows that match a condition wherever it is evaluated, even if none of them is
 /// returned.
 #[test]
-fn no_condition_of_a_reader_is_tried_on_a_table() {
+fn a_readers_conditions_are_not_pushed_down_to_tables() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let _served = environments(&cluster);
     let sql = |text: &str| cluster.sql("postgres", text).expect(text).into_iter().flatten().flatten();

@@ -10,7 +10,7 @@ use crate::schema_text::{SCHEMA, text};
 const KEPT: &str = include_str!("../../schema.sql");
 
 #[test]
-fn the_schema_that_is_kept_is_the_one_that_the_steps_make() {
+fn the_checked_in_schema_matches_the_migrations() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     drop(factory(&cluster.url("postgres")));
     cluster.create_database("kept").expect("it is made");

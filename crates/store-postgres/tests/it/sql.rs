@@ -128,7 +128,7 @@ fn a_page_ends_with_the_transaction_that_fills_its_first_mib_of_job_commands() {
 pub(crate) const DEFAULT: &str = "orgs/default/projects/default/envs/default";
 
 #[test]
-fn a_message_sent_by_sql_is_in_the_intake_as_it_was_sent() {
+fn a_message_sent_from_sql_reaches_the_intake_unchanged() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));
     let mut owner = Owner::open_named(&factory, DEFAULT);
@@ -161,7 +161,7 @@ fn a_message_sent_by_sql_is_in_the_intake_as_it_was_sent() {
 }
 
 #[test]
-fn what_is_wrong_with_a_call_is_said_and_nothing_is_stored() {
+fn an_invalid_call_reports_the_problem_and_stores_nothing() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));
     let mut owner = Owner::open_named(&factory, DEFAULT);
@@ -287,7 +287,7 @@ fn a_role_does_what_it_was_granted_and_sees_its_environments_only() {
 }
 
 #[test]
-fn an_intake_that_waits_is_told_of_at_once_and_what_comes_later_too() {
+fn the_watcher_reports_existing_commands_immediately_and_later_ones_too() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let factory = factory(&url);
@@ -301,8 +301,8 @@ fn an_intake_that_waits_is_told_of_at_once_and_what_comes_later_too() {
         // The test may have finished.
         let _: Result<(), _> = woken.send(name.to_owned());
     }));
-    let patience = std::time::Duration::from_secs(20);
-    assert_eq!(wakes.recv_timeout(patience).as_deref(), Ok(DEFAULT));
+    let timeout = std::time::Duration::from_secs(20);
+    assert_eq!(wakes.recv_timeout(timeout).as_deref(), Ok(DEFAULT));
     assert_eq!(taken(&mut owner, 9).len(), 1);
     let mut client = postgres::Client::connect(&url, postgres::NoTls).expect("the server runs");
     let mut late = client.transaction().expect("it begins");
@@ -310,18 +310,18 @@ fn an_intake_that_waits_is_told_of_at_once_and_what_comes_later_too() {
     for number in 3..200 {
         cluster.sql("postgres", &format!("select millpond.send('q', '{number}')")).expect("it is sent");
         while taken(&mut owner, 9).is_empty() {
-            wakes.recv_timeout(patience).expect("it is told");
+            wakes.recv_timeout(timeout).expect("it is told");
         }
     }
     while wakes.try_recv().is_ok() {}
     late.commit().expect("it commits");
     while taken(&mut owner, 9).is_empty() {
-        wakes.recv_timeout(patience).expect("one that commits late is told of");
+        wakes.recv_timeout(timeout).expect("one that commits late is told of");
     }
 }
 
 #[test]
-fn whoever_inserts_the_key_of_a_lease_first_ends_it() {
+fn the_first_to_claim_a_lease_ends_it() {
     use millpond_core::{Claim, LeaseKey, RowKey};
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
@@ -372,7 +372,7 @@ fn whoever_inserts_the_key_of_a_lease_first_ends_it() {
 }
 
 #[test]
-fn views_do_not_show_what_only_waits_to_be_removed() {
+fn views_hide_rows_that_are_pending_removal() {
     use DeliveryState::{Dead, Delayed, Leased, Ready};
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let factory = factory(&cluster.url("postgres"));

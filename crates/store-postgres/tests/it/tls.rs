@@ -81,7 +81,7 @@ fn cluster() -> Cluster {
 }
 
 #[test]
-fn a_connection_is_protected_as_sslmode_says() {
+fn connections_honour_sslmode() {
     let (mut cluster, directory) = (cluster(), tempfile::tempdir().expect("a directory can be made"));
     let directory = directory.path();
     certify(directory, "ours", "good", 1);

@@ -38,7 +38,7 @@ fn vacuums(cluster: &Cluster) -> Vec<Vec<Option<String>>> {
 }
 
 #[test]
-fn what_messages_leave_behind_is_vacuumed_without_the_databases_own_vacuum() {
+fn removed_messages_are_vacuumed_without_autovacuum() {
     let cluster = Cluster::start_with(&[("autovacuum", "off")]).expect("PostgreSQL is installed");
     let settings = PostgresSettings { vacuum_after: 1_000, ..PostgresSettings::default() };
     let factory = PostgresFactory::open(&cluster.url(DATABASE), settings).expect("it is reachable");

@@ -6,7 +6,7 @@ use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use crate::failures::{DATABASE, ENVIRONMENT, cluster, sql};
 
 #[test]
-fn a_database_is_served_if_it_is_of_version_14_or_later() {
+fn a_database_is_accepted_if_its_version_is_14_or_later() {
     let cluster = cluster();
     let said = sql(
         &cluster,
@@ -30,7 +30,7 @@ fn a_database_is_served_if_it_is_of_version_14_or_later() {
 }
 
 #[test]
-fn a_database_that_cannot_hold_every_text_is_refused() {
+fn a_database_whose_encoding_cannot_store_all_text_is_rejected() {
     let cluster = cluster();
     sql(&cluster, "create database latin encoding 'LATIN1' locale 'C' template template0");
     let refused =

@@ -135,7 +135,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_flushed_stays_and_the_rest_is_kept_lost_or_torn_by_sectors() {
+    fn flushed_writes_survive_and_others_are_kept_lost_or_torn_by_sector() {
         let mut outcomes = std::collections::BTreeSet::new();
         let mut seed = 0u64;
         let mut random = move || {

@@ -23,7 +23,7 @@ use millpond_core::{
 };
 
 use super::intake::Intake;
-use super::{BesideError, MemoryDump};
+use super::{AppTransactionError, MemoryDump};
 use crate::{Lineage, Opened, StoreError, StoreErrorKind};
 
 /// One environment. Its `lineage` is 0 until it is first opened.
@@ -373,24 +373,28 @@ impl Environment {
     }
 
     /// Checks that an application transaction may settle a lease, as of the last commit.
-    pub(super) fn check_settlement(&self, lease: &LeaseRef, now: Timestamp) -> Result<(), BesideError> {
-        let row = self.deliveries.get(&lease.delivery).ok_or(BesideError::Stale)?;
-        let mut queue = self.queues.get(&row.queue).ok_or(BesideError::Stale)?;
+    pub(super) fn check_settlement(
+        &self,
+        lease: &LeaseRef,
+        now: Timestamp,
+    ) -> Result<(), AppTransactionError> {
+        let row = self.deliveries.get(&lease.delivery).ok_or(AppTransactionError::Stale)?;
+        let mut queue = self.queues.get(&row.queue).ok_or(AppTransactionError::Stale)?;
         if let Role::Cursor { group, .. } = queue.role {
-            queue = self.queues.get(&group).ok_or(BesideError::Stale)?;
+            queue = self.queues.get(&group).ok_or(AppTransactionError::Stale)?;
         }
         if queue.deleted {
-            return Err(BesideError::Stale);
+            return Err(AppTransactionError::Stale);
         }
         if !queue.settled_by_sql {
-            return Err(BesideError::NotAllowed);
+            return Err(AppTransactionError::NotAllowed);
         }
         let held = row.state == DeliveryState::Leased
             && row.message_id() == lease.message
             && row.lease_generation == lease.generation
             && row.lease_generation >= self.row.leases_void_below
             && row.due_at > now;
-        if held { Ok(()) } else { Err(BesideError::Stale) }
+        if held { Ok(()) } else { Err(AppTransactionError::Stale) }
     }
 
     pub(super) fn read(&mut self, keys: &[RowKey]) -> Rows {

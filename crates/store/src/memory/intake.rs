@@ -59,13 +59,13 @@ impl Intake {
         &mut self,
         key: LeaseKey,
         transaction: TransactionId,
-    ) -> Result<(), super::BesideError> {
+    ) -> Result<(), super::AppTransactionError> {
         if self.claims.contains_key(&key) {
-            return Err(super::BesideError::Stale);
+            return Err(super::AppTransactionError::Stale);
         }
         match self.held.get(&key) {
-            Some(&other) if other != transaction => Err(super::BesideError::Waits),
-            Some(_) => Err(super::BesideError::Stale),
+            Some(&other) if other != transaction => Err(super::AppTransactionError::Waits),
+            Some(_) => Err(super::AppTransactionError::Stale),
             None => {
                 self.held.insert(key, transaction);
                 Ok(())

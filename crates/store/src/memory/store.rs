@@ -8,7 +8,7 @@ use millpond_core::row::MessageContent;
 use millpond_core::{ChangeSet, Page, RowKey, Rows, Scan};
 
 use super::environment::Environment;
-use super::{MemoryDisk, Witness};
+use super::{LineageMarker, MemoryDisk};
 use crate::{ExternalPage, Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 
 /// The write handle for one environment of a [`MemoryDisk`].
@@ -32,7 +32,7 @@ impl Store for MemoryStore {
         known.data.claim(self.epoch, changes.commit)?;
         known.data.check(changes)?;
         known.data.write(changes);
-        if let Some(witness) = contents.witnesses.get_mut(&self.environment) {
+        if let Some(witness) = contents.lineage_markers.get_mut(&self.environment) {
             witness.commit = changes.commit;
         }
         Ok(())
@@ -47,7 +47,7 @@ impl Store for MemoryStore {
         known.data.claim(self.epoch, commit)?;
         known.data.commit = commit;
         let lineage = known.data.lineage;
-        contents.witnesses.insert(self.environment.clone(), Witness { lineage, commit });
+        contents.lineage_markers.insert(self.environment.clone(), LineageMarker { lineage, commit });
         Ok(Resolution::Lost)
     }
 

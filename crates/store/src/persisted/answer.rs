@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn damaged_answers_are_not_guessed() {
+    fn damaged_responses_are_rejected() {
         for text in [
             "",
             "{}",

@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_policies_read_like_this() {
+    fn queue_policies_keep_their_stored_format() {
         let spec = QueueSpec { retention: Some(Duration::from_millis(1_500)), ..QueueSpec::default() };
         let text = queue_spec_to_text(&spec);
         let expected = concat!(
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_policies_are_not_guessed() {
+    fn damaged_queue_policies_are_rejected() {
         for text in [
             "",
             "[]",
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_policies_of_a_trigger_read_like_this() {
+    fn trigger_policies_keep_their_stored_format() {
         let retry_after = Duration::from_millis(1_500);
         let spec = TriggerSpec { max_deliveries: Some(3), retry_after, ..TriggerSpec::default() };
         let text = trigger_spec_to_text(&spec);
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_policies_of_a_trigger_are_not_guessed() {
+    fn damaged_trigger_policies_are_rejected() {
         for text in ["", "[]", r#"{"lease":"1"}"#, r#"{"later":1}"#, r#"{"dead_letter_queue":1}"#] {
             assert_eq!(trigger_spec_from_text(text), None, "{text}");
         }

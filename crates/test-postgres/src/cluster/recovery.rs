@@ -16,7 +16,7 @@ pub struct Base {
 
 /// A named restore point.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Moment {
+pub struct RestorePoint {
     name: String,
 }
 
@@ -52,17 +52,17 @@ impl Cluster {
     ///
     /// # Errors
     /// The server is not running, or the statement fails.
-    pub fn name_moment(&self) -> anyhow::Result<Moment> {
+    pub fn create_restore_point(&self) -> anyhow::Result<RestorePoint> {
         let name = crate::unique_name();
         self.sql("postgres", &format!("select pg_create_restore_point('{name}')"))?;
-        Ok(Moment { name })
+        Ok(RestorePoint { name })
     }
 
     /// Stops the server and recovers it to a restore point, on the same port and a new timeline.
     ///
     /// # Errors
     /// The server is not running, or the restore point is not in the archive.
-    pub fn go_back(&mut self, base: &Base, to: &Moment) -> anyhow::Result<()> {
+    pub fn recover_to(&mut self, base: &Base, to: &RestorePoint) -> anyhow::Result<()> {
         // Only complete WAL segments are archived, and recovery needs the current one.
         self.sql("postgres", "select pg_switch_wal()")?;
         self.stop()?;

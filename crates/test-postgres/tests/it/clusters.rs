@@ -40,7 +40,7 @@ fn it_flushes_takes_settings_and_does_not_run_as_root() {
 }
 
 #[test]
-fn databases_are_apart() {
+fn databases_are_isolated() {
     let cluster = Cluster::start().expect("PostgreSQL runs");
     let url = cluster.create_database("other").expect("it is made");
     assert_eq!(url, cluster.url("other"));
@@ -79,7 +79,7 @@ fn a_kill_is_a_crash_that_leaves_no_process_and_loses_nothing_committed() {
 }
 
 #[test]
-fn a_copy_can_be_put_back() {
+fn a_copy_can_be_restored() {
     let mut cluster = with_a_table();
     let directory = tempfile::tempdir().expect("a directory can be made");
     let copy = directory.path().join("copy");
@@ -96,13 +96,13 @@ fn a_copy_can_be_put_back() {
 }
 
 #[test]
-fn what_keeps_the_server_from_starting_is_in_the_error() {
+fn a_startup_error_includes_the_cause() {
     let error = Cluster::start_with(&[("no_such_setting", "1")]).expect_err("it is refused");
     assert!(format!("{error:#}").contains("no_such_setting"), "{error:#}");
 }
 
 #[test]
-fn dropped_it_leaves_nothing() {
+fn dropping_a_cluster_leaves_nothing() {
     let cluster = with_a_table();
     let (process, data) = (format!("/proc/{}", cluster.process_id().expect("it runs")), cluster.data_dir());
     assert!(Path::new(&process).exists() && data.join("PG_VERSION").exists());

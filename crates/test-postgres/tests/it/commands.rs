@@ -27,7 +27,7 @@ fn the_command_finds_a_database_and_its_exit_code_is_passed_on() {
 }
 
 #[test]
-fn without_a_command_or_without_postgres_it_says_what_is_wanted() {
+fn a_missing_command_or_postgres_is_reported() {
     let output = run(&[]);
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("usage: with-postgres"));
@@ -39,7 +39,7 @@ fn without_a_command_or_without_postgres_it_says_what_is_wanted() {
 }
 
 #[test]
-fn killed_it_takes_its_cluster_with_it() {
+fn killing_the_wrapper_removes_its_cluster() {
     // The command holds the pipe until the end of the test.
     let mut command = with_postgres();
     command.args(["sh", "-c", "echo $MILLPOND_TEST_STORE; exec cat"]);

@@ -3,7 +3,7 @@
 use millpond_test_postgres::{Cluster, Schema};
 
 #[test]
-fn schemas_are_apart_and_go_with_their_owners() {
+fn schemas_are_isolated_and_dropped_with_their_owners() {
     let cluster = Cluster::start().expect("PostgreSQL runs");
     let url = cluster.create_database("tests").expect("it is made");
     let (one, two) = (Schema::of(&url), Schema::of(&url));

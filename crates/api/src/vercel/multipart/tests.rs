@@ -67,7 +67,7 @@ fn parts_come_in_order_with_their_headers() {
 }
 
 #[test]
-fn what_rfc_2046_allows_is_read() {
+fn rfc_2046_variations_are_accepted() {
     for (body, expected) in [
         ("--vqs-1\r\n\r\na\r\n--vqs-1--", &["a"][..]),
         ("before\r\n--vqs-1 \t\r\n\r\na\r\n--vqs-1--\r\nbehind\r\n--vqs-1\r\n", &["a"]),
@@ -81,7 +81,7 @@ fn what_rfc_2046_allows_is_read() {
 }
 
 #[test]
-fn what_is_not_whole_is_refused() {
+fn an_incomplete_body_is_rejected() {
     for (body, reason) in [
         ("", "no boundary"),
         ("--other\r\n\r\na\r\n--other--", "no boundary"),
@@ -126,7 +126,7 @@ fn delivered(content_type: &str) -> Delivered<'_> {
 }
 
 #[test]
-fn messages_are_written_to_the_byte_as_clients_want_them() {
+fn messages_are_written_in_the_exact_format_clients_expect() {
     let mut out = Vec::new();
     for payload in [&b"hi"[..], b""] {
         push_part_head(&mut out, B, &delivered("text/plain"));
@@ -142,7 +142,7 @@ fn messages_are_written_to_the_byte_as_clients_want_them() {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_back(payloads in vec(vec(any::<u8>(), 0..40), 1..8)) {
+    fn values_round_trip(payloads in vec(vec(any::<u8>(), 0..40), 1..8)) {
         let mut body = Vec::new();
         for payload in &payloads {
             push_part_head(&mut body, "B-0f", &delivered("a/b"));
@@ -165,7 +165,7 @@ proptest! {
     }
 
     #[test]
-    fn any_body_is_read_or_refused(noise in "(--vqs-1|--vqs-1--|\r\n|a: b|[a-z:\u{e9}]){0,20}") {
+    fn parsing_any_body_never_panics(noise in "(--vqs-1|--vqs-1--|\r\n|a: b|[a-z:\u{e9}]){0,20}") {
         if let Ok(parts) = parse(noise.as_bytes(), B) {
             prop_assert!((1..=VERCEL_BATCH_MESSAGES_MAX).contains(&parts.len()));
         }

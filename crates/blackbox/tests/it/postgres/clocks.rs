@@ -23,7 +23,7 @@ fn start_off_by(world: &World, offset: &str) -> Server {
 }
 
 #[test]
-fn servers_whose_clocks_are_off_take_turns_and_leases_end_by_the_databases() {
+fn leases_expire_by_the_database_clock_across_servers_with_skewed_clocks() {
     let (world, first) = World::with_queue();
     first.stop();
     let mut session = world.session();
@@ -49,7 +49,7 @@ fn servers_whose_clocks_are_off_take_turns_and_leases_end_by_the_databases() {
 }
 
 #[test]
-fn a_lease_keeps_its_end_when_it_passes_between_running_servers_whose_clocks_differ() {
+fn a_lease_keeps_its_deadline_in_a_handover_between_servers_with_skewed_clocks() {
     let world = World::new();
     let mut servers = vec![start_off_by(&world, "+30s"), start_off_by(&world, "-30s")];
     group::settle(&servers);

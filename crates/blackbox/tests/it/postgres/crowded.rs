@@ -8,15 +8,15 @@ use millpond_test_postgres::Cluster;
 use millpond_test_wait::eventually;
 use postgres::NoTls;
 
-use super::ledger::assert_will_pass;
-use super::outages::{drain, until_answered};
+use super::ledger::assert_retryable;
+use super::outages::{drain, retry_until_response};
 use super::{LATEST, QUEUE, World, number, send, state};
 
 /// The server's own connections.
 const OWN: &str = "from pg_stat_activity where application_name = 'millpond'";
 
 #[test]
-fn a_server_that_gets_no_connection_goes_on_when_there_are_some_again() {
+fn a_server_recovers_from_connection_exhaustion() {
     let settings = [("max_connections", "40"), ("superuser_reserved_connections", "0")];
     let (world, server) =
         World::with_queue_on(Cluster::start_with(&settings).expect("PostgreSQL is installed"));
@@ -41,17 +41,17 @@ fn a_server_that_gets_no_connection_goes_on_when_there_are_some_again() {
         assert!(begun.elapsed() < LATEST);
     }
     let refused = client.send(QUEUE, &[event("x", "x")], None).expect_err("there is no connection");
-    assert_will_pass(&refused);
+    assert_retryable(&refused);
     assert!(!refused.code().is_empty(), "the server answers: {refused:?}");
     drop(others);
-    until_answered(|| client.send(QUEUE, &[event("after", "after")], None));
+    retry_until_response(|| client.send(QUEUE, &[event("after", "after")], None));
     let came = drain(&mut client);
     assert!(came["before"] == 1 && came["after"] == 1, "{came:?}");
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts::default());
 }
 
 #[test]
-fn a_commit_that_a_deadlock_ended_is_made_again_or_said_to_have_failed() {
+fn a_deadlocked_commit_is_retried_or_reported_as_failed() {
     // Gives the other session time to request the second table, so that the server's session detects the
     // deadlock and is aborted.
     let cluster = Cluster::start_with(&[("deadlock_timeout", "3s")]).expect("PostgreSQL is installed");
@@ -73,10 +73,10 @@ fn a_commit_that_a_deadlock_ended_is_made_again_or_said_to_have_failed() {
         eventually("the deadlock is counted", || number(&mut other, deadlocks) != 0);
         open.commit().expect("it commits");
         if let Err(error) = sent.join().expect("it sends") {
-            assert_will_pass(&error);
+            assert_retryable(&error);
         }
     });
-    until_answered(|| client.send(QUEUE, &[event("after", "after")], None));
+    retry_until_response(|| client.send(QUEUE, &[event("after", "after")], None));
     let came = drain(&mut client);
     assert!(came["after"] == 1 && came.values().all(|count| *count == 1), "{came:?}");
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts::default());

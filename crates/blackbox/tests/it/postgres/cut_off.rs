@@ -7,7 +7,7 @@ use millpond_test_postgres::{Cluster, Loss, Relay};
 use millpond_test_wait::eventually;
 use serde_json::json;
 
-use super::takeover::{start_unreachable, tell_nothing};
+use super::takeover::{assert_serves_nothing, start_unreachable};
 use super::{LONG, QUEUE, World, number, send, take, until};
 
 /// A function that runs a closure in a particular network namespace.
@@ -43,10 +43,10 @@ pub(super) fn take_over(
         sent = other.send(QUEUE, &[event("new", "new")], None).expect("it is sent");
     });
     let left = Counts { ready: 1, ..Counts::default() };
-    near(&mut || assert_eq!(tell_nothing(&mut client, &held), 7));
+    near(&mut || assert_eq!(assert_serves_nothing(&mut client, &held), 7));
     cut(false);
     // It still serves nothing after the partition heals, while the other server is the owner.
-    near(&mut || assert_eq!(tell_nothing(&mut client, &held), 7));
+    near(&mut || assert_eq!(assert_serves_nothing(&mut client, &held), 7));
     far(&mut || assert_eq!(other.counts(QUEUE).expect("counts"), left));
     second.stop();
     near(&mut || {
@@ -59,7 +59,7 @@ pub(super) fn take_over(
 
 /// An existing connection silently drops packets, as when a firewall forgets it, but new connections work.
 #[test]
-fn a_connection_that_died_silently_does_not_cost_the_place() {
+fn a_silently_dead_connection_does_not_lose_the_ownership_lease() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let relay = Relay::to(cluster.port()).expect("a port is free");
     let world = World::through(cluster, &relay);
@@ -88,7 +88,7 @@ fn a_connection_that_died_silently_does_not_cost_the_place() {
 
 /// The commit succeeds but its response is lost. The server asks the database for the outcome.
 #[test]
-fn a_send_whose_commit_was_not_answered_is_answered_all_the_same() {
+fn a_send_succeeds_when_its_commit_response_is_lost() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let relay = Relay::to(cluster.port()).expect("a port is free");
     let world = World::through(cluster, &relay);

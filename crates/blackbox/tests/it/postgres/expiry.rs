@@ -23,7 +23,7 @@ fn write(transaction: &mut postgres::Transaction<'_>, message: &str) {
 }
 
 /// Waits until the server has applied every committed command.
-fn settle_down(session: &mut postgres::Client, client: &mut Client) {
+fn wait_until_applied(session: &mut postgres::Client, client: &mut Client) {
     session.execute(&format!("select millpond.send('{QUEUE}', '1')"), &[]).expect("it is sent");
     let mark = take(client, LONG);
     assert_eq!(mark.event["data"], 1, "nothing else is there");
@@ -32,7 +32,7 @@ fn settle_down(session: &mut postgres::Client, client: &mut Client) {
 }
 
 #[test]
-fn a_lease_that_ran_out_is_not_completed_whether_or_not_another_worker_has_it() {
+fn an_expired_lease_cannot_be_completed_whether_or_not_it_was_redelivered() {
     for taken in [false, true] {
         let (world, server, mut session) = with_effects();
         let mut client = server.client();
@@ -60,12 +60,12 @@ fn a_lease_that_ran_out_is_not_completed_whether_or_not_another_worker_has_it() 
         complete(&mut open, &second).expect("it is held");
         open.commit().expect("it commits");
         assert_eq!(number(&mut session, EFFECTS), 1);
-        settle_down(&mut session, &mut client);
+        wait_until_applied(&mut session, &mut client);
     }
 }
 
 #[test]
-fn who_completes_before_the_end_and_commits_behind_it_has_completed() {
+fn a_completion_before_the_deadline_counts_if_it_commits_after_it() {
     let (_world, server, mut session) = with_effects();
     let mut client = server.client();
     send(&mut client, "one");
@@ -76,7 +76,7 @@ fn who_completes_before_the_end_and_commits_behind_it_has_completed() {
     client.pass(2);
     assert!(client.lease_one(QUEUE, LONG, 0).is_none(), "nobody else gets it");
     open.commit().expect("it commits");
-    settle_down(&mut session, &mut client);
+    wait_until_applied(&mut session, &mut client);
     assert_eq!(number(&mut session, EFFECTS), 1);
 }
 
@@ -102,12 +102,12 @@ fn a_lease_is_completed_by_one_transaction_only() {
     let refused = complete(&mut second, &held).expect_err("it is completed");
     assert_eq!(state(&refused), "MP010", "{refused:?}");
     drop(second);
-    settle_down(&mut session, &mut client);
+    wait_until_applied(&mut session, &mut client);
     assert_eq!(number(&mut session, EFFECTS), 1);
 }
 
 #[test]
-fn with_one_snapshot_a_lease_is_completed_that_heartbeats_kept_and_none_that_was_lost() {
+fn an_old_snapshot_can_complete_an_extended_lease_but_not_a_lost_one() {
     let (_world, server, mut session) = with_effects();
     let mut client = server.client();
     for level in [IsolationLevel::RepeatableRead, IsolationLevel::Serializable] {
@@ -126,7 +126,7 @@ fn with_one_snapshot_a_lease_is_completed_that_heartbeats_kept_and_none_that_was
         client.pass(SHORT + 1);
         complete(&mut open, &kept).expect("it is held beyond the end that the snapshot shows");
         open.commit().expect("it commits");
-        settle_down(&mut session, &mut client);
+        wait_until_applied(&mut session, &mut client);
     }
     assert_eq!(number(&mut session, EFFECTS), 2);
 }

@@ -11,9 +11,9 @@ use millpond_test_postgres::{Cluster, Relay};
 use millpond_test_wait::eventually;
 use serde_json::json;
 
-use super::ledger::assert_will_pass;
+use super::ledger::assert_retryable;
 use super::outages::{drain, send_until};
-use super::timelines::HEALED;
+use super::timelines::RESTORE_LOGGED;
 use super::{LONG, QUEUE, SCHEMA, World, send, take, until};
 
 const SENDERS: u64 = 3;
@@ -35,7 +35,7 @@ pub(super) fn position(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn nothing_that_was_answered_is_lost_with_a_primary_that_waits_for_its_standby() {
+fn failover_to_a_synchronous_standby_loses_no_acknowledged_write() {
     let mut primary = Cluster::start().expect("PostgreSQL is installed");
     let mut standby = primary.standby("standby", primary.port()).expect("it follows");
     primary.sql("postgres", "alter system set synchronous_standby_names = 'standby'").expect("it runs");
@@ -71,11 +71,11 @@ fn nothing_that_was_answered_is_lost_with_a_primary_that_waits_for_its_standby()
     assert!(twice.is_empty(), "{twice:?}");
     assert_eq!(client.counts(QUEUE).expect("counts"), Counts::default());
     let log = server.stop().log;
-    assert!(!log.contains(HEALED), "{log}");
+    assert!(!log.contains(RESTORE_LOGGED), "{log}");
 }
 
 #[test]
-fn a_standby_is_not_served_and_a_server_that_is_led_to_one_waits_for_a_primary() {
+fn a_server_rejects_a_standby_and_waits_for_a_primary_if_redirected_to_one() {
     let primary = Cluster::start().expect("PostgreSQL is installed");
     let standby = primary.standby("standby", primary.port()).expect("it follows");
     let refused = Launch::on_database(&standby.url("postgres"), SCHEMA).run();
@@ -90,12 +90,12 @@ fn a_standby_is_not_served_and_a_server_that_is_led_to_one_waits_for_a_primary()
     client.create_queue(QUEUE, json!({})).expect("the queue is made");
     send(&mut client, "held");
     let held = take(&mut client, LONG);
-    relay.lead_to(standby.port());
+    relay.redirect_to(standby.port());
     relay.cut();
     // The first request may be in flight when the connection is cut.
     let refused = loop {
         let refused = client.send(QUEUE, &[event("x", "refused")], None).expect_err("it cannot be written");
-        assert_will_pass(&refused);
+        assert_retryable(&refused);
         if refused.code() != "outcome_unknown" {
             break refused;
         }
@@ -105,10 +105,10 @@ fn a_standby_is_not_served_and_a_server_that_is_led_to_one_waits_for_a_primary()
     while let Ok(counts) = client.counts(QUEUE) {
         assert_eq!(counts, Counts { leased: 1, ..Counts::default() });
     }
-    relay.lead_to(world.cluster.port());
+    relay.redirect_to(world.cluster.port());
     until(&Counts { leased: 1, ..Counts::default() }, || client.counts(QUEUE));
     assert!(client.ack(QUEUE, &[held.lease]).expect("an answer").is_empty(), "the lease is good");
     send(&mut client, "new");
     let log = server.stop().log;
-    assert!(!log.contains(HEALED), "{log}");
+    assert!(!log.contains(RESTORE_LOGGED), "{log}");
 }

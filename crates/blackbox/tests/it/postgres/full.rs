@@ -9,34 +9,34 @@ use millpond_blackbox::client::{CallError, Called, Client, Counts, event};
 use millpond_test_postgres::{Cluster, Part};
 use serde_json::{Value, json};
 
-use super::ledger::assert_will_pass;
+use super::ledger::assert_retryable;
 use super::outages::drain;
 use super::{LONG, QUEUE, World, take, until};
 
-const ROOM_MIB: u32 = 120;
+const DISK_MIB: u32 = 120;
 /// The size of the filler file that is deleted to free space.
 const JUNK_BYTES: usize = 32 << 20;
 const EVENT_BYTES: usize = 50_000;
 const EVENTS_PER_CALL: usize = 10;
 /// More than enough requests to fill the disk.
-const CALLS_MAX: usize = 2 * (ROOM_MIB as usize) * 1_000_000 / EVENT_BYTES / EVENTS_PER_CALL;
+const CALLS_MAX: usize = 2 * (DISK_MIB as usize) * 1_000_000 / EVENT_BYTES / EVENTS_PER_CALL;
 
 #[test]
-fn sends_are_refused_while_the_tables_have_no_room_and_taken_again_when_they_have() {
-    let cluster = Cluster::start_in_room(Part::Data, ROOM_MIB, &[]).expect("PostgreSQL is installed");
+fn sends_are_rejected_while_the_data_disk_is_full_and_resume_afterwards() {
+    let cluster = Cluster::start_on_small_disk(Part::Data, DISK_MIB, &[]).expect("PostgreSQL is installed");
     let world = World::on(cluster);
     let server = world.launch.start();
     let mut client = server.client();
     client.create_queue(QUEUE, json!({})).expect("the queue is made");
     super::send(&mut client, "held");
     let held = take(&mut client, LONG).lease;
-    let junk = world.cluster.in_room("junk").expect("it has room");
+    let junk = world.cluster.on_small_disk("junk").expect("it has room");
     std::fs::write(&junk, vec![0; JUNK_BYTES]).expect("there is room");
     let mut sent = Vec::new();
     let refused = (0..CALLS_MAX).find_map(|call| send(&mut client, call, &mut sent).err());
     assert_full(&refused.expect("more was taken than there is room for"));
     assert!(sent.len() > 20, "only {} were taken", sent.len());
-    fill_up(&world.cluster.in_room("rest").expect("it has room"));
+    fill_up(&world.cluster.on_small_disk("rest").expect("it has room"));
     assert_full(&send(&mut client, CALLS_MAX, &mut Vec::new()).expect_err("there is no room"));
     // There is no reserve, so a request may fail, but its response must be accurate.
     let leases = std::slice::from_ref(&held);
@@ -44,7 +44,7 @@ fn sends_are_refused_while_the_tables_have_no_room_and_taken_again_when_they_hav
     println!("an ack with no room at all: {acked:?}");
     match &acked {
         Ok(stale) => assert!(stale.as_ref().is_none_or(Vec::is_empty), "{stale:?}"),
-        Err(error) => assert_will_pass(error),
+        Err(error) => assert_retryable(error),
     }
     std::fs::remove_file(&junk).expect("it is removed");
     // The server recovers automatically, with exactly the acknowledged messages.
@@ -58,16 +58,17 @@ fn sends_are_refused_while_the_tables_have_no_room_and_taken_again_when_they_hav
 }
 
 #[test]
-fn a_database_that_breaks_down_without_room_for_its_log_loses_nothing_that_was_answered() {
+fn a_database_crash_on_a_full_wal_disk_loses_no_acknowledged_write() {
     let settings = [("max_wal_size", "32MB"), ("min_wal_size", "32MB")];
-    let cluster = Cluster::start_in_room(Part::Log, ROOM_MIB, &settings).expect("PostgreSQL is installed");
+    let cluster =
+        Cluster::start_on_small_disk(Part::Log, DISK_MIB, &settings).expect("PostgreSQL is installed");
     let mut world = World::on(cluster);
     let server = world.launch.start();
     let mut client = server.client();
     client.create_queue(QUEUE, json!({"visibility_timeout": "3600s"})).expect("the queue is made");
     let mut sent = Vec::new();
     send(&mut client, 0, &mut sent).expect("there is room");
-    let junk = world.cluster.in_room("junk").expect("it has room");
+    let junk = world.cluster.on_small_disk("junk").expect("it has room");
     fill_up(&junk);
     let failed = (1..CALLS_MAX).find_map(|call| send(&mut client, call, &mut sent).err());
     let failed = failed.expect("more was taken than there is room for");

@@ -28,7 +28,7 @@ const UNIQUE_VIOLATION: &str = "23505";
 const STALL_MAX: Duration = Duration::from_secs(120);
 
 #[test]
-fn every_message_has_one_row_however_much_is_killed() {
+fn every_message_writes_exactly_one_row_despite_kills() {
     let kills = std::env::var("MILLPOND_KILLS").map_or(KILLS, |text| text.parse().expect("a number"));
     let seed = seed();
     eprintln!("MILLPOND_SEED={seed} MILLPOND_KILLS={kills}");
@@ -141,7 +141,7 @@ impl Run {
             let deliveries = match client.lease_with(QUEUE, &options) {
                 Ok(deliveries) => deliveries,
                 Err(error) => {
-                    assert_will_pass(&error);
+                    assert_retryable(&error);
                     client = self.client();
                     continue;
                 }
@@ -228,7 +228,7 @@ pub(super) fn restart(cluster: &mut Cluster, end: fn(&mut Cluster) -> anyhow::Re
 }
 
 /// Asserts that an error during an outage is retryable.
-pub(super) fn assert_will_pass(error: &CallError) {
+pub(super) fn assert_retryable(error: &CallError) {
     if let CallError::Refused { status, code, text } = error {
         let retryable = ["outcome_unknown", "shutting_down", "storage_unavailable"];
         assert!(*status == 503 && retryable.contains(&code.as_str()), "{text}");

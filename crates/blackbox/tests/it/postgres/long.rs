@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 
 use millpond_blackbox::client::{Counts, event};
 use millpond_blackbox::server::Launch;
-use millpond_test_postgres::{Apart, Cluster, Relay};
+use millpond_test_postgres::{Cluster, Namespace, Relay};
 use serde_json::json;
 
 use super::cut_off::take_over;
-use super::ledger::assert_will_pass;
-use super::timelines::{HEALED, present};
+use super::ledger::assert_retryable;
+use super::timelines::{RESTORE_LOGGED, present};
 use super::{QUEUE, SCHEMA, World, number, send, take, until};
 
 /// A server started after a point-in-time recovery can detect it only from the previous server's last-seen time.
 #[test]
-fn a_server_that_is_started_after_a_recovery_goes_by_when_one_was_there_last() {
+fn a_server_started_after_a_recovery_detects_it_by_the_last_seen_time() {
     let cases = [("-61 seconds", false, false), ("-61 seconds", true, true), ("1 hour", false, true)];
     for (seen, assumes, keeps) in cases {
         let mut world = World::on(Cluster::start_archived().expect("PostgreSQL is installed"));
@@ -27,8 +27,8 @@ fn a_server_that_is_started_after_a_recovery_goes_by_when_one_was_there_last() {
         server.kill();
         let last = format!("update millpond.server set seen_at = clock_timestamp() + interval '{seen}'");
         world.cluster.sql("postgres", &last).expect("it runs");
-        let moment = world.cluster.name_moment().expect("it runs");
-        world.cluster.go_back(&base, &moment).expect("the archive has it");
+        let moment = world.cluster.create_restore_point().expect("it runs");
+        world.cluster.recover_to(&base, &moment).expect("the archive has it");
         let launch = match assumes {
             true => world.launch.clone().argument("--assume-restart"),
             false => world.launch.clone(),
@@ -45,13 +45,13 @@ fn a_server_that_is_started_after_a_recovery_goes_by_when_one_was_there_last() {
             assert!(again.iter().all(|next| next.lease.generation > held.lease.generation), "{again:?}");
         }
         let log = server.stop().log;
-        assert_eq!(log.contains(HEALED), !keeps, "{seen}, {assumes}: {log}");
+        assert_eq!(log.contains(RESTORE_LOGGED), !keeps, "{seen}, {assumes}: {log}");
     }
 }
 
 /// A send in flight on a silently dead connection fails within a bounded time.
 #[test]
-fn a_commit_on_a_connection_that_died_silently_is_told_of_within_a_minute() {
+fn a_commit_on_a_silently_dead_connection_fails_within_a_minute() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let relay = Relay::to(cluster.port()).expect("a port is free");
     let world = World::through(cluster, &relay);
@@ -65,7 +65,7 @@ fn a_commit_on_a_connection_that_died_silently_is_told_of_within_a_minute() {
     relay.vanish(false);
     let waited = begun.elapsed();
     println!("told of after {waited:?}");
-    assert_will_pass(&told.expect_err("it cannot be known"));
+    assert_retryable(&told.expect_err("it cannot be known"));
     assert!(waited < Duration::from_mins(1), "{waited:?}");
     until(&Counts { ready: 1, ..Counts::default() }, || client.counts(QUEUE));
     send(&mut client, "after");
@@ -75,7 +75,7 @@ fn a_commit_on_a_connection_that_died_silently_is_told_of_within_a_minute() {
 /// A copy of a cluster's files has the same system identifier and timeline, so it is indistinguishable from a
 /// restart. Each server affects only its own database.
 #[test]
-fn a_copy_that_is_started_elsewhere_has_a_life_of_its_own() {
+fn a_cloned_cluster_is_independent_of_the_original() {
     let world = World::new();
     let first = world.launch.start();
     let mut client = first.client();
@@ -102,7 +102,7 @@ fn a_copy_that_is_started_elsewhere_has_a_life_of_its_own() {
 }
 
 #[test]
-fn a_server_whose_packets_vanish_tells_nothing_of_what_another_has_changed() {
+fn a_server_whose_packets_are_dropped_serves_no_stale_data() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let relay = Relay::to(cluster.port()).expect("a port is free");
     let world = World::through(cluster, &relay);
@@ -114,9 +114,9 @@ fn a_server_whose_packets_vanish_tells_nothing_of_what_another_has_changed() {
 
 /// Simulates an unplugged cable, which even the kernel does not notice.
 #[test]
-fn a_server_in_a_network_that_is_cut_tells_nothing_of_what_another_has_changed() {
-    let [servers, databases] = [(); 2].map(|()| Apart::with_network().expect("this is root").into());
-    let (servers, databases): (Arc<Apart>, Arc<Apart>) = (servers, databases);
+fn a_server_in_a_network_partition_serves_no_stale_data() {
+    let [servers, databases] = [(); 2].map(|()| Namespace::with_network().expect("this is root").into());
+    let (servers, databases): (Arc<Namespace>, Arc<Namespace>) = (servers, databases);
     servers.join("10.77.0.1", &databases, "10.77.0.2").expect("the kernel has cables");
     let cluster = databases.within(|| Cluster::start_within(Arc::clone(&databases), &[]));
     let cluster = cluster.expect("it is there").expect("PostgreSQL is installed");

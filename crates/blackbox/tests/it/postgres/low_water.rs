@@ -17,7 +17,7 @@ const READ_MAX: i64 = 4_000;
 const READ_WITHOUT: i64 = 2 * PASSED.cast_signed();
 
 #[test]
-fn a_start_beside_an_old_transaction_walks_over_little_of_what_is_gone() {
+fn startup_during_a_long_transaction_scans_few_deleted_deliveries() {
     const { assert!(READ_MAX < READ_WITHOUT / 2) };
     let world = World::new();
     let server = world.launch.start();
@@ -62,7 +62,7 @@ const SENT: i64 = 6_000;
 const INTAKE_READ_MAX: i64 = 2_000;
 
 #[test]
-fn a_start_beside_an_old_transaction_walks_over_little_of_what_sql_sent_before() {
+fn startup_during_a_long_transaction_scans_few_deleted_intake_rows() {
     const { assert!(INTAKE_READ_MAX < SENT / 2) };
     let (world, server) = World::with_queue();
     let mut old = world.session();

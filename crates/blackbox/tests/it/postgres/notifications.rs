@@ -23,7 +23,7 @@ pub(super) fn until_asleep(session: &mut postgres::Client) {
 }
 
 #[test]
-fn what_sql_sends_is_found_by_polling_when_no_notification_arrives() {
+fn sql_sends_are_found_by_polling_when_notifications_are_lost() {
     let (relay, world) = without_notifications();
     let server = world.launch.start();
     let mut client = server.client();
@@ -42,7 +42,7 @@ fn what_sql_sends_is_found_by_polling_when_no_notification_arrives() {
 }
 
 #[test]
-fn who_asks_after_a_commit_finds_what_sql_sent_although_no_notification_arrives() {
+fn sql_sends_are_visible_after_commit_even_when_notifications_are_lost() {
     let (_relay, world) = without_notifications();
     let server = world.launch.start();
     let mut client = server.client();

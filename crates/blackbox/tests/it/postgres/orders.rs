@@ -5,7 +5,7 @@ use millpond_blackbox::client::{Client, Counts, Delivery};
 use serde_json::json;
 
 use super::settling::LEASED;
-use super::{LONG, PATIENCE, QUEUE, World, complete, event, number, send, state, take, until};
+use super::{LONG, QUEUE, WAIT_SECONDS, World, complete, event, number, send, state, take, until};
 
 /// A queue whose messages are delivered once.
 const ONCE: &str = "once";
@@ -39,7 +39,7 @@ fn write(transaction: &mut postgres::Transaction<'_>) {
 }
 
 #[test]
-fn what_ended_the_lease_first_undoes_the_transaction_that_completes_it() {
+fn a_completing_transaction_fails_if_the_lease_ended_first() {
     let (world, server) = World::with_queue();
     let mut client = server.client();
     let mut session = world.session();
@@ -83,7 +83,7 @@ fn a_message_out_of_attempts_is_not_dead_while_a_transaction_completes_it() {
         client.create_queue(ONCE, json!({"max_deliveries": 1})).expect("the queue is made");
         world.allow_on(&mut client, ONCE);
         client.send(ONCE, &[event("one", "one")], None).expect("it is sent");
-        let held = client.lease_one(ONCE, 2, PATIENCE).expect("it comes");
+        let held = client.lease_one(ONCE, 2, WAIT_SECONDS).expect("it comes");
         let mut session = world.session();
         let mut open = session.transaction().expect("it begins");
         complete(&mut open, &held).expect("it is held");
@@ -106,7 +106,7 @@ fn a_message_out_of_attempts_is_not_dead_while_a_transaction_completes_it() {
 /// The handler's writes commit although its message was deleted with the queue. Deleting a queue neither
 /// waits for handlers nor rolls them back.
 #[test]
-fn a_queue_is_deleted_beside_a_transaction_that_completes_a_message_of_it() {
+fn a_queue_can_be_deleted_while_a_transaction_completes_one_of_its_messages() {
     for is_committed in [true, false] {
         let (world, server) = World::with_queue();
         let mut client = server.client();

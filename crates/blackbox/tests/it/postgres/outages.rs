@@ -10,9 +10,9 @@ use millpond_blackbox::journal::Pulse;
 use millpond_test_postgres::Cluster;
 use serde_json::json;
 
-use super::ledger::assert_will_pass;
+use super::ledger::assert_retryable;
 use super::notifications::until_asleep;
-use super::{LONG, PATIENCE, QUEUE, World, number, send, take};
+use super::{LONG, QUEUE, WAIT_SECONDS, World, number, send, take};
 
 const SENDERS: u64 = 3;
 /// Successful requests between two outages.
@@ -30,7 +30,7 @@ const OUTAGES: [fn(&mut Cluster) -> anyhow::Result<()>; 4] =
     [Cluster::stop, Cluster::kill, Cluster::kill, Cluster::stop];
 
 #[test]
-fn what_was_answered_is_there_after_restarts_and_crashes_of_the_database() {
+fn acknowledged_writes_survive_database_restarts_and_crashes() {
     let (mut world, server) = World::with_queue();
     let mut client = server.client();
     send(&mut client, "held");
@@ -48,10 +48,10 @@ fn what_was_answered_is_there_after_restarts_and_crashes_of_the_database() {
             end(&mut world.cluster).expect("it runs");
             // The database is down.
             let refused = client.send(QUEUE, &[event("x", "gone")], None).expect_err("the database is gone");
-            assert_will_pass(&refused);
+            assert_retryable(&refused);
             assert!(!refused.code().is_empty(), "the server answers: {refused:?}");
             world.cluster.run().expect("it can be started again");
-            let counted = until_answered(|| client.counts(QUEUE));
+            let counted = retry_until_response(|| client.counts(QUEUE));
             assert_eq!(counted.leased, 1, "the lease is still held");
         }
         pulse.wait_for(BETWEEN);
@@ -71,7 +71,7 @@ fn what_was_answered_is_there_after_restarts_and_crashes_of_the_database() {
 /// After a crash, PostgreSQL may reuse sequence numbers that only rolled-back transactions allocated. The
 /// server must not skip the new commands because it has seen their numbers before.
 #[test]
-fn what_sql_committed_comes_after_a_crash_although_numbers_went_back() {
+fn sql_sends_are_delivered_after_a_crash_rewinds_the_sequence() {
     let went_back = (0..DATABASES_MOST).any(went_back_and_all_came);
     assert!(went_back, "no number went back");
 }
@@ -121,12 +121,12 @@ fn went_back_and_all_came(database: u64) -> bool {
 fn receive(client: &mut Client, data: u64, count: usize) {
     let mut left = count;
     while left > 0 {
-        let came = until_answered(|| client.lease(QUEUE, 100, PATIENCE));
+        let came = retry_until_response(|| client.lease(QUEUE, 100, WAIT_SECONDS));
         assert!(!came.is_empty(), "{left} of {count} do not come");
         assert!(came.iter().all(|delivery| delivery.event["data"] == data), "{came:?}");
         left = left.checked_sub(came.len()).expect("no more than were sent");
         let leases: Vec<Lease> = came.into_iter().map(|delivery| delivery.lease).collect();
-        assert!(until_answered(|| client.ack(QUEUE, &leases)).is_empty());
+        assert!(retry_until_response(|| client.ack(QUEUE, &leases)).is_empty());
     }
 }
 
@@ -148,18 +148,18 @@ pub(super) fn send_until(
                 sent.push(tag);
                 pulse.beat();
             }
-            Err(error) => assert_will_pass(&error),
+            Err(error) => assert_retryable(&error),
         }
     }
     sent
 }
 
 /// Retries a request while it fails with a transient error.
-pub(super) fn until_answered<T>(mut call: impl FnMut() -> Result<T, CallError>) -> T {
+pub(super) fn retry_until_response<T>(mut call: impl FnMut() -> Result<T, CallError>) -> T {
     loop {
         match call() {
             Ok(answer) => return answer,
-            Err(error) => assert_will_pass(&error),
+            Err(error) => assert_retryable(&error),
         }
     }
 }
@@ -181,7 +181,7 @@ pub(super) fn drain(client: &mut Client) -> BTreeMap<String, u64> {
 }
 
 #[test]
-fn an_outage_is_told_when_it_begins_and_when_it_is_over_and_not_with_each_attempt() {
+fn an_outage_is_logged_at_its_start_and_end_and_not_on_each_retry() {
     let mut world = World::new();
     let launch = world.launch.clone().argument("--log").argument("info");
     let server = launch.start();
@@ -194,7 +194,7 @@ fn an_outage_is_told_when_it_begins_and_when_it_is_over_and_not_with_each_attemp
         client.send(QUEUE, &[event("x", "gone")], None).expect_err("the database is gone");
     }
     world.cluster.run().expect("it can be started again");
-    until_answered(|| client.counts(QUEUE));
+    retry_until_response(|| client.counts(QUEUE));
     world.session().batch_execute(&format!("select millpond.send('{QUEUE}', '1')")).expect("it is sent");
     receive(&mut client, 1, 1);
     let log = server.stop().log;

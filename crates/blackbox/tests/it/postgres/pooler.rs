@@ -5,11 +5,11 @@ use millpond_blackbox::server::Launch;
 use millpond_test_postgres::{Bouncer, Cluster};
 use serde_json::json;
 
-use super::outages::until_answered;
+use super::outages::retry_until_response;
 use super::{LONG, QUEUE, SCHEMA, World, complete, take};
 
 #[test]
-fn behind_a_pooler_in_session_mode_all_works_and_goes_on_after_it_was_killed() {
+fn the_server_works_behind_a_session_pooler_and_survives_its_crash() {
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let mut bouncer = Bouncer::to(cluster.port(), &[]).expect("PgBouncer is installed");
     let world = World { launch: Launch::on_database(&bouncer.url("postgres"), SCHEMA), cluster };
@@ -18,7 +18,7 @@ fn behind_a_pooler_in_session_mode_all_works_and_goes_on_after_it_was_killed() {
     client.create_queue(QUEUE, json!({})).expect("the queue is made");
     world.allow(&mut client);
     for key in ["first", "second"] {
-        until_answered(|| client.send(QUEUE, &[event(key, "by HTTP")], Some(key)));
+        retry_until_response(|| client.send(QUEUE, &[event(key, "by HTTP")], Some(key)));
         let mut session =
             postgres::Client::connect(&bouncer.url("postgres"), postgres::NoTls).expect("it leads there");
         let mut open = session.transaction().expect("it begins");
@@ -29,8 +29,8 @@ fn behind_a_pooler_in_session_mode_all_works_and_goes_on_after_it_was_killed() {
         assert_eq!(sent.event["data"], "by SQL");
         bouncer.kill().expect("it runs");
         bouncer.run().expect("it can be started again");
-        assert!(until_answered(|| client.ack(QUEUE, std::slice::from_ref(&sent.lease))).len() <= 1);
-        assert_eq!(until_answered(|| client.counts(QUEUE)), Counts::default());
+        assert!(retry_until_response(|| client.ack(QUEUE, std::slice::from_ref(&sent.lease))).len() <= 1);
+        assert_eq!(retry_until_response(|| client.counts(QUEUE)), Counts::default());
     }
 }
 

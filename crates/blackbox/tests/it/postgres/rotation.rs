@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::group::{DEFAULT, owner, settle};
-use super::ledger::assert_will_pass;
+use super::ledger::assert_retryable;
 use super::outages::drain;
 use super::{QUEUE, World};
 
@@ -63,7 +63,7 @@ impl Load {
             match self.step(&mut client, format!("{position}-{number}")) {
                 Ok(()) => self.pulse.beat(),
                 Err(error) => {
-                    assert_will_pass(&error);
+                    assert_retryable(&error);
                     client = connect();
                 }
             }
@@ -125,7 +125,7 @@ fn no_acknowledged_send_is_lost_and_no_acked_message_returns() {
     let mut client = servers[0].client();
     eventually("the queue is empty", || {
         let counts = load.work(&mut client).and_then(|()| client.counts(QUEUE));
-        counts.inspect_err(assert_will_pass).is_ok_and(|counts| counts == Counts::default())
+        counts.inspect_err(assert_retryable).is_ok_and(|counts| counts == Counts::default())
     });
     let (sent, delivered) = (load.sent.lock().expect("no panic"), load.delivered.lock().expect("no panic"));
     assert_eq!(sent.difference(&delivered).collect::<Vec<_>>(), Vec::<&String>::new());

@@ -9,14 +9,14 @@ use millpond_blackbox::http::{Connection, Request};
 use millpond_blackbox::server::Server;
 use serde_json::json;
 
-use super::{PATIENCE, QUEUE, World, look_up, number, take};
+use super::{QUEUE, WAIT_SECONDS, World, look_up, number, take};
 
 const CONNECTIONS: u64 = 8;
 const TRANSACTIONS: u64 = 10_000;
 
 /// Every second transaction rolls back. One in three of the others rolls back to a savepoint.
 #[test]
-fn committed_messages_come_once_and_no_others() {
+fn only_committed_messages_are_delivered_and_each_once() {
     let world = World::new();
     let server = world.launch.start();
     server.client().create_queue(QUEUE, json!({})).expect("the queue is made");
@@ -96,12 +96,12 @@ const TOGETHER: i64 = 4_000;
 const ROUNDS: i64 = 5;
 
 #[test]
-fn what_one_transaction_sends_is_seen_at_once() {
+fn the_sends_of_one_transaction_become_visible_atomically() {
     let (world, server) = World::with_queue();
     server.client().create_queue("together", json!({})).expect("the queue is made");
     let all = "select total_sent from millpond.stats where queue = 'together'";
     let half = format!("select millpond.send('together', '1') from generate_series(1, {})", TOGETHER / 2);
-    let beside = format!("select millpond.send('{QUEUE}', '1') from generate_series(1, 10)");
+    let concurrent = format!("select millpond.send('{QUEUE}', '1') from generate_series(1, 10)");
     std::thread::scope(|scope| {
         let looks = scope.spawn(|| {
             let mut session = world.session();
@@ -116,7 +116,7 @@ fn what_one_transaction_sends_is_seen_at_once() {
             // Interleaves the command numbers of two transactions.
             let mut large = session.transaction().expect("it begins");
             large.batch_execute(&half).expect("they are sent");
-            other.batch_execute(&beside).expect("they are sent");
+            other.batch_execute(&concurrent).expect("they are sent");
             large.batch_execute(&half).expect("they are sent");
             large.commit().expect("it commits");
         }
@@ -126,7 +126,7 @@ fn what_one_transaction_sends_is_seen_at_once() {
 }
 
 #[test]
-fn what_cannot_be_sent_any_more_is_found_as_cancelled_with_the_reason() {
+fn a_send_that_cannot_be_applied_is_shown_as_cancelled_with_the_reason() {
     let (world, server) = World::with_queue();
     let mut client = server.client();
     client.create_queue("gone", json!({})).expect("the queue is made");
@@ -142,7 +142,7 @@ fn what_cannot_be_sent_any_more_is_found_as_cancelled_with_the_reason() {
     client.call("DELETE", "/v1/queues/gone", &[], None).expect("it is deleted");
     late.commit().expect("it commits");
     // The whole transaction is applied atomically.
-    let came = take(&mut client, PATIENCE);
+    let came = take(&mut client, WAIT_SECONDS);
     assert_eq!(came.lease.message_id, first);
     for (queue, message, reason) in [("gone", &to_nowhere, "queue_deleted"), (QUEUE, &again, "deduplicated")]
     {
@@ -180,7 +180,7 @@ fn metrics(server: &Server) -> String {
 }
 
 #[test]
-fn a_transaction_cancels_what_a_later_one_has_sent_however_much_waits_between_them() {
+fn a_transaction_cancels_a_later_ones_send_across_any_intake_backlog() {
     let (world, server) = World::with_queue();
     server.stop();
     let (mut older, mut later) = (world.session(), world.session());

@@ -19,7 +19,7 @@ const PART: u64 = 100;
 const OTHERS_WAIT: Duration = Duration::from_millis(20 * MANY / 2);
 
 #[test]
-fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
+fn a_lease_settled_in_an_open_transaction_is_held_and_blocks_no_request() {
     for is_committed in [true, false] {
         let (world, server) = World::with_queue();
         let mut client = server.client();
@@ -72,7 +72,7 @@ fn a_lease_that_an_open_transaction_ends_is_held_and_nobody_waits_for_it() {
 
 /// A lease holder may both ack over HTTP and complete in SQL. The message completes once.
 #[test]
-fn an_ack_beside_the_transaction_that_completes_is_an_ack() {
+fn an_ack_during_a_completing_transaction_succeeds() {
     for is_committed in [true, false] {
         let (world, server) = World::with_queue();
         let mut client = server.client();
@@ -98,7 +98,7 @@ fn an_ack_beside_the_transaction_that_completes_is_an_ack() {
 }
 
 #[test]
-fn a_snapshot_that_is_older_than_the_lease_is_told_so() {
+fn a_snapshot_older_than_the_lease_gets_its_own_error() {
     for isolation in ["repeatable read", "serializable"] {
         let (world, server) = World::with_queue();
         let mut client = server.client();
@@ -136,7 +136,7 @@ fn take_many(client: &mut Client, lease_seconds: u64) -> Vec<Delivery> {
 }
 
 #[test]
-fn a_transaction_that_ends_very_many_leases_keeps_no_other_queue_waiting() {
+fn a_transaction_that_settles_many_leases_blocks_no_other_queue() {
     const OTHER: &str = "other";
     for is_committed in [true, false] {
         let (world, server) = World::with_queue();
@@ -183,7 +183,7 @@ fn a_transaction_that_ends_very_many_leases_keeps_no_other_queue_waiting() {
 }
 
 #[test]
-fn a_purge_beside_an_open_transaction_leaves_what_that_ends() {
+fn a_purge_skips_a_lease_settled_in_an_open_transaction() {
     for is_committed in [true, false] {
         let (world, server) = World::with_queue();
         let mut client = server.client();
@@ -212,7 +212,7 @@ fn a_purge_beside_an_open_transaction_leaves_what_that_ends() {
 }
 
 #[test]
-fn why_tells_of_a_prepared_transaction_that_holds_a_lease() {
+fn why_reports_a_prepared_transaction_that_holds_a_lease() {
     let cluster =
         Cluster::start_with(&[("max_prepared_transactions", "1")]).expect("PostgreSQL is installed");
     let (world, server) = World::with_queue_on(cluster);

@@ -12,7 +12,7 @@ use super::group::settle;
 use super::{LONG, QUEUE, World, send, take, until};
 
 #[test]
-fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
+fn a_frozen_server_serves_no_stale_data_after_a_takeover() {
     let (world, first) = World::with_queue();
     let mut client = first.client();
     send(&mut client, "held");
@@ -37,10 +37,10 @@ fn a_server_that_was_stopped_tells_nothing_of_what_another_has_changed() {
     first.signal(Signal::CONT);
     assert_refused(&unread.receive().map(|response| response.status));
     assert_refused(&waiting.join().expect("it ends"));
-    let ways = tell_nothing(&mut client, &held.lease);
+    let ways = assert_serves_nothing(&mut client, &held.lease);
     assert_eq!(ways, 7);
     // It keeps failing requests while the other server is the owner.
-    assert_eq!(tell_nothing(&mut client, &held.lease), ways);
+    assert_eq!(assert_serves_nothing(&mut client, &held.lease), ways);
     assert_eq!(other.counts(QUEUE).expect("counts"), Counts { ready: 1, ..Counts::default() });
 
     // After regaining the ownership lease it serves the other server's state, not its own cache.
@@ -79,7 +79,7 @@ fn assert_refused(status: &std::io::Result<u16>) {
 }
 
 /// Asserts that every kind of request fails, and returns the number tried.
-pub(super) fn tell_nothing(client: &mut Client, held: &Lease) -> usize {
+pub(super) fn assert_serves_nothing(client: &mut Client, held: &Lease) -> usize {
     let leases = std::slice::from_ref(held);
     let target = format!("/v1/queues/{QUEUE}/messages/{}", held.message_id);
     let all = [

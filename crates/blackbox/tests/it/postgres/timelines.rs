@@ -6,26 +6,26 @@ use millpond_blackbox::server::Server;
 use millpond_test_postgres::{Cluster, Relay};
 use serde_json::json;
 
-use super::outages::until_answered;
+use super::outages::retry_until_response;
 use super::{LONG, QUEUE, World, send, take, until};
 
 /// The log message for a restored copy.
-pub(super) const HEALED: &str = "opened a restored copy";
+pub(super) const RESTORE_LOGGED: &str = "opened a restored copy";
 
 #[test]
-fn after_a_recovery_to_a_point_in_time_a_living_server_goes_on_with_what_there_was() {
+fn a_running_server_continues_after_a_point_in_time_recovery() {
     let (mut world, server) = on(Cluster::start_archived().expect("PostgreSQL is installed"));
     let base = world.cluster.base_backup().expect("it runs");
     let mut client = server.client();
     let held = present(&mut client);
-    let moment = world.cluster.name_moment().expect("it runs");
+    let moment = world.cluster.create_restore_point().expect("it runs");
     let leases = future(&mut client, held);
-    world.cluster.go_back(&base, &moment).expect("the archive has it");
+    world.cluster.recover_to(&base, &moment).expect("the archive has it");
     assert_went_back(&world, server, &leases);
 }
 
 #[test]
-fn files_that_are_put_back_under_a_living_server_are_an_older_database() {
+fn a_running_server_detects_restored_database_files() {
     let (mut world, server) = on(Cluster::start().expect("PostgreSQL is installed"));
     let directory = tempfile::tempdir().expect("a directory can be made");
     let copy = directory.path().join("copy");
@@ -43,7 +43,7 @@ fn files_that_are_put_back_under_a_living_server_are_an_older_database() {
 }
 
 #[test]
-fn a_standby_that_lags_behind_is_an_older_database_when_it_is_promoted() {
+fn promoting_a_lagging_standby_is_treated_as_a_restore() {
     let mut primary = Cluster::start().expect("PostgreSQL is installed");
     let (to_primary, replication) =
         [primary.port(); 2].map(|port| Relay::to(port).expect("a port is free")).into();
@@ -62,7 +62,7 @@ fn a_standby_that_lags_behind_is_an_older_database_when_it_is_promoted() {
     let leases = future(&mut client, held);
     world.cluster.kill().expect("it runs");
     standby.promote().expect("it is one");
-    to_primary.lead_to(standby.port());
+    to_primary.redirect_to(standby.port());
     primary = std::mem::replace(&mut world.cluster, standby);
     assert_went_back(&world, server, &leases);
     drop(primary);
@@ -104,7 +104,7 @@ fn assert_went_back(world: &World, server: Server, leases: &[Delivery]) {
     let mut client = server.client();
     until(&Counts { ready: 2, ..Counts::default() }, || client.counts(QUEUE));
     let highest = leases.iter().map(|old| old.lease.generation).max().expect("there are some");
-    let again = until_answered(|| client.lease(QUEUE, 10, 0));
+    let again = retry_until_response(|| client.lease(QUEUE, 10, 0));
     let mut tags: Vec<_> = again.iter().map(|next| next.event["data"].as_str().expect("the tag")).collect();
     tags.sort_unstable();
     assert_eq!(tags, ["held", "ready"]);
@@ -127,5 +127,5 @@ fn assert_went_back(world: &World, server: Server, leases: &[Delivery]) {
     assert_eq!(new.event["data"], "new");
     assert!(client.ack(QUEUE, &[new.lease]).expect("an answer").is_empty());
     let log = server.stop().log;
-    assert_eq!(log.matches(HEALED).count(), 1, "{log}");
+    assert_eq!(log.matches(RESTORE_LOGGED).count(), 1, "{log}");
 }

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::{Bed, Q, event, event_ids};
+use super::{Fixture, Q, event, event_ids};
 
 /// More than one page of a replay.
 const MANY: usize = 1_100;
 
 #[test]
 fn s10_dead_letters_stay_in_the_queues_own_set() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 2 }));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 2 }));
     let id = bed.bury("1");
     assert_eq!(bed.counts("q"), [0, 0, 0, 1]);
     let dead = bed.dead_letters("q");
@@ -21,8 +21,8 @@ fn s10_dead_letters_stay_in_the_queues_own_set() {
 }
 
 #[test]
-fn s10_or_move_to_another_queue_under_the_same_id_ready_and_with_a_count_of_its_own() {
-    let mut bed = Bed::new(json!({}));
+fn s10_a_moved_dead_letter_is_ready_with_the_same_id_and_a_new_count() {
+    let mut bed = Fixture::new(json!({}));
     bed.create("source", json!({ "max_deliveries": 2, "dead_letter_queue": "q" }));
     let sent = bed.post("/v1/queues/source:send", json!({ "events": [event("1")] }));
     for _ in 0..2 {
@@ -40,8 +40,8 @@ fn s10_or_move_to_another_queue_under_the_same_id_ready_and_with_a_count_of_its_
 }
 
 #[test]
-fn s10_the_other_queue_exists_in_the_same_environment_and_is_part_of_no_circle() {
-    let mut bed = Bed::new(json!({}));
+fn s10_a_dead_letter_queue_must_exist_in_the_same_environment_and_form_no_cycle() {
+    let mut bed = Fixture::new(json!({}));
     let with = |target: &str| json!({ "spec": { "dead_letter_queue": target } });
     for target in ["nowhere", "a", "orgs/other/projects/other/envs/other/queues/q", "Q"] {
         let problem = bed.post_refused("/v1/queues?queue_id=a", with(target), 400, "invalid_field");
@@ -58,8 +58,8 @@ fn s10_the_other_queue_exists_in_the_same_environment_and_is_part_of_no_circle()
 }
 
 #[test]
-fn s10_a_queue_that_takes_dead_letters_is_deleted_by_force_only() {
-    let mut bed = Bed::new(json!({}));
+fn s10_deleting_a_dead_letter_queue_requires_force() {
+    let mut bed = Fixture::new(json!({}));
     bed.create("source", json!({ "max_deliveries": 1, "dead_letter_queue": "q" }));
     bed.refused("DELETE", Q, None, 409, "invalid_state");
     bed.delete(&format!("{Q}?force=true"));
@@ -71,7 +71,7 @@ fn s10_a_queue_that_takes_dead_letters_is_deleted_by_force_only() {
 
 #[test]
 fn s11_a_replay_brings_all_dead_letters_back_with_fresh_counts_and_the_same_ids() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 2 }));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 2 }));
     let ids = [bed.bury("1"), bed.bury("2")];
     assert_eq!(bed.post(&format!("{Q}:replay"), json!({})), json!({ "replayed_count": "2" }));
     assert_eq!(bed.counts("q"), [2, 0, 0, 0]);
@@ -89,8 +89,8 @@ fn s11_a_replay_brings_all_dead_letters_back_with_fresh_counts_and_the_same_ids(
 }
 
 #[test]
-fn s11_a_replay_takes_a_range_of_times_of_death_from_its_start_to_before_its_end() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+fn s11_a_replay_selects_a_half_open_range_of_dead_letter_times() {
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     let mut ids = Vec::new();
     for id in ["1", "2", "3"] {
         ids.push(bed.bury(id));
@@ -110,8 +110,8 @@ fn s11_a_replay_takes_a_range_of_times_of_death_from_its_start_to_before_its_end
 }
 
 #[test]
-fn s11_a_range_that_ends_before_it_starts_or_is_no_range_is_refused() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+fn s11_a_reversed_or_malformed_range_is_rejected() {
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     bed.bury("1");
     let (early, late) = ("2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z");
     for (body, code) in [
@@ -128,7 +128,7 @@ fn s11_a_range_that_ends_before_it_starts_or_is_no_range_is_refused() {
 
 #[test]
 fn s11_a_queue_whose_dead_letters_go_elsewhere_has_nothing_to_replay() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     bed.create("source", json!({ "dead_letter_queue": "q" }));
     bed.post_refused("/v1/queues/source:replay", json!({}), 409, "invalid_state");
     bed.post_refused("/v1/queues/none:replay", json!({}), 404, "queue_not_found");
@@ -136,7 +136,7 @@ fn s11_a_queue_whose_dead_letters_go_elsewhere_has_nothing_to_replay() {
 
 #[test]
 fn s11_a_replay_is_complete_however_many_there_are() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     let events = vec![event("1"); 100];
     for _ in 0..MANY / 100 {
         bed.post(&format!("{Q}:send"), json!({ "events": events }));
@@ -151,7 +151,7 @@ fn s11_a_replay_is_complete_however_many_there_are() {
 
 #[test]
 fn s14_a_peek_shows_messages_of_each_state_and_changes_nothing() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1, "finished_retention": "3600s" }));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1, "finished_retention": "3600s" }));
     let dead = bed.bury("dead");
     bed.send(&["completed"]);
     let done = bed.lease("q", json!({}));
@@ -187,7 +187,7 @@ fn s14_a_peek_shows_messages_of_each_state_and_changes_nothing() {
 
 #[test]
 fn s14_dead_letters_are_listed_page_by_page_and_deleted_one_by_one() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     let ids = [bed.bury("1"), bed.bury("2"), bed.bury("3")];
     let list = format!("{Q}/dead-letters?page_size=2");
     let first = bed.get(&list);
@@ -208,8 +208,8 @@ fn s14_dead_letters_are_listed_page_by_page_and_deleted_one_by_one() {
 }
 
 #[test]
-fn s14_a_purge_removes_what_waits_and_dead_letters_when_told_to() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+fn s14_a_purge_removes_waiting_messages_and_optionally_dead_letters() {
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     bed.bury("dead");
     bed.send(&["leased", "ready"]);
     let held = bed.lease("q", json!({}));
@@ -229,8 +229,8 @@ fn s14_a_purge_removes_what_waits_and_dead_letters_when_told_to() {
 }
 
 #[test]
-fn s14_a_paused_queue_takes_messages_and_settles_but_hands_nothing_out() {
-    let mut bed = Bed::new(json!({}));
+fn s14_a_paused_queue_accepts_sends_and_settles_but_delivers_nothing() {
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     let held = bed.lease("q", json!({}));
     assert_eq!(bed.post(&format!("{Q}:pause"), json!({}))["status"]["paused"], true);

@@ -3,14 +3,14 @@
 use millpond_blackbox::server::Launch;
 use serde_json::{Value, json};
 
-use super::{Bed, Q, problem};
+use super::{Fixture, Q, problem};
 
 /// The fields of every problem.
 const MEMBERS: [&str; 8] = ["type", "title", "status", "detail", "instance", "code", "retryable", "effect"];
 
 #[test]
 fn s25_every_error_is_a_problem_with_a_code_and_the_id_of_its_request() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let etag = format!("{Q}?etag=other");
     let own = json!({ "events": [] }).to_string();
     let calls: [(&str, &str, &str, &str, u16, &str); 11] = [
@@ -46,8 +46,8 @@ fn s25_every_error_is_a_problem_with_a_code_and_the_id_of_its_request() {
 }
 
 #[test]
-fn s25_a_refused_field_is_told_with_its_value_and_limit() {
-    let mut bed = Bed::new(json!({}));
+fn s25_an_invalid_field_is_reported_with_its_value_and_limit() {
+    let mut bed = Fixture::new(json!({}));
     let lease = format!("{Q}:lease");
     let problem = bed.post_refused(&lease, json!({ "max_messages": 101 }), 400, "invalid_field");
     assert_eq!(problem["field"], "max_messages");
@@ -55,12 +55,12 @@ fn s25_a_refused_field_is_told_with_its_value_and_limit() {
 }
 
 #[test]
-fn s25_a_quota_has_a_code_of_its_own_and_says_whether_to_come_back() {
+fn s25_a_quota_error_has_its_own_code_and_says_whether_to_retry() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let launch = Launch::of(directory.path()).argument("--max-queues").argument("1");
     let server = launch.argument("--max-messages").argument("1").start();
     let client = server.client();
-    let mut bed = Bed { directory, server, client };
+    let mut bed = Fixture { directory, server, client };
     bed.create("q", json!({}));
     let queue = bed.post_refused("/v1/queues?queue_id=second", json!({}), 429, "queue_limit");
     bed.send(&["1"]);

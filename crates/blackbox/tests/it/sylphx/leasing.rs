@@ -3,11 +3,11 @@
 use millpond_blackbox::client::deliveries;
 use serde_json::{Value, json};
 
-use super::{Bed, Q, answered, event, event_ids};
+use super::{Fixture, Q, answered, event, event_ids};
 
 #[test]
 fn s06_a_lease_is_of_1_to_100_messages_and_1_second_to_12_hours() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let lease = format!("{Q}:lease");
     for (field, value) in [
         ("max_messages", json!(0)),
@@ -42,8 +42,8 @@ fn s06_a_lease_is_of_1_to_100_messages_and_1_second_to_12_hours() {
 }
 
 #[test]
-fn s06_a_lease_takes_one_message_unless_told_and_hides_it_from_all_others() {
-    let mut bed = Bed::new(json!({}));
+fn s06_a_lease_takes_one_message_by_default_and_hides_it_from_other_workers() {
+    let mut bed = Fixture::new(json!({}));
     let ids: Vec<String> = (0..103).map(|number| format!("{number}")).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
     bed.send(&ids[..100]);
@@ -59,8 +59,8 @@ fn s06_a_lease_takes_one_message_unless_told_and_hides_it_from_all_others() {
 }
 
 #[test]
-fn s06_a_lease_lasts_as_the_queue_says_or_as_the_call_says() {
-    let mut bed = Bed::new(json!({ "visibility_timeout": "1s" }));
+fn s06_a_request_can_override_the_queues_visibility_timeout() {
+    let mut bed = Fixture::new(json!({ "visibility_timeout": "1s" }));
     bed.send(&["1", "2"]);
     let by_queue = bed.lease("q", json!({}));
     let by_call = bed.lease("q", json!({ "visibility_timeout": "3600s" }));
@@ -73,8 +73,8 @@ fn s06_a_lease_lasts_as_the_queue_says_or_as_the_call_says() {
 }
 
 #[test]
-fn s07_an_empty_queue_answers_an_empty_list_at_once_or_after_the_wait() {
-    let mut bed = Bed::new(json!({}));
+fn s07_an_empty_queue_returns_an_empty_list_immediately_or_after_the_wait() {
+    let mut bed = Fixture::new(json!({}));
     let lease = format!("{Q}:lease");
     for options in [json!({}), json!({ "wait": "0s" }), json!({ "wait": "0.05s" })] {
         assert_eq!(bed.post(&lease, options.clone()), json!({ "messages": [] }), "{options}");
@@ -82,25 +82,25 @@ fn s07_an_empty_queue_answers_an_empty_list_at_once_or_after_the_wait() {
 }
 
 #[test]
-fn s07_a_waiting_call_is_answered_as_soon_as_one_message_is_ready() {
-    let mut bed = Bed::new(json!({}));
+fn s07_a_long_poll_returns_as_soon_as_one_message_is_ready() {
+    let mut bed = Fixture::new(json!({}));
     let mut poll = bed.poll(&json!({ "max_messages": 10, "wait": "20s" }));
-    assert!(!poll.has_answer().expect("a connection"), "it waits");
+    assert!(!poll.has_response().expect("a connection"), "it waits");
     bed.send(&["1"]);
     let answer = answered(&poll.receive().expect("an answer"));
     assert_eq!(deliveries(&answer).len(), 1, "it does not wait for more");
 }
 
 #[test]
-fn s07_a_message_whose_delay_ends_wakes_a_waiting_call() {
-    let mut bed = Bed::new(json!({}));
+fn s07_a_message_whose_delay_ends_wakes_a_long_poll() {
+    let mut bed = Fixture::new(json!({}));
     bed.post(&format!("{Q}:send"), json!({ "events": [event("1")], "delay": "1s" }));
     assert_eq!(event_ids(&bed.lease("q", json!({ "wait": "20s" }))), ["1"]);
 }
 
 #[test]
-fn s07_a_client_that_hangs_up_leaves_nothing_leased() {
-    let mut bed = Bed::new(json!({}));
+fn s07_a_client_that_disconnects_leaves_nothing_leased() {
+    let mut bed = Fixture::new(json!({}));
     let poll = bed.poll(&json!({ "wait": "20s" }));
     // The server closes its side once it has noticed the disconnect.
     assert!(poll.hang_up().is_none(), "there was nothing to answer");

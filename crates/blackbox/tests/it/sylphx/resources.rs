@@ -3,13 +3,13 @@
 use millpond_blackbox::http::{Connection, Request};
 use serde_json::{Value, json};
 
-use super::{Bed, JSON, Q, answered, event, problem};
+use super::{Fixture, JSON, Q, answered, event, problem};
 
 const REPLAYED: &str = "millpond-idempotent-replay";
 
 #[test]
-fn s15_a_retention_is_4_days_unless_told_and_from_a_minute_to_14_days() {
-    let mut bed = Bed::new(json!({}));
+fn s15_retention_defaults_to_4_days_and_ranges_from_a_minute_to_14_days() {
+    let mut bed = Fixture::new(json!({}));
     assert_eq!(bed.get(Q)["spec"]["retention"], "345600s");
     for (retention, taken) in [("59.999s", false), ("60s", true), ("1209600s", true), ("1209600.001s", false)]
     {
@@ -26,8 +26,8 @@ fn s15_a_retention_is_4_days_unless_told_and_from_a_minute_to_14_days() {
 }
 
 #[test]
-fn s15_a_message_may_live_shorter_than_its_queue_says() {
-    let mut bed = Bed::new(json!({}));
+fn s15_a_message_ttl_may_be_shorter_than_the_queues_retention() {
+    let mut bed = Fixture::new(json!({}));
     bed.post(&format!("{Q}:send?ttl=1s"), json!({ "events": [event("1")] }));
     bed.send(&["2"]);
     bed.client.pass(1);
@@ -36,8 +36,8 @@ fn s15_a_message_may_live_shorter_than_its_queue_says() {
 }
 
 #[test]
-fn s16_a_queue_is_named_below_its_environment_and_has_an_id_of_its_own() {
-    let mut bed = Bed::new(json!({}));
+fn s16_a_queue_is_named_under_its_environment_and_has_its_own_id() {
+    let mut bed = Fixture::new(json!({}));
     let made = bed.get(Q);
     let name = made["name"].as_str().expect("a name").to_owned();
     let parts: Vec<&str> = name.split('/').collect();
@@ -53,7 +53,7 @@ fn s16_a_queue_is_named_below_its_environment_and_has_an_id_of_its_own() {
 
 #[test]
 fn s16_an_id_has_1_to_63_lower_case_letters_digits_and_hyphens() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let longest = "x".repeat(63);
     for id in ["a", "0", "a-b", "2-fast", &longest] {
         bed.post(&format!("/v1/queues?queue_id={id}"), json!({}));
@@ -71,7 +71,7 @@ fn s16_an_id_has_1_to_63_lower_case_letters_digits_and_hyphens() {
 
 #[test]
 fn s16_a_uid_is_never_used_again() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let mut uids = vec![bed.get(Q)["uid"].take()];
     for _ in 0..2 {
         bed.delete(Q);
@@ -88,10 +88,10 @@ fn s16_a_uid_is_never_used_again() {
 }
 
 #[test]
-fn s19_counts_follow_every_answer_and_add_up() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+fn s19_counts_reflect_every_response_and_add_up() {
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     let mut other = bed.server.client();
-    let mut check = |bed: &mut Bed, expected: [u64; 4]| {
+    let mut check = |bed: &mut Fixture, expected: [u64; 4]| {
         assert_eq!(bed.counts("q"), expected);
         let counts = other.counts("q").expect("counts");
         assert_eq!(
@@ -118,7 +118,7 @@ fn s19_counts_follow_every_answer_and_add_up() {
 }
 
 /// Sends a request with an idempotency key. Returns whether the response was replayed, and its body.
-fn keyed(bed: &mut Bed, key: &str, (method, path): (&str, &str), body: &str) -> (bool, Value) {
+fn keyed(bed: &mut Fixture, key: &str, (method, path): (&str, &str), body: &str) -> (bool, Value) {
     let response = bed.raw(method, path, &[JSON, ("idempotency-key", key)], body.as_bytes());
     let replayed = response.header(REPLAYED);
     assert!(matches!(replayed, None | Some("true")), "{replayed:?}");
@@ -126,8 +126,8 @@ fn keyed(bed: &mut Bed, key: &str, (method, path): (&str, &str), body: &str) -> 
 }
 
 #[test]
-fn s20_the_same_key_and_call_get_the_first_answer() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+fn s20_the_same_key_and_request_return_the_first_response() {
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     bed.bury("1");
     bed.create("gone", json!({}));
     for (call, body) in [
@@ -151,23 +151,23 @@ fn s20_the_same_key_and_call_get_the_first_answer() {
 }
 
 #[test]
-fn s20_a_first_answer_outlives_a_kill_and_what_has_changed_since() {
-    let mut bed = Bed::new(json!({}));
+fn s20_the_first_response_survives_a_kill_and_later_changes() {
+    let mut bed = Fixture::new(json!({}));
     let call = ("POST", "/v1/queues?queue_id=made");
     let first = keyed(&mut bed, "k", call, "{}").1;
     bed.delete("/v1/queues/made");
-    let Bed { directory, server, .. } = bed;
+    let Fixture { directory, server, .. } = bed;
     server.kill();
     let server = millpond_blackbox::server::Launch::of(directory.path()).start();
     let client = server.client();
-    let mut bed = Bed { directory, server, client };
+    let mut bed = Fixture { directory, server, client };
     assert_eq!(keyed(&mut bed, "k", call, "{}"), (true, first));
     bed.refused("GET", "/v1/queues/made", None, 404, "queue_not_found");
 }
 
 #[test]
-fn s20_anything_else_under_a_key_is_refused() {
-    let mut bed = Bed::new(json!({}));
+fn s20_a_different_request_with_the_same_key_is_rejected() {
+    let mut bed = Fixture::new(json!({}));
     keyed(&mut bed, "k", ("POST", "/v1/queues?queue_id=made"), "{}");
     for (method, path, body) in [
         ("POST", "/v1/queues?queue_id=made", r#"{"spec": {}}"#),
@@ -182,7 +182,7 @@ fn s20_anything_else_under_a_key_is_refused() {
 
 #[test]
 fn s20_a_refused_call_leaves_its_key_unused() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let call = ("POST", "/v1/queues?queue_id=q");
     let response = bed.raw(call.0, call.1, &[JSON, ("idempotency-key", "k")], b"{}");
     problem(&response, 409, "queue_already_exists");
@@ -192,8 +192,8 @@ fn s20_a_refused_call_leaves_its_key_unused() {
 
 /// Sylphx rejects the second request while the first is in flight. Millpond makes it wait.
 #[test]
-fn s20_calls_under_one_key_at_the_same_time_are_one() {
-    let mut bed = Bed::new(json!({}));
+fn s20_concurrent_requests_with_one_key_apply_once() {
+    let mut bed = Fixture::new(json!({}));
     let events: Vec<Value> = vec![event("1"); 100];
     let (target, body) = (format!("{Q}:send"), json!({ "events": events }).to_string());
     let headers = [JSON, ("idempotency-key", "k")];

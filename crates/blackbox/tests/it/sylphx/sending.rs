@@ -3,7 +3,7 @@
 use millpond_blackbox::http::Request;
 use serde_json::{Value, json};
 
-use super::{Bed, JSON, Q, answered, event, event_ids, problem, strings};
+use super::{Fixture, JSON, Q, answered, event, event_ids, problem, strings};
 
 const EVENT_BYTES_MAX: usize = 256 << 10;
 const CALL_BYTES_MAX: usize = 1 << 20;
@@ -18,7 +18,7 @@ fn send_path() -> String {
 
 #[test]
 fn s01_a_message_is_an_event_with_id_source_type_and_data() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let sent = json!({
         "id": "7", "source": "/shop", "type": "order.paid", "subject": "orders/7",
         "event_time": "2026-11-30T01:02:03.456Z", "data_content_type": "application/json",
@@ -32,7 +32,7 @@ fn s01_a_message_is_an_event_with_id_source_type_and_data() {
 
 #[test]
 fn s01_a_missing_or_empty_attribute_refuses_the_whole_call_by_its_path() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     for field in ["id", "source", "type"] {
         for (value, code) in [
             (None, "missing_field"),
@@ -55,7 +55,7 @@ fn s01_a_missing_or_empty_attribute_refuses_the_whole_call_by_its_path() {
 
 #[test]
 fn s02_a_send_takes_1_to_100_events() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let events = |count: usize| json!({ "events": vec![event("1"); count] });
     for count in [0, 101] {
         let problem = bed.post_refused(&send_path(), events(count), 400, "invalid_field");
@@ -70,8 +70,8 @@ fn s02_a_send_takes_1_to_100_events() {
 }
 
 #[test]
-fn s02_a_delay_hides_all_events_of_the_call_until_it_is_over() {
-    let mut bed = Bed::new(json!({}));
+fn s02_a_delay_hides_all_events_of_the_request_until_it_ends() {
+    let mut bed = Fixture::new(json!({}));
     bed.post(&send_path(), json!({ "events": [event("1"), event("2")], "delay": "1s" }));
     assert_eq!(bed.counts("q"), [0, 0, 2, 0]);
     assert!(bed.lease("q", json!({ "max_messages": 2 })).is_empty());
@@ -82,7 +82,7 @@ fn s02_a_delay_hides_all_events_of_the_call_until_it_is_over() {
 
 #[test]
 fn s02_a_delay_is_at_most_12_hours_and_ends_within_the_retention() {
-    let mut bed = Bed::new(json!({ "retention": "43200s" }));
+    let mut bed = Fixture::new(json!({ "retention": "43200s" }));
     bed.create("long", json!({}));
     let call = |delay: Value| json!({ "events": [event("1")], "delay": delay });
     bed.post(&send_path(), call(json!("43199.999s")));
@@ -99,7 +99,7 @@ fn s02_a_delay_is_at_most_12_hours_and_ends_within_the_retention() {
 
 #[test]
 fn s03_ids_come_in_request_order_sort_by_send_and_stay() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let mut ids = bed.send(&["a", "b", "c"]);
     ids.extend(bed.send(&["d", "e"]));
     assert!(ids.iter().all(|id| id.starts_with("msg_")), "{ids:?}");
@@ -124,7 +124,7 @@ fn event_of(bytes: usize) -> Value {
 
 #[test]
 fn s04_an_event_has_256_kib_of_json_and_a_call_1_mib() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     bed.post(&send_path(), json!({ "events": [event_of(EVENT_BYTES_MAX)] }));
     let two = json!({ "events": [event("0"), event_of(EVENT_BYTES_MAX + 1)] });
     let problem_of_event = bed.post_refused(&send_path(), two, 413, "payload_too_large");
@@ -145,7 +145,7 @@ fn s04_an_event_has_256_kib_of_json_and_a_call_1_mib() {
 
 #[test]
 fn s04_every_form_carries_64_kib() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let text = "x".repeat(EVENT_BYTES_FLOOR);
     let standard = json!({
         "specversion": "1.0", "id": "1", "source": "/s", "type": "t", "datacontenttype": "text/plain", "data": text,
@@ -174,7 +174,7 @@ fn s04_every_form_carries_64_kib() {
 
 #[test]
 fn s04_an_event_has_64_extensions_with_names_of_lower_case_letters_and_digits() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let with = |extensions: Value| {
         let mut event = event("1");
         event["extensions"] = extensions;
@@ -193,8 +193,8 @@ fn s04_an_event_has_64_extensions_with_names_of_lower_case_letters_and_digits() 
 }
 
 #[test]
-fn s05_one_address_takes_all_four_forms() {
-    let mut bed = Bed::new(json!({}));
+fn s05_one_endpoint_accepts_all_four_formats() {
+    let mut bed = Fixture::new(json!({}));
     let standard = |id: &str| json!({ "specversion": "1.0", "id": id, "source": "/tests", "type": "example.made", "data": { "n": 1 } });
     let binary = [
         ("content-type", "application/json"),
@@ -227,8 +227,8 @@ fn s05_one_address_takes_all_four_forms() {
 }
 
 #[test]
-fn s05_a_lease_answers_in_batch_mode_to_who_accepts_it() {
-    let mut bed = Bed::new(json!({}));
+fn s05_a_lease_responds_in_batch_mode_if_the_client_accepts_it() {
+    let mut bed = Fixture::new(json!({}));
     let ids = bed.send(&["1", "2"]);
     let headers = [JSON, ("accept", BATCH)];
     let response = bed.raw("POST", &format!("{Q}:lease"), &headers, br#"{"max_messages": 2}"#);

@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use super::{Bed, Q, event, number};
+use super::{Fixture, Q, event, number};
 
 fn generation(message: &Value) -> u64 {
     number(&message["lease"]["lease_generation"])
 }
 
 #[test]
-fn s08_an_ack_removes_for_good() {
-    let mut bed = Bed::new(json!({}));
+fn s08_an_ack_removes_the_message_permanently() {
+    let mut bed = Fixture::new(json!({}));
     let ids = bed.send(&["1"]);
     let held = bed.lease("q", json!({}));
     assert_eq!(bed.settle("q", "ack", &held), json!([]));
@@ -21,7 +21,7 @@ fn s08_an_ack_removes_for_good() {
 
 #[test]
 fn s08_a_nack_returns_at_once_or_after_its_delay() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     let held = bed.lease("q", json!({}));
     assert_eq!(held[0]["delivery_count"], 1, "it counts from the lease on");
@@ -36,8 +36,8 @@ fn s08_a_nack_returns_at_once_or_after_its_delay() {
 }
 
 #[test]
-fn s08_a_lease_that_runs_out_returns_the_message_and_counts() {
-    let mut bed = Bed::new(json!({}));
+fn s08_an_expired_lease_returns_the_message_and_counts_as_a_delivery() {
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     assert_eq!(bed.take(1)["delivery_count"], 1);
     assert_eq!(bed.take(1)["delivery_count"], 2);
@@ -46,7 +46,7 @@ fn s08_a_lease_that_runs_out_returns_the_message_and_counts() {
 
 #[test]
 fn s08_a_nack_delay_is_at_most_12_hours() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     let held = bed.lease("q", json!({}));
     let nack = |delay: &str| json!({ "leases": [held[0]["lease"]], "delay": delay });
@@ -57,8 +57,8 @@ fn s08_a_nack_delay_is_at_most_12_hours() {
 }
 
 #[test]
-fn s09_after_five_deliveries_a_message_leaves_ready_unless_told_otherwise() {
-    let mut bed = Bed::new(json!({}));
+fn s09_a_message_is_dead_lettered_after_five_deliveries_by_default() {
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     for count in 1..=5 {
         let held = bed.lease("q", json!({}));
@@ -80,7 +80,7 @@ fn s09_after_five_deliveries_a_message_leaves_ready_unless_told_otherwise() {
 
 #[test]
 fn s09_the_holder_of_the_last_lease_can_still_ack() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     bed.send(&["1"]);
     let last = bed.lease("q", json!({}));
     assert_eq!(bed.settle("q", "extend", &last), json!([]));
@@ -89,8 +89,8 @@ fn s09_the_holder_of_the_last_lease_can_still_ack() {
 }
 
 #[test]
-fn s09_the_last_lease_that_runs_out_ends_the_message_too() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 2 }));
+fn s09_expiry_of_the_last_lease_also_dead_letters_the_message() {
+    let mut bed = Fixture::new(json!({ "max_deliveries": 2 }));
     bed.send(&["1"]);
     bed.take(1);
     bed.take(1);
@@ -99,8 +99,8 @@ fn s09_the_last_lease_that_runs_out_ends_the_message_too() {
 }
 
 #[test]
-fn s12_the_lease_of_another_is_not_settled_and_is_listed() {
-    let mut bed = Bed::new(json!({}));
+fn s12_another_workers_lease_is_not_settled_and_is_listed_as_stale() {
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     let old = [bed.take(1)];
     let new = [bed.take(3_600)];
@@ -113,8 +113,8 @@ fn s12_the_lease_of_another_is_not_settled_and_is_listed() {
 }
 
 #[test]
-fn s12_a_lease_that_ran_out_is_stale_although_nobody_took_the_message() {
-    let mut bed = Bed::new(json!({}));
+fn s12_an_expired_lease_is_stale_even_before_redelivery() {
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     let old = [bed.take(1)];
     bed.client.pass(1);
@@ -123,8 +123,8 @@ fn s12_a_lease_that_ran_out_is_stale_although_nobody_took_the_message() {
 }
 
 #[test]
-fn s12_a_call_lists_what_is_stale_in_its_own_order_and_settles_the_rest_once() {
-    let mut bed = Bed::new(json!({}));
+fn s12_a_settle_lists_stale_leases_in_request_order_and_settles_the_rest_once() {
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1", "2", "3"]);
     let held = bed.lease("q", json!({ "max_messages": 3 }));
     let [first, second, third] = [0, 1, 2].map(|at: usize| held[at]["lease"].clone());
@@ -141,11 +141,11 @@ fn s12_a_call_lists_what_is_stale_in_its_own_order_and_settles_the_rest_once() {
 
 #[test]
 fn s12_generations_rise_through_replay_and_moves() {
-    let mut bed = Bed::new(json!({ "max_deliveries": 1 }));
+    let mut bed = Fixture::new(json!({ "max_deliveries": 1 }));
     bed.create("other", json!({}));
     bed.create("source", json!({ "max_deliveries": 1, "dead_letter_queue": "other" }));
     // Leases the queue's only message, nacks it and returns the generation.
-    let fail = |bed: &mut Bed, queue: &str| {
+    let fail = |bed: &mut Fixture, queue: &str| {
         let held = bed.lease(queue, json!({}));
         assert_eq!(bed.settle(queue, "nack", &held), json!([]));
         generation(&held[0])
@@ -165,7 +165,7 @@ fn s12_generations_rise_through_replay_and_moves() {
 
 #[test]
 fn s13_an_extended_lease_is_the_same_lease_counted_from_now() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     let held = [bed.take(1)];
     let call = json!({ "leases": [held[0]["lease"]], "visibility_timeout": "3600s" });
@@ -179,7 +179,7 @@ fn s13_an_extended_lease_is_the_same_lease_counted_from_now() {
 
 #[test]
 fn s13_an_extension_can_shorten_and_is_within_1_second_and_12_hours() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     bed.send(&["1"]);
     let held = bed.lease("q", json!({ "visibility_timeout": "3600s" }));
     let extend = format!("{Q}:extend");

@@ -5,21 +5,21 @@ use std::collections::BTreeMap;
 use millpond_blackbox::server::Launch;
 use serde_json::{Value, json};
 
-use super::{Bed, Q, event, event_ids};
+use super::{Fixture, Q, event, event_ids};
 
 const MESSAGES: usize = 250;
 
 #[test]
-fn s23_what_was_not_acked_comes_again_under_its_id_also_after_a_kill() {
-    let mut bed = Bed::new(json!({ "visibility_timeout": "1s" }));
+fn s23_an_unacked_message_is_redelivered_with_its_id_even_after_a_kill() {
+    let mut bed = Fixture::new(json!({ "visibility_timeout": "1s" }));
     let ids = bed.send(&["1", "2"]);
     let held = bed.lease("q", json!({ "max_messages": 2 }));
     assert_eq!(bed.settle("q", "ack", &held[..1]), json!([]));
-    let Bed { directory, server, .. } = bed;
+    let Fixture { directory, server, .. } = bed;
     server.kill();
     let server = Launch::of(directory.path()).start();
     let client = server.client();
-    let mut bed = Bed { directory, server, client };
+    let mut bed = Fixture { directory, server, client };
     let again = bed.take(60);
     assert_eq!(again["message_id"], ids[1].as_str());
     assert_eq!(again["delivery_count"], 2);
@@ -27,8 +27,8 @@ fn s23_what_was_not_acked_comes_again_under_its_id_also_after_a_kill() {
 }
 
 #[test]
-fn s23_what_became_visible_first_goes_first() {
-    let mut bed = Bed::new(json!({}));
+fn s23_messages_are_delivered_in_order_of_visibility() {
+    let mut bed = Fixture::new(json!({}));
     bed.post(&format!("{Q}:send"), json!({ "events": [event("late")], "delay": "1s" }));
     bed.send(&["1", "2"]);
     let first = bed.lease("q", json!({}));
@@ -42,7 +42,7 @@ fn s23_what_became_visible_first_goes_first() {
 /// Nothing is registered or deployed: a loop of lease, work, ack or nack is a worker.
 #[test]
 fn s24_a_worker_is_a_loop_of_plain_calls() {
-    let mut bed = Bed::new(json!({}));
+    let mut bed = Fixture::new(json!({}));
     let ids: Vec<String> = (0..MESSAGES).map(|number| number.to_string()).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
     for ids in ids.chunks(100) {

@@ -44,7 +44,7 @@ impl Errors {
                 self.common.format.show(&found, || format!("{}\n{}", describe(group), coverage(&found)))?;
             }
             (None, None) if found.complete && !self.common.format.json => {
-                super::tell_none(&client, &reader).await
+                super::report_none(&client, &reader).await
             }
             (None, _) => self.common.format.show(&found, || summarize(&found))?,
         }

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_has_its_own_address_or_that_of_everything_else() {
+    fn a_service_uses_its_own_url_or_the_default() {
         let known = apps(&["web=http://web", "http://rest"], &["web", "jobs"]).expect("addresses");
         let target = |service| known.target(service, "/x").expect("a target");
         assert_eq!(target(Some("web")), "http://web/x");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_leave_a_doubt_are_refused() {
+    fn ambiguous_urls_are_refused() {
         for (given, services, wanted) in [
             (&["http://a", "http://b"][..], &[][..], "two addresses, http://a and http://b"),
             (&["web=http://a", "web=http://b"], &["web"], "web has two addresses, http://a and http://b"),

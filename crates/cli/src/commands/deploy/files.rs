@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_means_the_file_of_its_name_or_the_only_one_that_it_matches() {
+    fn a_key_resolves_by_exact_path_or_unique_glob_match() {
         let project = project(&[
             "app/api/[id]/route.ts",
             "app/api/i/route.ts",
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_means_no_file_or_several_is_refused() {
+    fn a_key_that_matches_no_file_or_several_is_refused() {
         let names: Vec<String> = (10..22).map(|number| format!("api/{number}.ts")).collect();
         let project = project(&names.iter().map(String::as_str).collect::<Vec<_>>());
         let shown = project.path().display();

@@ -145,7 +145,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_plan_is_sent_with_units_and_without_what_was_not_said() {
+    fn a_plan_is_sent_with_units_and_without_unset_fields() {
         let mut full = planned("a", "user-*");
         full.trigger.policy = Policy {
             retry_after: Duration::from_millis(1_500),
@@ -168,7 +168,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_comes_twice_is_registered_once() {
+    fn a_duplicate_trigger_is_registered_once() {
         let twice = vec![planned("a", "x"), planned("b", "x"), planned("a", "x"), planned("a", "y")];
         let plan = Plan::of("dpl_1", twice).expect("a plan");
         let names: Vec<_> =

@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subscriber_that_is_wrong_is_refused_by_its_place() {
+    fn an_invalid_subscriber_is_refused_with_its_location() {
         let one = |fields: &str| format!("[[tool.vercel.subscribers]]\n{fields}\n");
         let entrypoint = "expected MODULE or MODULE:OBJECT, with dots as in an import";
         for (text, wanted) in [

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_is_shown_beside_what_was() {
+    fn changes_are_shown_next_to_the_previous_values() {
         let mut plan = plan();
         plan.planned.push(planned("zoo", "z"));
         let shown = table(&plan, Some(&current()));
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_get_what_is_sent_and_what_it_changes() {
+    fn json_output_has_the_request_and_its_changes() {
         let alone = object(&plan(), None, false);
         assert_eq!((&alone["deployment"], &alone["registered"]), (&json!("dpl_1"), &json!(false)));
         assert_eq!(alone["triggers"][0]["source"], "vercel.json: app_Sx_Dts");
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_for_dead_letters_is_told() {
+    fn the_dead_letter_queue_is_shown() {
         let mut one = planned("a", "x");
         one.trigger.dead_letter_queue = Some("mail-dead".to_owned());
         one.trigger.policy.max_deliveries = Some(1);

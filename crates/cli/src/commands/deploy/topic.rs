@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_star_stands_at_the_very_end_or_nowhere() {
+    fn a_wildcard_is_allowed_only_at_the_end() {
         for pattern in ["orders", "user-*", "*", "a_B-9", "__wkf_step_*"] {
             assert!(is_pattern(pattern), "{pattern}");
         }

@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use millpond_client::{NewGroup, Start};
 
 use crate::commands::Common;
-use crate::commands::policies::Made;
+use crate::commands::policies::CreateOptions;
 use crate::exit::{Exit, Failure, Outcome};
 use crate::value;
 
@@ -47,7 +47,7 @@ pub(crate) struct Create {
     dead_letter_queue: Option<String>,
 
     #[command(flatten)]
-    made: Made,
+    made: CreateOptions,
 
     #[command(flatten)]
     common: Common,

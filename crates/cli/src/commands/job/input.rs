@@ -7,7 +7,7 @@ use clap::Args;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::exit::{Failure, Outcome};
-use crate::output::tell;
+use crate::output::notice;
 use crate::records::{Layout, Records, without_position};
 
 /// The maximum size of a command's input. It is validated in memory before anything is sent.
@@ -44,7 +44,7 @@ pub(crate) async fn payload(argument: Option<&str>) -> Outcome<Option<Box<RawVal
         None => return Ok(None),
     };
     if let Some(error) = json(&text).err().filter(|_| text.trim_start().starts_with(['{', '['])) {
-        tell(&format!("warning: the payload is sent as a string; {error}"));
+        notice(&format!("warning: the payload is sent as a string; {error}"));
     }
     Ok(Some(json_or_text(&text)))
 }

@@ -10,7 +10,7 @@ use super::options::Template;
 use super::{failed, input};
 use crate::commands::Common;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{Format, count_of, tell};
+use crate::output::{Format, count_of, notice};
 use crate::records::{Layout, suggest_split};
 
 /// The maximum number of jobs in a request.
@@ -145,7 +145,7 @@ impl Publish {
         let results = jobs.publish(&self.event, &job).await.map_err(|error| failed(&what, &error))?;
         show(self.common.format, &results, |job| format!("{} {}", job.queue, job.id))?;
         if results.is_empty() && !self.common.format.json {
-            tell("no job queue is subscribed to this event; add one with `millpond job-queue subscribe`");
+            notice("no job queue is subscribed to this event; add one with `millpond job-queue subscribe`");
         }
         conclude(&what, &results)
     }

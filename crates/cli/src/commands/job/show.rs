@@ -8,7 +8,7 @@ use super::options::word;
 use super::{failed, input};
 use crate::commands::{Common, attempts};
 use crate::exit::{Exit, Outcome};
-use crate::output::{Table, abbreviated, fields, members, print, print_bytes, print_json, tell, when};
+use crate::output::{Table, abbreviated, fields, members, notice, print, print_bytes, print_json, when};
 
 /// The maximum number of jobs in a page.
 const PAGE: u32 = 1_000;
@@ -155,7 +155,7 @@ impl List {
         let empty = format!("no matching jobs in {}", self.queue);
         self.common.format.list(&found, &table(&found, |job| job.id.clone()), &empty)?;
         if let (true, Some(last)) = (more, found.last()) {
-            tell(&format!("more jobs may exist; raise --max COUNT, or continue with --after {}", last.id));
+            notice(&format!("more jobs may exist; raise --max COUNT, or continue with --after {}", last.id));
         }
         Ok(Exit::Done)
     }

@@ -49,7 +49,7 @@ impl Delete {
                 }
                 // There is nothing to delete, so no confirmation is needed.
                 Err(error) if self.flags.allow_missing && error.code() == Some(&ErrorCode::QueueNotFound) => {
-                    return self.tell();
+                    return self.report();
                 }
                 Err(error) => return Err(failed(error)),
             }
@@ -61,10 +61,10 @@ impl Delete {
             validate_only: false,
         };
         client.delete_queue(&self.queue, &how).await.map_err(failed)?;
-        self.tell()
+        self.report()
     }
 
-    fn tell(&self) -> Outcome {
+    fn report(&self) -> Outcome {
         let answer = json!({ "queue": self.queue, "deleted": true });
         self.common.format.show(&answer, || format!("deleted queue {}", self.queue))?;
         Ok(Exit::Done)

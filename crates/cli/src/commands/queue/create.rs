@@ -3,7 +3,7 @@
 use clap::Args;
 
 use crate::commands::Common;
-use crate::commands::policies::Made;
+use crate::commands::policies::CreateOptions;
 use crate::exit::{Exit, Failure, Outcome};
 
 #[derive(Debug, Args)]
@@ -12,7 +12,7 @@ pub(crate) struct Create {
     queue: String,
 
     #[command(flatten)]
-    made: Made,
+    made: CreateOptions,
 
     #[command(flatten)]
     common: Common,

@@ -3,7 +3,7 @@
 use clap::Args;
 use millpond_client::{Client, Error, Queue};
 
-use crate::commands::policies::Changed;
+use crate::commands::policies::UpdateOptions;
 use crate::commands::{Common, retry};
 use crate::exit::{Exit, Failure, Outcome};
 
@@ -13,7 +13,7 @@ pub(crate) struct Update {
     queue: String,
 
     #[command(flatten)]
-    changed: Changed,
+    changed: UpdateOptions,
 
     #[command(flatten)]
     common: Common,

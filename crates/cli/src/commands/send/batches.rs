@@ -162,7 +162,7 @@ impl Sender<'_> {
         if !self.send.common.format.json || !self.is_read {
             return Ok(());
         }
-        match self.send.tell(ids) {
+        match self.send.report(ids) {
             Err(failure) if failure.is_unread() => self.is_read = false,
             told => told?,
         }

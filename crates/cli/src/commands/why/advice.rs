@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_that_is_not_known_is_told_in_the_servers_words() {
+    fn an_unknown_reason_is_shown_with_the_servers_detail() {
         assert_eq!(sentence(&Reader::Queue("q".to_owned()), &why("new", "told so")), "q: told so");
     }
 }

@@ -17,17 +17,17 @@ use super::stderr::{self, Tail};
 use crate::commands::reader::Reader;
 
 /// The grace period between SIGTERM and SIGKILL.
-const END_MAX: Duration = Duration::from_secs(5);
+const TERMINATE_GRACE: Duration = Duration::from_secs(5);
 /// How often the process group is checked for remaining processes during that period.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The delay before a failed payload download is retried.
-const DATA_AGAIN: Duration = Duration::from_secs(1);
+const DOWNLOAD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// The variables that name a message's source. Which of them are set depends on the source.
 const OF_READER: [&str; 4] = ["MILLPOND_QUEUE", "MILLPOND_TOPIC", "MILLPOND_GROUP", "MILLPOND_DELIVERY"];
 
 pub(crate) const LEASE_LOST: &str = "its lease was lost";
-pub(crate) const TOLD_TO_STOP: &str = "the worker was stopped";
+pub(crate) const WORKER_STOPPED: &str = "the worker was stopped";
 
 /// The command and the settings with which it runs.
 pub(super) struct Runner {
@@ -112,7 +112,7 @@ impl Runner {
             tokio::select! {
                 biased;
                 () = delivery.lost.cancelled() => LEASE_LOST,
-                () = self.kill.cancelled() => TOLD_TO_STOP,
+                () = self.kill.cancelled() => WORKER_STOPPED,
             }
         };
         let data = tokio::select! {
@@ -159,7 +159,8 @@ impl Runner {
                     return Err(Ended::not_run(reason));
                 }
                 _ if error.is_retryable() => {
-                    tokio::time::sleep(DATA_AGAIN.max(error.retry_after().unwrap_or_default())).await;
+                    tokio::time::sleep(DOWNLOAD_RETRY_DELAY.max(error.retry_after().unwrap_or_default()))
+                        .await;
                 }
                 _ => return Err(Ended::fault(reason)),
             }
@@ -246,11 +247,11 @@ async fn ended(mut child: Child, group: Group, reason: &str) -> Ended {
         // The shell may exit long before its children. Its ID is not reused while its group has members, so
         // this still checks the same group.
         while group.is_left() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         status
     };
-    let status = if let Ok(status) = tokio::time::timeout(END_MAX, over).await {
+    let status = if let Ok(status) = tokio::time::timeout(TERMINATE_GRACE, over).await {
         group.let_go();
         status
     } else {
@@ -328,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_message_holds_is_its_own_fault_and_the_rest_this_machines() {
+    fn spawn_errors_are_attributed_to_the_message_or_the_machine() {
         let spawn =
             |value: String| Command::new("true").env("X", value).spawn().expect_err("too long").kind();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");

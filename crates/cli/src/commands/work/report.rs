@@ -15,11 +15,11 @@ use tokio::sync::oneshot;
 use super::child::Ended;
 use crate::commands::reader::Reader;
 use crate::exit::{Exit, Failure, Outcome};
-use crate::output::{print_json, tell};
+use crate::output::{notice, print_json};
 use crate::progress;
 
 /// The number of items that are buffered for a slow reader.
-const AHEAD: usize = 1_000;
+const BUFFERED_ITEMS: usize = 1_000;
 
 /// The kind of item that a worker processes.
 #[derive(Clone, Copy)]
@@ -88,7 +88,7 @@ impl Report {
         concurrency: usize,
         stop: CancellationToken,
     ) -> Outcome<Self> {
-        let (items, received) = mpsc::channel(concurrency + AHEAD);
+        let (items, received) = mpsc::channel(concurrency + BUFFERED_ITEMS);
         let failure = Arc::default();
         let writer =
             Writer { json, bar: None, is_read: true, stop: stop.clone(), failure: Arc::clone(&failure) };
@@ -100,7 +100,7 @@ impl Report {
 
     /// Sets the expected number of messages.
     pub(crate) fn expect(&self, total: u64) {
-        self.tell(Item::Expect(total));
+        self.report(Item::Expect(total));
     }
 
     /// Waits for a buffer slot and reserves it for a message's result.
@@ -147,7 +147,7 @@ impl Report {
 
     /// Prints a notice on stderr.
     pub(crate) fn say(&self, text: &str) {
-        self.tell(Item::Said(text.to_owned()));
+        self.report(Item::Said(text.to_owned()));
     }
 
     /// Writes `last` after all pending output, and waits until it has been written.
@@ -180,12 +180,12 @@ impl Report {
         let item = Item::Settled { line, said };
         match room {
             Some(room) => drop(room.send(item)),
-            None => self.tell(item),
+            None => self.report(item),
         }
     }
 
     /// Queues an item, or drops it if the buffer is full, so that a stalled reader blocks nothing.
-    fn tell(&self, item: Item) {
+    fn report(&self, item: Item) {
         let _: Result<(), _> = self.items.try_send(item);
     }
 
@@ -256,7 +256,7 @@ impl Writer {
     }
 
     fn say(&self, text: &str) {
-        let write = || tell(&format!("millpond: {text}"));
+        let write = || notice(&format!("millpond: {text}"));
         match &self.bar {
             Some(bar) => bar.suspend(write),
             None => write(),

@@ -13,7 +13,7 @@ use crate::commands::reader::Reader;
 use crate::exit::{Exit, Failure, Outcome};
 
 /// How long pending output may take to be written after the third signal.
-const LAST_WORDS: Duration = Duration::from_millis(200);
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The shutdown stages that successive signals trigger.
 #[derive(Clone, Debug, Default)]
@@ -48,7 +48,7 @@ impl Session {
             // After the third signal, a stalled reader must not delay the exit.
             () = async {
                 self.stops.abandon.cancelled().await;
-                tokio::time::sleep(LAST_WORDS).await;
+                tokio::time::sleep(FINAL_FLUSH_TIMEOUT).await;
             } => {}
         }
         self.signals.abort();

@@ -11,7 +11,7 @@ use super::lease::Lease;
 use super::presence::{Registration, WATCH_WAIT};
 use super::run::{Run, is_outage};
 use super::{JobWorkerEvent, attempt};
-use crate::call::ANSWER_MAX;
+use crate::call::RESPONSE_TIMEOUT;
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
 use crate::jobs::{FetchOptions, Job};
@@ -148,7 +148,7 @@ impl<'a> Fetcher<'a> {
             Some(jobs) => (jobs, sent_at),
             None => {
                 options.wait = self.is_idle.then(|| self.idle_wait());
-                let timeout = Client::patience(options.wait.unwrap_or_default());
+                let timeout = Client::long_poll_timeout(options.wait.unwrap_or_default());
                 (worker.jobs.fetch_once(&worker.queue, &options, None, timeout).await?, Instant::now())
             }
         };
@@ -170,7 +170,7 @@ impl<'a> Fetcher<'a> {
         let usual =
             self.heartbeat.map_or(TIMEOUT_MAX, |heartbeat| (heartbeat / 2).clamp(TIMEOUT_MIN, TIMEOUT_MAX));
         // It grows after a slow fetch, or large payloads on a slow link would never arrive.
-        let (timeout, sent_at) = (usual.max(self.latency * 3).min(ANSWER_MAX), Instant::now());
+        let (timeout, sent_at) = (usual.max(self.latency * 3).min(RESPONSE_TIMEOUT), Instant::now());
         self.outstanding = Some(numbered.fetch_number);
         let result = worker.jobs.fetch_once(&worker.queue, options, Some(numbered), timeout).await;
         self.latency = sent_at.elapsed();

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::JobWorkerEvent;
 use super::run::{Run, is_outage};
 use super::verdict::{Action, Verdict};
-use crate::call::ANSWER_MAX;
+use crate::call::RESPONSE_TIMEOUT;
 use crate::diagnosis::AttemptOutcome;
 use crate::error::{Error, ErrorCode};
 use crate::jobs::{Job, JobState, JobTarget};
@@ -91,7 +91,7 @@ impl Lease {
                 () = sleep_until(due) => {
                     // One request waits for a slow server. Concurrent ones with short timeouts get past a
                     // dead connection.
-                    let timeout = if touches.is_empty() { ANSWER_MAX } else { self.retry_interval() };
+                    let timeout = if touches.is_empty() { RESPONSE_TIMEOUT } else { self.retry_interval() };
                     let (sent_at, touch) = (Instant::now(), self.touch(timeout));
                     touches.spawn(async move { (sent_at, touch.await) });
                     due = sent_at + self.retry_interval();
@@ -172,7 +172,7 @@ impl Lease {
         let job = match worker
             .jobs
             .client
-            .with_timeout(ANSWER_MAX)
+            .with_timeout(RESPONSE_TIMEOUT)
             .jobs()
             .get(&worker.queue, self.job_id())
             .await

@@ -81,8 +81,10 @@ impl Core {
         let Some(row) = self.queues.get(&reader).map(|queue| &queue.row) else { return Vec::new() };
         let trigger = |wanted: Option<&str>| {
             let Some(Named::Group { topic, id }) = Named::of(&row.name) else { return None };
-            let found =
-                self.triggers.feeding(topic, id).find(|own| wanted.is_none_or(|id| *own.id == *id))?;
+            let found = self
+                .triggers
+                .matching_triggers(topic, id)
+                .find(|own| wanted.is_none_or(|id| *own.id == *id))?;
             Some(format!("triggers/{}", found.id))
         };
         let subject = |rule: &AlertRule| match (&rule.queue, &rule.trigger) {

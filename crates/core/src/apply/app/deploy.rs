@@ -175,7 +175,7 @@ impl Core {
         }
         // Notify the hosts that are long-polling with the old version.
         let waited_on: Vec<_> = self.app.declared.iter().filter_map(|name| self.number_of(name)).collect();
-        self.batch.stirred.extend(waited_on);
+        self.batch.queues_to_serve.extend(waited_on);
         self.app.row.current = number;
         self.app.index_declaration();
         self.batch.records.insert(RecordKey::App);

@@ -10,7 +10,7 @@ use crate::app::{BatchOutcome, BatchRow, BatchView, SettleBatch};
 use crate::apply::Stop;
 use crate::apply::app::clip;
 use crate::apply::jobs::{Halt, Step, check_span};
-use crate::apply::retry::take_place;
+use crate::apply::retry::set_ready_order;
 use crate::change::RowKey;
 use crate::command::{Holder, LeaseRef, Require, Settle, SettleAction, Settlement};
 use crate::id::Sequence;
@@ -31,7 +31,7 @@ impl Core {
             return if row.outcome == Some(settle.outcome) { Ok(self.batch_view(row)) } else { Err(stale()) };
         }
         let (decided, leases) = (decisions(settle, row)?, self.leases_of(row)?);
-        self.know_who_holds(leases.iter(), stamp.now)?;
+        self.demand_expired_claims(leases.iter(), stamp.now)?;
         if leases.iter().any(|lease| self.held(lease, key.0, stamp.now).is_none()) {
             return Err(stale());
         }
@@ -87,7 +87,7 @@ impl Core {
             BatchOutcome::Lost => row.due_at = row.due_at.min(stamp.now),
             BatchOutcome::Error => {
                 (row.state, row.due_at) = (DeliveryState::Delayed, stamp.now.plus(ERROR_DELAY));
-                take_place(&mut row, &queue.row.spec);
+                set_ready_order(&mut row, &queue.row.spec);
             }
             _ => return,
         }

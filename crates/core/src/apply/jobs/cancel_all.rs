@@ -20,7 +20,11 @@ impl Core {
         let Some(row) = self.jobs.queues.get_mut(&queue) else { return };
         Arc::make_mut(row).cancel_before = before;
         self.batch.records.insert(RecordKey::JobQueue(queue));
-        if before.is_some() { self.jobs.tasks.add(Task::Cancel(queue)) } else { self.jobs.stir(queue) }
+        if before.is_some() {
+            self.jobs.tasks.add(Task::Cancel(queue))
+        } else {
+            self.jobs.recheck_waiters(queue)
+        }
     }
 
     pub(super) fn cancel_queued_jobs(

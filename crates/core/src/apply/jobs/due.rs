@@ -4,7 +4,7 @@ use std::ops::Bound::Included;
 
 use super::Unfinished;
 use super::transaction::{Job, Step, Tally, Transaction};
-use crate::apply::claim::next_look;
+use crate::apply::claim::next_claim_check;
 use crate::change::LeaseKey;
 use crate::command::LeaseRef;
 use crate::id::{QueueNumber, Sequence};
@@ -31,7 +31,7 @@ impl Core {
         let Some(queue) = self.queues.get(&number) else { return Ok(()) };
         let most = self.step_jobs();
         let is_due = |key: &&DueKey| key.due_at <= stamp.now;
-        let leases = queue.leased.iter().take_while(is_due).take(if self.leases_wait { 0 } else { most });
+        let leases = queue.leased.iter().take_while(is_due).take(if self.defer_leases { 0 } else { most });
         let mut due: Vec<DueKey> =
             queue.delayed.iter().take_while(is_due).take(most).chain(leases).copied().collect();
         due.sort_unstable();
@@ -130,7 +130,7 @@ impl Transaction<'_> {
         }
         if !self.claim(job) {
             let mut held = job.clone();
-            held.delivery.due_at = next_look(self.now);
+            held.delivery.due_at = next_claim_check(self.now);
             self.tally(delivery.queue, Tally::Prolonged(LeaseKey::of(delivery), delivery.due_at));
             return self.replace(job, &held);
         }

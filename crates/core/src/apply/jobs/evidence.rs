@@ -85,7 +85,7 @@ impl Core {
             (_, Some(home)) => self.redrive_row(row.clone(), home, stamp),
             (_, None) => return false,
         }
-        self.batch.stirred.push(row.queue);
+        self.batch.queues_to_serve.push(row.queue);
         true
     }
 }

@@ -125,7 +125,7 @@ impl Transaction<'_> {
     }
 
     fn fresh(&mut self, queue: &Arc<JobQueueRow>) -> Job {
-        let sequence = self.draw_sequence();
+        let sequence = self.allocate_sequence();
         self.blank(
             queue,
             first_delivery(queue.queue, sequence, nonce(self.stamp.entropy, sequence.0), self.now),

@@ -50,7 +50,7 @@ impl Core {
         let deadline = stamp.now.plus(wait.duration());
         self.jobs.fetches.insert((queue, id), deadline);
         self.jobs.deadlines.insert((deadline, queue, id));
-        self.jobs.stir(queue);
+        self.jobs.recheck_waiters(queue);
         Ok(())
     }
 
@@ -132,7 +132,7 @@ impl Core {
         let Some(queue) = self.queues.get(&number) else { return false };
         let unread =
             [&queue.delayed, &queue.leased].iter().any(|window| !window.is_complete() && window.len() == 0);
-        unread || self.leases_wait || queue.first_due(true).is_some_and(|due| due <= now)
+        unread || self.defer_leases || queue.first_due(true).is_some_and(|due| due <= now)
     }
 }
 

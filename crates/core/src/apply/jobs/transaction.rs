@@ -180,7 +180,7 @@ impl<'a> Transaction<'a> {
         halt.map_or(Ok(results), Err)
     }
 
-    pub(super) fn draw_sequence(&mut self) -> Sequence {
+    pub(super) fn allocate_sequence(&mut self) -> Sequence {
         let drawn = self.writes.next_sequence;
         self.writes.next_sequence = drawn.next();
         drawn

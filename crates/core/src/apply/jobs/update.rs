@@ -76,7 +76,7 @@ impl Transaction<'_> {
             self.start(&mut next, update.start.map_or(job.row.start_at, |start| self.start_time(start)));
         }
         if let Some(data) = &update.data {
-            let sequence = self.draw_sequence();
+            let sequence = self.allocate_sequence();
             (next.edit().delivery, next.delivery.sequence, next.delivery.message) =
                 (sequence, sequence, sequence);
             let payload = self.new_message(&mut next, data.as_deref());

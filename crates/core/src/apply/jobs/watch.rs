@@ -67,7 +67,7 @@ impl Core {
         missing.into_iter().for_each(|index| self.jobs.roster.wake(id, index));
         for entry in entries {
             self.seen(entry.queue, stamp);
-            self.jobs.stir(entry.queue);
+            self.jobs.recheck_waiters(entry.queue);
         }
         if watch.queues.is_empty() {
             self.end_watch(id, stamp.now);

@@ -99,8 +99,8 @@ impl World {
     /// Runs one line and returns its responses.
     pub(crate) fn run(&mut self, line: &str) -> Vec<String> {
         let words = Words::of(line);
-        if let Some(answers) = self.happen(&words) {
-            return answers;
+        if let Some(outcomes) = self.run_harness_verb(&words) {
+            return outcomes;
         }
         let mut command = self.command(&words);
         if let Some(key) = words.get("once") {
@@ -113,25 +113,25 @@ impl World {
             let scans = self.core.take_scans().into_iter();
             self.slow.extend(scans.map(|wanted| (wanted.ticket, self.store.scan(&wanted.scan))));
         }
-        let mut answers = vec![self.show(&words, &outcome)];
+        let mut outcomes = vec![self.show(&words, &outcome)];
         if words.get("rest") == Some("no") {
             self.commit();
         } else {
-            answers.extend(self.come_to_rest());
+            outcomes.extend(self.run_until_idle());
         }
-        answers.retain(|answer| !answer.is_empty());
+        outcomes.retain(|answer| !answer.is_empty());
         self.check();
-        answers
+        outcomes
     }
 
     /// Runs a verb that controls the clock, reopens the core or inspects state. Returns `None` for a command.
-    fn happen(&mut self, words: &Words<'_>) -> Option<Vec<String>> {
+    fn run_harness_verb(&mut self, words: &Words<'_>) -> Option<Vec<String>> {
         Some(match words.verb {
             "after" => {
                 self.now = self.now.plus(duration(words.bare[0]));
-                let answers = self.come_to_rest();
+                let outcomes = self.run_until_idle();
                 self.check();
-                answers
+                outcomes
             }
             // Advances the clock without processing due work.
             "later" => {
@@ -142,7 +142,7 @@ impl World {
                 for (ticket, page) in std::mem::take(&mut self.slow) {
                     self.core.absorb(ticket, page, &self.stamp());
                 }
-                self.come_to_rest()
+                self.run_until_idle()
             }
             "reopen" | "restore" => {
                 // After a restore, the clock is later than all the lost commits.
@@ -150,10 +150,10 @@ impl World {
                 let state = self.store.open_state(words.verb == "restore", self.now);
                 self.core = Core::open(self.settings, state);
                 self.openings += 1;
-                self.core.set_leases_wait(words.has("wait"));
-                let answers = self.come_to_rest();
+                self.core.set_defer_leases(words.has("wait"));
+                let outcomes = self.run_until_idle();
                 self.check();
-                answers
+                outcomes
             }
             "stored" => vec![self.stored()],
             "runs" => {
@@ -170,7 +170,7 @@ impl World {
                 Vec::new()
             }
             "memory" => {
-                vec![format!("calls={} walks={}", self.core.resident_calls(), self.core.owed_walks())]
+                vec![format!("calls={} walks={}", self.core.resident_calls(), self.core.pending_sweeps())]
             }
             "resident" => {
                 let (rows, most) = (self.core.resident_rows(), words.number("max").expect("a bound"));
@@ -183,7 +183,7 @@ impl World {
                 self.check();
                 Vec::new()
             }
-            _ => return self.happen_beside(words),
+            _ => return self.run_sql_verb(words),
         })
     }
 
@@ -213,11 +213,11 @@ impl World {
     }
 
     /// Commits and reads until no work is due.
-    fn come_to_rest(&mut self) -> Vec<String> {
-        let mut answers = Vec::new();
+    fn run_until_idle(&mut self) -> Vec<String> {
+        let mut outcomes = Vec::new();
         for _ in 0..10_000 {
             for effect in self.core.take_effects() {
-                answers.push(self.answered(effect));
+                outcomes.push(self.answered(effect));
             }
             let scans = self.core.take_scans();
             let claims: Vec<_> = self.core.take_claims().into_iter().map(RowKey::Claim).collect();
@@ -233,7 +233,7 @@ impl World {
             if due {
                 self.apply(&Command::Tick);
             } else if idle {
-                return answers;
+                return outcomes;
             }
         }
         panic!("it never comes to rest");

@@ -40,7 +40,7 @@ fn as_body(spec: &QueueSpec) -> String {
 }
 
 #[test]
-fn nothing_named_is_nothing_changed() {
+fn an_empty_update_changes_nothing() {
     let unlimited = QueueSpec { attempt_limit: None, retention: None, ..other() };
     for base in [QueueSpec::default(), other(), unlimited] {
         for body in ["", "{}", r#"{"spec":{}}"#, r#"{"spec":{"backoff":{}}}"#, r#"{"meta":{"labels":{}}}"#] {
@@ -54,7 +54,7 @@ fn nothing_named_is_nothing_changed() {
 }
 
 #[test]
-fn what_is_answered_means_the_same_when_it_is_sent_back() {
+fn a_rendered_spec_round_trips() {
     for base in [QueueSpec::default(), other()] {
         for wanted in [QueueSpec::default(), other()] {
             let body = as_body(&wanted);
@@ -67,7 +67,7 @@ fn what_is_answered_means_the_same_when_it_is_sent_back() {
 }
 
 #[test]
-fn each_setting_is_changed_alone_and_put_back_alone() {
+fn each_setting_can_be_changed_and_reset_independently() {
     let settings: serde_json::Value = serde_json::from_str(&as_body(&other())).expect("json");
     let settings = settings["spec"].as_object().expect("an object").clone();
     assert_eq!(settings.len(), 14);
@@ -88,7 +88,7 @@ fn each_setting_is_changed_alone_and_put_back_alone() {
 }
 
 #[test]
-fn parts_of_a_setting_are_changed_alone_unless_a_mask_names_the_whole() {
+fn parts_of_a_setting_change_independently_unless_the_mask_names_the_whole() {
     let body = r#"{"spec":{"backoff":{"initial":"2s"},"lost_lease":{"in_a_row_max":0}}}"#;
     let parts = update(&other(), body, None).expect("valid");
     let backoff = other().backoff.map(|backoff| Backoff { initial: Duration::from_secs(2), ..backoff });

@@ -62,7 +62,7 @@ async fn parts_are_messages_with_options_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_part_that_is_wrong_fails_alone() {
+async fn an_invalid_part_fails_alone() {
     let timed = Timed::start().await;
     let long = "k".repeat(257);
     let large = vec![b'x'; (256 << 10) + 1];
@@ -90,7 +90,7 @@ async fn a_part_that_is_wrong_fails_alone() {
 }
 
 #[tokio::test]
-async fn keys_are_each_parts_own_and_the_deployment_is_the_calls() {
+async fn keys_are_per_part_and_the_deployment_is_per_request() {
     let timed = Timed::start().await;
     let keyed = |key: &'static str| [("vqs-idempotency-key", key)];
     let (one, two) = (keyed("one"), keyed("two"));
@@ -123,7 +123,7 @@ async fn a_batch_has_1_to_100_parts() {
 }
 
 #[tokio::test]
-async fn what_is_no_batch_is_refused_and_makes_no_topic() {
+async fn a_malformed_batch_is_refused_and_creates_no_topic() {
     let timed = Timed::start().await;
     let path = format!("{TOPIC}/batch");
     let good = body(&[(&[], b"x")]);
@@ -157,7 +157,7 @@ async fn small_batches_are_one_commit_and_large_ones_a_few() {
 }
 
 #[tokio::test]
-async fn a_full_environment_fails_what_is_not_stored_by_then() {
+async fn a_full_environment_fails_the_remaining_parts() {
     let timed = Timed::with(CoreSettings { bytes: 3 << 20, ..CoreSettings::default() }).await;
     let payload = vec![b'x'; 250_000];
     let part: Part<'_> = (&[], &payload);

@@ -23,7 +23,7 @@ fn not_found() -> (u16, String) {
 }
 
 #[tokio::test]
-async fn a_message_is_taken_ahead_of_others_and_only_once() {
+async fn a_message_is_received_out_of_order_and_only_once() {
     let timed = Timed::start().await;
     timed.send(&[], "first").await;
     let id = timed.send(&[("content-type", "text/plain")], "second").await;
@@ -47,7 +47,7 @@ async fn a_message_is_taken_ahead_of_others_and_only_once() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_not_found_and_makes_no_group() {
+async fn a_missing_message_is_not_found_and_creates_no_group() {
     let timed = Timed::start().await;
     let reply = take(&timed, "msg_01KC9Z1V0G00000004Q3HRAZRX", &[]).await;
     assert_eq!(error(&reply), not_found());
@@ -67,7 +67,7 @@ async fn what_is_not_there_is_not_found_and_makes_no_group() {
 }
 
 #[tokio::test]
-async fn a_group_is_made_for_a_message_that_is_there_and_has_all_others() {
+async fn a_group_created_by_a_receive_by_id_gets_all_other_messages() {
     let timed = Timed::start().await;
     timed.send(&[], "other").await;
     let id = timed.send(&[], "wanted").await;
@@ -76,7 +76,7 @@ async fn a_group_is_made_for_a_message_that_is_there_and_has_all_others() {
 }
 
 #[tokio::test]
-async fn a_message_that_is_delayed_is_not_taken_before_its_time() {
+async fn a_delayed_message_cannot_be_received_early() {
     let timed = Timed::start().await;
     let id = timed.send(&[("vqs-delay-seconds", "30")], "x").await;
     let reply = take(&timed, &id, &[]).await;
@@ -108,7 +108,7 @@ async fn a_duplicate_names_its_original() {
 }
 
 #[tokio::test]
-async fn headers_are_those_of_a_receive_but_for_two() {
+async fn the_receive_headers_apply_except_max_messages_and_cursor_fallback() {
     let timed = Timed::start().await;
     let id = timed.send(&[], "x").await;
     timed.send(&[], "y").await;

@@ -19,7 +19,7 @@ async fn three(timed: &Timed) {
 }
 
 #[tokio::test]
-async fn a_pinned_reader_sees_its_deployments_messages_and_another_all() {
+async fn a_pinned_consumer_gets_its_deployments_messages_and_an_unpinned_one_all() {
     let timed = Timed::start().await;
     three(&timed).await;
     assert_eq!(payloads(&timed.receive(&format!("{TOPIC}/consumer/a"), &[TWO]).await), ["two"]);
@@ -29,7 +29,7 @@ async fn a_pinned_reader_sees_its_deployments_messages_and_another_all() {
 }
 
 #[tokio::test]
-async fn pinned_and_unpinned_readers_of_a_group_share_what_is_done() {
+async fn pinned_and_unpinned_consumers_of_a_group_share_progress() {
     let timed = Timed::start().await;
     three(&timed).await;
     let two = timed.receive(GROUP, &[TWO]).await.remove(0);

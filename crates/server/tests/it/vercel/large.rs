@@ -34,7 +34,7 @@ async fn a_payload_of_any_length_comes_back_as_it_was_sent() {
 }
 
 #[tokio::test]
-async fn small_and_large_payloads_come_in_one_answer() {
+async fn small_and_large_payloads_share_a_response() {
     let timed = Timed::start().await;
     let lengths = [5, LARGE, 0, LARGE, 9];
     for bytes in lengths {
@@ -60,7 +60,7 @@ async fn a_large_duplicate_is_read_and_not_stored() {
 }
 
 #[tokio::test]
-async fn an_answer_has_8_mib_or_one_message() {
+async fn a_response_is_limited_to_8_mib_or_one_message() {
     let timed = Timed::start().await;
     let lengths = [5 << 20, 2 << 20, 2 << 20, 9 << 20, 1];
     for bytes in lengths {
@@ -75,7 +75,7 @@ async fn an_answer_has_8_mib_or_one_message() {
 }
 
 #[tokio::test]
-async fn what_was_whole_stays_leased_when_an_answer_breaks_off_and_the_rest_comes_back() {
+async fn an_interrupted_response_revokes_only_the_incomplete_messages() {
     let timed = Timed::start().await;
     for bytes in [100, LARGE, LARGE] {
         timed.send(&[], data(bytes)).await;
@@ -104,7 +104,7 @@ async fn what_was_whole_stays_leased_when_an_answer_breaks_off_and_the_rest_come
 }
 
 #[tokio::test]
-async fn an_early_message_is_settled_while_a_later_one_is_on_its_way() {
+async fn an_early_message_is_settled_while_a_later_one_is_in_transit() {
     let timed = Timed::start().await;
     timed.send(&[], data(100)).await;
     timed.send(&[], data(LARGE)).await;

@@ -33,7 +33,7 @@ async fn an_ack_ends_a_message_for_its_group_and_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn a_lease_that_is_not_held_says_why() {
+async fn a_stale_lease_reports_the_reason() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     let first = timed.receive_one(&[]).await;
@@ -50,7 +50,7 @@ async fn a_lease_that_is_not_held_says_why() {
 }
 
 #[tokio::test]
-async fn a_lease_that_ran_out_is_over_though_nobody_took_the_message() {
+async fn an_expired_lease_is_stale_even_without_a_redelivery() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     let message = timed.receive_one(&[]).await;
@@ -60,7 +60,7 @@ async fn a_lease_that_ran_out_is_over_though_nobody_took_the_message() {
 }
 
 #[tokio::test]
-async fn a_lease_is_another_groups_or_nobodys() {
+async fn a_handle_of_another_group_or_an_invalid_handle_is_refused() {
     let timed = Timed::start().await;
     timed.send(&[("vqs-retention-seconds", "60")], "x").await;
     let message = timed.receive_one(&[]).await;
@@ -95,7 +95,7 @@ async fn a_handle_may_come_percent_encoded() {
 }
 
 #[tokio::test]
-async fn a_change_counts_from_now_longer_or_shorter() {
+async fn a_new_visibility_timeout_counts_from_now_whether_longer_or_shorter() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     let message = timed.receive_one(&[]).await;
@@ -121,7 +121,7 @@ async fn a_change_counts_from_now_longer_or_shorter() {
 }
 
 #[tokio::test]
-async fn a_change_names_whole_seconds_up_to_an_hour() {
+async fn a_visibility_timeout_is_whole_seconds_up_to_an_hour() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     let message = timed.receive_one(&[]).await;
@@ -161,7 +161,7 @@ async fn a_lease_does_not_outlive_its_message_but_may_be_acked_to_its_end() {
 }
 
 #[tokio::test]
-async fn of_two_changes_the_one_that_was_asked_for_later_counts() {
+async fn the_change_with_the_later_client_timestamp_wins() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     let message = timed.receive_one(&[]).await;

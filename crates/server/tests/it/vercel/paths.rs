@@ -18,7 +18,7 @@ async fn any_prefix_leads_to_the_same_topic() {
 }
 
 #[tokio::test]
-async fn what_is_no_endpoint_is_not_found() {
+async fn an_unknown_path_is_not_found() {
     let timed = Timed::start().await;
     for rest in ["orders/", "orders/consumer", "orders/consumer/g/lease", "orders/batch/x", "a/b/c/d/e/f/g"] {
         let path = format!("/api/v3/topic/{rest}");
@@ -29,7 +29,7 @@ async fn what_is_no_endpoint_is_not_found() {
 }
 
 #[tokio::test]
-async fn what_an_endpoint_does_not_take_is_405_and_says_what_it_takes() {
+async fn a_405_lists_the_allowed_methods() {
     let timed = Timed::start().await;
     for (path, taken) in [
         (TOPIC, "POST"),
@@ -50,7 +50,7 @@ async fn what_an_endpoint_does_not_take_is_405_and_says_what_it_takes() {
 }
 
 #[tokio::test]
-async fn names_are_of_letters_digits_and_two_signs() {
+async fn names_allow_letters_digits_hyphens_and_underscores() {
     let timed = Timed::start().await;
     let longest = "t".repeat(255);
     sent(&timed.post(&format!("/api/v3/topic/{longest}"), &[], "").await);
@@ -69,7 +69,7 @@ async fn names_are_of_letters_digits_and_two_signs() {
 }
 
 #[tokio::test]
-async fn web_pages_are_kept_out() {
+async fn cross_site_requests_are_refused() {
     let timed = Timed::start().await;
     let reply = timed.post(TOPIC, &[("host", "evil.example.com")], "x").await;
     assert_eq!(error(&reply).0, 421);
@@ -80,7 +80,7 @@ async fn web_pages_are_kept_out() {
 }
 
 #[tokio::test]
-async fn a_region_has_the_environment_that_it_was_given() {
+async fn a_region_maps_to_its_configured_environment() {
     let engine = Timed::start().await.server.engine;
     let name = |env: &str| EnvironmentName::new("default", "vercel", env).expect("valid");
     engine.create_environment(&name("iad1").to_string()).await.expect("it is made");

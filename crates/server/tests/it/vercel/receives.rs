@@ -5,7 +5,7 @@ use axum::body::Body;
 use super::{GROUP, LINES, PARTS, TOPIC, Timed, error, failure, messages};
 
 #[tokio::test]
-async fn there_is_nothing_where_nothing_was_sent() {
+async fn a_receive_is_empty_if_nothing_was_sent() {
     let timed = Timed::start().await;
     for group in [GROUP, "/api/v3/topic/unknown/consumer/g"] {
         let reply = timed.post(group, &[PARTS], Body::empty()).await;
@@ -15,7 +15,7 @@ async fn there_is_nothing_where_nothing_was_sent() {
 }
 
 #[tokio::test]
-async fn a_group_that_is_empty_is_looked_at_for_nothing() {
+async fn polling_an_empty_group_writes_nothing() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     let first = timed.receive_one(&[]).await;
@@ -28,7 +28,7 @@ async fn a_group_that_is_empty_is_looked_at_for_nothing() {
 }
 
 #[tokio::test]
-async fn messages_come_in_parts_or_in_lines() {
+async fn messages_are_returned_as_multipart_or_ndjson() {
     let timed = Timed::start().await;
     for payload in [&b"a"[..], b"ab", b"abc", b"", b"\r\n--x"] {
         timed.send(&[("content-type", "text/plain;x=\"y\"")], payload).await;
@@ -51,7 +51,7 @@ async fn messages_come_in_parts_or_in_lines() {
 }
 
 #[tokio::test]
-async fn one_message_is_given_unless_more_are_asked_for() {
+async fn a_receive_returns_one_message_by_default() {
     let timed = Timed::start().await;
     for number in 0..12 {
         timed.send(&[], format!("{number}")).await;
@@ -69,7 +69,7 @@ async fn one_message_is_given_unless_more_are_asked_for() {
 }
 
 #[tokio::test]
-async fn a_lease_lasts_a_minute_or_as_long_as_was_asked_for() {
+async fn a_lease_lasts_a_minute_or_the_requested_time() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     for (asked, lasts) in [(None, 60), (Some("1"), 1), (Some("3600"), 3_600)] {
@@ -89,7 +89,7 @@ async fn a_lease_lasts_a_minute_or_as_long_as_was_asked_for() {
 }
 
 #[tokio::test]
-async fn a_timeout_of_nothing_is_a_look() {
+async fn a_zero_visibility_timeout_is_a_peek() {
     let timed = Timed::start().await;
     timed.send(&[], "x").await;
     let look = ("vqs-visibility-timeout-seconds", "0");
@@ -107,7 +107,7 @@ async fn a_timeout_of_nothing_is_a_look() {
 }
 
 #[tokio::test]
-async fn each_group_has_every_message_from_the_beginning_or_from_now_on() {
+async fn each_group_starts_at_the_earliest_or_the_latest_message() {
     let timed = Timed::start().await;
     timed.send(&[], "old").await;
     let group = |name: &str| format!("{TOPIC}/consumer/{name}");
@@ -131,7 +131,7 @@ async fn each_group_has_every_message_from_the_beginning_or_from_now_on() {
 }
 
 #[tokio::test]
-async fn new_messages_go_before_those_that_come_back() {
+async fn new_messages_are_delivered_before_redeliveries() {
     let timed = Timed::start().await;
     timed.send(&[], "first").await;
     let first = timed.receive_one(&[]).await;
@@ -143,7 +143,7 @@ async fn new_messages_go_before_those_that_come_back() {
 }
 
 #[tokio::test]
-async fn no_more_are_in_flight_than_the_call_allows() {
+async fn max_concurrency_limits_the_messages_in_flight() {
     let timed = Timed::start().await;
     for _ in 0..4 {
         timed.send(&[], "x").await;

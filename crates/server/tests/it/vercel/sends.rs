@@ -11,7 +11,7 @@ use crate::harness::HOME;
 const DAY: u64 = 86_400;
 
 #[tokio::test]
-async fn a_message_is_kept_as_it_came_whatever_it_is() {
+async fn any_payload_is_stored_unchanged() {
     let timed = Timed::start().await;
     let mut ids = Vec::new();
     let payloads: [(Option<&str>, &[u8], &str); 6] = [
@@ -83,7 +83,7 @@ async fn a_message_is_stored_as_an_event_with_its_trace() {
 }
 
 #[tokio::test]
-async fn options_are_taken_up_to_their_bounds_and_refused_beyond_them() {
+async fn options_are_accepted_up_to_their_limits_and_refused_beyond_them() {
     let timed = Timed::start().await;
     for headers in [
         &[("vqs-retention-seconds", "60")][..],
@@ -113,7 +113,7 @@ async fn options_are_taken_up_to_their_bounds_and_refused_beyond_them() {
 }
 
 #[tokio::test]
-async fn a_refused_send_makes_no_topic() {
+async fn a_refused_send_creates_no_topic() {
     let timed = Timed::start().await;
     timed.post(TOPIC, &[("vqs-delay-seconds", "x")], "x").await;
     let command = Command::GetQueue { queue: "topics/orders".into() };
@@ -122,7 +122,7 @@ async fn a_refused_send_makes_no_topic() {
 }
 
 #[tokio::test]
-async fn a_delay_hides_and_a_retention_ends() {
+async fn a_delay_hides_a_message_and_retention_expires_it() {
     let timed = Timed::start().await;
     let headers = [("vqs-delay-seconds", "10"), ("vqs-retention-seconds", "100")];
     timed.send(&headers, "late").await;
@@ -159,7 +159,7 @@ async fn a_duplicate_gets_an_id_of_its_own_and_is_never_delivered() {
 }
 
 #[tokio::test]
-async fn a_key_is_its_topics_and_its_deployments_own() {
+async fn a_key_is_scoped_to_its_topic_and_deployment() {
     let timed = Timed::start().await;
     let key = ("vqs-idempotency-key", "k");
     let mut ids = vec![timed.send(&[key], "x").await];
@@ -173,7 +173,7 @@ async fn a_key_is_its_topics_and_its_deployments_own() {
 }
 
 #[tokio::test]
-async fn a_key_counts_for_as_long_as_its_message_lives_and_a_day_at_most() {
+async fn a_key_lasts_as_long_as_its_message_and_at_most_a_day() {
     let timed = Timed::start().await;
     for (retention, window) in [(60, 60), (2 * DAY, DAY)] {
         let (key, retention) = (retention.to_string(), retention.to_string());
@@ -187,7 +187,7 @@ async fn a_key_counts_for_as_long_as_its_message_lives_and_a_day_at_most() {
 }
 
 #[tokio::test]
-async fn limits_and_overload_are_429_and_say_when_to_come_back() {
+async fn limits_and_overload_are_429_with_retry_after() {
     let core = CoreSettings { messages: 1, topics: 1, ..CoreSettings::default() };
     let timed = Timed::with(core).await;
     timed.send(&[], "x").await;
@@ -203,7 +203,7 @@ async fn limits_and_overload_are_429_and_say_when_to_come_back() {
 }
 
 #[tokio::test]
-async fn a_body_beyond_the_servers_bound_is_413() {
+async fn a_body_over_the_servers_limit_is_413() {
     let engine = Timed::start().await.server.engine;
     let server = crate::harness::Server::made(engine, 10, |app| app.with_data_bytes(1 << 20)).await;
     let reply = server.call(axum::http::Method::POST, TOPIC, &[], Body::from(vec![0; (1 << 20) + 1])).await;

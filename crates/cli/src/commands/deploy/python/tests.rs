@@ -50,7 +50,7 @@ fn subscriptions_become_triggers_with_the_groups_of_the_sdk() {
 }
 
 #[test]
-fn a_filter_takes_what_it_matches_and_has_to_match_something() {
+fn a_filter_selects_matching_subscriptions_and_must_match_one() {
     let all = json!([
         {"topic": "emails", "consumer_group": "a"},
         {"topic": "emails-*", "consumer_group": "b"},
@@ -73,7 +73,7 @@ fn a_filter_takes_what_it_matches_and_has_to_match_something() {
 }
 
 #[test]
-fn what_a_subscription_cannot_be_is_refused_with_the_place() {
+fn an_invalid_subscription_is_refused_with_its_location() {
     for (found, wanted) in [
         (json!([]), "(jobs.worker:app) subscribes to nothing"),
         (json!([{"topic": "a b", "consumer_group": "g"}]), "subscribes to a b as g: invalid topic"),
@@ -89,7 +89,7 @@ fn what_a_subscription_cannot_be_is_refused_with_the_place() {
 }
 
 #[test]
-fn a_failure_of_python_ends_with_its_traceback_and_what_to_do() {
+fn a_python_failure_ends_with_its_traceback_and_advice() {
     let (directory, source, project) =
         project(&format!("[project]\ndependencies = [\"celery\"]\n{SUBSCRIBER}"));
     let here = directory.path().display();

@@ -68,7 +68,7 @@ fn triggers_of_functions_and_services_are_read() {
 }
 
 #[test]
-fn triggers_of_other_types_are_passed_over_with_a_note() {
+fn triggers_of_other_types_are_skipped_with_a_note() {
     let document = with(json!({"type": "cron/v1", "schedule": "* * * * *"}));
     let document = read_text(&document.to_string()).expect("it is read");
     assert!(document.functions.is_empty());
@@ -79,7 +79,7 @@ fn triggers_of_other_types_are_passed_over_with_a_note() {
 }
 
 #[test]
-fn a_trigger_that_is_wrong_is_refused_by_its_place_key_and_range() {
+fn an_invalid_trigger_is_refused_with_its_location_key_and_range() {
     let v2 = |key: &str, value: Value| {
         let mut trigger = json!({"type": "queue/v2beta", "topic": "t"});
         trigger[key] = value;
@@ -147,7 +147,7 @@ fn a_function_has_one_trigger_whose_group_follows_from_it() {
 }
 
 #[test]
-fn what_has_another_shape_is_refused() {
+fn values_of_the_wrong_type_are_refused() {
     for (document, wanted) in [
         (json!([]), "it is a list, expected an object"),
         (json!({"functions": []}), "functions is a list, expected an object"),
@@ -171,7 +171,7 @@ fn what_has_another_shape_is_refused() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_told_with_the_place() {
+fn an_unreadable_file_is_reported_with_the_error_location() {
     let told = read_text("{\n  \"functions\": {,}\n}").expect_err("no JSON").text();
     assert!(told.contains("cannot read ") && told.contains("line 2 column 17"), "{told}");
     let told = read_text("{\n  \"version\": 2 // current\n}").expect_err("a comment").text();

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::Work;
 use super::capture::{self, Captured};
 use crate::commands::why;
-use crate::commands::work::child::{self, Ended, LEASE_LOST, TOLD_TO_STOP};
+use crate::commands::work::child::{self, Ended, LEASE_LOST, WORKER_STOPPED};
 use crate::commands::work::report::Report;
 use crate::commands::work::session::Session;
 
@@ -78,7 +78,7 @@ impl Runner {
             match active.cancelled().await {
                 Cancellation::LeaseLost => LEASE_LOST,
                 Cancellation::TimedOut => TIMED_OUT,
-                _ => TOLD_TO_STOP,
+                _ => WORKER_STOPPED,
             }
         };
         let job = &active.job;

@@ -64,7 +64,7 @@ fn carried(reply: &Reply) -> Vec<Sequence> {
 }
 
 /// Removes messages that have since been deleted from a response.
-fn take_out_missing(outcome: &mut Outcome, contents: &[Option<Arc<MessageContent>>]) {
+fn remove_missing(outcome: &mut Outcome, contents: &[Option<Arc<MessageContent>>]) {
     let mut present = contents.iter().map(Option::is_some);
     let mut is_present = || present.next().unwrap_or(false);
     match outcome {
@@ -79,12 +79,12 @@ fn take_out_missing(outcome: &mut Outcome, contents: &[Option<Arc<MessageContent
 
 impl Environment {
     /// Attaches cached contents to responses, and starts one read per round for the rest.
-    pub(super) fn attach_contents(&mut self, answers: Vec<Wanted>, actions: &mut Vec<Action>) -> Vec<Held> {
+    pub(super) fn attach_contents(&mut self, responses: Vec<Wanted>, actions: &mut Vec<Action>) -> Vec<Held> {
         let mut missing: Vec<Sequence> = Vec::new();
-        let mut held = Vec::with_capacity(answers.len());
+        let mut held = Vec::with_capacity(responses.len());
         let read = self.next_read;
         let mut users = 0;
-        for Wanted { ticket, reply } in answers {
+        for Wanted { ticket, reply } in responses {
             let before = missing.len();
             let carried = carried(&reply);
             let mut contents = Vec::with_capacity(carried.len());
@@ -109,8 +109,8 @@ impl Environment {
     }
 
     /// Releases the responses of a durable commit, except those that still wait for contents.
-    pub(super) fn release(&mut self, answers: Vec<Held>, actions: &mut Vec<Action>) {
-        for answer in answers {
+    pub(super) fn release(&mut self, responses: Vec<Held>, actions: &mut Vec<Action>) {
+        for answer in responses {
             let waits = answer.read.and_then(|read| self.content_reads.get_mut(&read));
             match waits {
                 Some(read) if read.result.is_none() => read.held.push(answer),
@@ -138,8 +138,8 @@ impl Environment {
             }
         };
         if contents.iter().any(Option::is_none) {
-            self.take_back_missing(&outcome, &contents, &damaged);
-            take_out_missing(&mut outcome, &contents);
+            self.revoke_missing(&outcome, &contents, &damaged);
+            remove_missing(&mut outcome, &contents);
         }
         let contents = contents.into_iter().flatten().collect();
         actions.push(Action::Answer(ticket, EnvironmentAnswer { outcome, contents }));
@@ -173,7 +173,7 @@ impl Environment {
     }
 
     /// Revokes a group's leases on messages that were deleted from the topic before they could be read.
-    fn take_back_missing(
+    fn revoke_missing(
         &mut self,
         outcome: &Outcome,
         contents: &[Option<Arc<MessageContent>>],

@@ -107,7 +107,7 @@ impl Auditor {
             };
             message.queue = number;
             message.revived = true;
-            message.begin_afresh(unseen, answered.index);
+            message.reset_attempts(unseen, answered.index);
         }
         Ok(())
     }
@@ -166,6 +166,6 @@ impl Auditor {
         message.queue = target;
         message.moved = true;
         message.revived = false;
-        message.begin_afresh(unseen, answered.index);
+        message.reset_attempts(unseen, answered.index);
     }
 }

@@ -1,23 +1,23 @@
 //! Runs the simulation of application transactions. `SIM_SEED=n` runs one seed, and `SIM_SEEDS=n` runs n seeds.
 
-use millpond_sim::{Met, Trace, run_beside};
+use millpond_sim::{Trace, TransactionCoverage, run_transactions};
 
-use crate::seeds::{live_through, number, report};
+use crate::seeds::{number, report, run_seeds};
 
 const SEEDS_BY_DEFAULT: u64 = 200;
 
 #[test]
-fn no_world_beside_the_owner_breaks_a_promise() {
+fn application_transactions_keep_their_guarantees_under_faults() {
     if let Some(seed) = number("SIM_SEED") {
-        if let Err(failure) = run_beside(seed, Trace::recording()) {
+        if let Err(failure) = run_transactions(seed, Trace::recording()) {
             panic!("{}", report(&failure));
         }
         return;
     }
     let seeds = number("SIM_SEEDS").unwrap_or(SEEDS_BY_DEFAULT);
-    let mut all = Met::default();
+    let mut all = TransactionCoverage::default();
     let mut failures = Vec::new();
-    for (_, result) in live_through(0..seeds, |seed| run_beside(seed, Trace::default())) {
+    for (_, result) in run_seeds(0..seeds, |seed| run_transactions(seed, Trace::default())) {
         match result {
             Ok((met, _)) => {
                 all.sent += met.sent;
@@ -32,7 +32,7 @@ fn no_world_beside_the_owner_breaks_a_promise() {
     }
     println!("{all:?} in {seeds} seeds");
     assert!(failures.is_empty(), "{} of {seeds} seeds failed:\n{}", failures.len(), failures.join("\n"));
-    let Met { sent, settled, late, rolled_back, refused, failures } = all;
+    let TransactionCoverage { sent, settled, late, rolled_back, refused, failures } = all;
     for (what, count) in [
         ("sent", sent),
         ("settled", settled),
@@ -46,8 +46,8 @@ fn no_world_beside_the_owner_breaks_a_promise() {
 }
 
 #[test]
-fn a_seed_always_gives_the_same_world_beside() {
-    let lines = |seed| match run_beside(seed, Trace::recording()) {
+fn a_seed_replays_the_same_run_of_transactions() {
+    let lines = |seed| match run_transactions(seed, Trace::recording()) {
         Ok((_, trace)) => trace.lines().to_vec(),
         Err(failure) => failure.trace.lines().to_vec(),
     };

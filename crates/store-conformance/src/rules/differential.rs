@@ -231,7 +231,7 @@ impl Model {
     }
 }
 
-pub(super) fn random_commits_read_as_from_memory(place: &mut dyn Place) {
+pub(super) fn random_commits_match_the_memory_store(place: &mut dyn Place) {
     let (factory, memory) = (place.factory(), MemoryDisk::new());
     let mut owner = Owner::open(factory.as_ref());
     let mut reference = Owner::open(&memory);

@@ -1,5 +1,5 @@
-//! Transcript verbs that simulate SQL. `beside send a b`, `beside complete a#1`, `beside fail a#1 delay=5`,
-//! `beside extend a#1 by=60`, `beside cancel a` and `beside allow` write external commands, and `take_in`
+//! Transcript verbs that simulate SQL. `sql send a b`, `sql complete a#1`, `sql fail a#1 delay=5`,
+//! `sql extend a#1 by=60`, `sql cancel a` and `sql allow` write external commands, and `take_in`
 //! applies the pending ones. `hold a#1` and `let_go a#1` take and release a claim as an open transaction
 //! would, and `claims` lists the stored claims.
 
@@ -16,9 +16,9 @@ use super::world::World;
 
 impl World {
     /// Runs a SQL-related verb. Returns `None` if the line is a client command instead.
-    pub(super) fn happen_beside(&mut self, words: &Words<'_>) -> Option<Vec<String>> {
+    pub(super) fn run_sql_verb(&mut self, words: &Words<'_>) -> Option<Vec<String>> {
         match words.verb {
-            "beside" => self.write_beside(words),
+            "sql" => self.write_external(words),
             "hold" => {
                 let key = self.key_of(words.bare[0]);
                 self.store.claims.insert(key, Claim::Held);
@@ -27,8 +27,8 @@ impl World {
                 let key = self.key_of(words.bare[0]);
                 self.store.claims.remove(&key);
             }
-            "leases_wait" => self.core.set_leases_wait(true),
-            "leases_end" => self.core.set_leases_wait(false),
+            "leases_wait" => self.core.set_defer_leases(true),
+            "leases_end" => self.core.set_defer_leases(false),
             "claims" => {
                 let claims = self.store.claims.iter();
                 let shown = claims.map(|(key, claim)| format!("{}:{claim:?}", key.delivery).to_lowercase());
@@ -51,13 +51,13 @@ impl World {
         LeaseKey { delivery: lease.delivery, generation: lease.generation }
     }
 
-    fn write_beside(&mut self, words: &Words<'_>) {
+    fn write_external(&mut self, words: &Words<'_>) {
         let queue: Box<str> = words.get("queue").unwrap_or("jobs").into();
         let subject = |at: usize| words.bare.get(at).copied().unwrap_or_default();
         match subject(0) {
             "send" => {
                 for name in words.bare.iter().skip(1) {
-                    let send = self.sent_beside(words, name, &queue);
+                    let send = self.external_send(words, name, &queue);
                     self.write(ExternalCommand::Send(Box::new(send)));
                 }
             }
@@ -90,7 +90,7 @@ impl World {
         self.written.push(External { id: ExternalId(self.last_written), command });
     }
 
-    fn sent_beside(&mut self, words: &Words<'_>, name: &str, queue: &str) -> ExternalSend {
+    fn external_send(&mut self, words: &Words<'_>, name: &str, queue: &str) -> ExternalSend {
         self.last_written += 1;
         let sequence = Sequence(Sequence::FIRST_EXTERNAL.0 + self.last_written);
         let message = MessageId { sent_at: self.now, sequence, nonce: 9 };

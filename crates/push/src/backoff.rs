@@ -6,17 +6,17 @@ const FIRST: Duration = Duration::from_millis(50);
 const LONGEST: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct Backoff {
     next: Duration,
 }
 
-impl Default for Patience {
+impl Default for Backoff {
     fn default() -> Self {
         Self { next: FIRST }
     }
 }
 
-impl Patience {
+impl Backoff {
     /// Starts at the maximum delay, for errors that are unlikely to clear soon.
     pub(crate) fn long() -> Self {
         Self { next: LONGEST }

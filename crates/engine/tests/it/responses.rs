@@ -11,7 +11,7 @@ use millpond_test_wait::eventually_async;
 use crate::support::{ENVIRONMENT, World, lease, leased, send};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_grant_whose_answer_was_not_delivered_goes_back_uncounted() {
+async fn an_undelivered_lease_is_revoked_without_counting_a_delivery() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
     world.send("mail", "hello").await;
@@ -24,7 +24,7 @@ async fn a_grant_whose_answer_was_not_delivered_goes_back_uncounted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_caller_that_leaves_spends_nothing() {
+async fn a_cancelled_request_uses_no_attempt() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
     for _ in 0..50 {
@@ -42,7 +42,7 @@ async fn a_caller_that_leaves_spends_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_caller_that_leaves_takes_no_room_and_holds_no_end_up() {
+async fn a_cancelled_request_frees_its_mailbox_capacity_and_does_not_block_shutdown() {
     let settings = EngineSettings { mailbox_commands: 4, ..EngineSettings::default() };
     let world = World::with_settings(settings, Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
@@ -60,7 +60,7 @@ async fn a_caller_that_leaves_takes_no_room_and_holds_no_end_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn going_down_answers_waiting_calls_with_nothing() {
+async fn shutdown_ends_long_polls_with_empty_results() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
     let engine = world.engine.clone();
@@ -95,7 +95,7 @@ async fn no_command_is_forgotten_between_two_turns() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_does_not_fit_into_an_answer_stays_in_the_queue_uncounted() {
+async fn messages_that_exceed_the_response_size_stay_queued_without_a_delivery() {
     let world = World::over(Arc::new(new_store())).await;
     world.create("mail", QueueSpec::default()).await;
     for _ in 0..5 {

@@ -70,7 +70,7 @@ fn take_three(server: &Server, more: &[&str]) -> Vec<Value> {
 }
 
 #[test]
-fn a_backup_of_a_running_server_is_restored_and_its_leases_are_over() {
+fn restoring_an_online_backup_invalidates_its_leases() {
     let directory = tempfile::tempdir().expect("a directory");
     let (data, other) = (directory.path().join("data"), directory.path().join("other"));
     let server = filled(&data);
@@ -100,7 +100,7 @@ fn a_backup_of_a_running_server_is_restored_and_its_leases_are_over() {
 }
 
 #[test]
-fn a_directory_that_nobody_serves_is_backed_up_and_moved_without_changing_it() {
+fn an_offline_directory_is_backed_up_and_exported_without_changing_it() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| text(&directory.path().join(name)).to_owned();
     stop(filled(&directory.path().join("data")));
@@ -126,7 +126,7 @@ fn a_directory_that_nobody_serves_is_backed_up_and_moved_without_changing_it() {
 }
 
 #[test]
-fn an_import_that_was_broken_off_is_served_by_nobody_and_goes_on() {
+fn an_interrupted_import_is_not_served_and_can_be_resumed() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| text(&directory.path().join(name)).to_owned();
     stop(filled(&directory.path().join("data")));
@@ -188,7 +188,7 @@ fn an_export_goes_through_a_pipe() {
 }
 
 #[test]
-fn what_cannot_be_moved_is_said_with_what_to_do() {
+fn backup_export_and_import_errors_come_with_advice() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| text(&directory.path().join(name)).to_owned();
     let (data, none) = (path("data"), path("none"));

@@ -12,9 +12,9 @@ use millpond_core::row::{DataKind, MessageContent};
 use millpond_core::time::Timestamp;
 use millpond_core::{Command, Outcome};
 use millpond_engine::environment::{EnvironmentAnswer, Ticket};
-use millpond_store::BesideError;
+use millpond_store::AppTransactionError;
 
-use super::ledger::{Hand, Written};
+use super::ledger::{HeldLease, Written};
 use super::{ENVIRONMENT, Open, QUEUE, World};
 use crate::auditor::{Breach, Verdict, demand};
 
@@ -30,7 +30,7 @@ impl World {
             0 => self.begin(),
             1 | 2 => self.send(),
             3 | 4 => self.lease(2),
-            5..=7 => self.use_a_hand()?,
+            5..=7 => self.use_a_lease()?,
             8 => self.write_more(),
             9 | 10 => {
                 let late = self.streams.workload.chance(500);
@@ -47,10 +47,10 @@ impl World {
 
     fn begin(&mut self) {
         if self.open.len() < OPEN_MAX {
-            let mut beside = millpond_store::MemoryDisk::beside(&self.disk, ENVIRONMENT);
-            beside.set_now(self.now());
+            let mut app = millpond_store::MemoryDisk::app_transaction(&self.disk, ENVIRONMENT);
+            app.set_now(self.now());
             let written = Written { began: self.ledger.moment(), ..Written::default() };
-            self.open.push(Open { beside, written });
+            self.open.push(Open { app, written });
         }
     }
 
@@ -62,7 +62,7 @@ impl World {
         let index = self.streams.workload.size(0, self.open.len() - 1);
         let now = self.now();
         let open = self.open.get_mut(index)?;
-        open.beside.set_now(now);
+        open.app.set_now(now);
         Some(open)
     }
 
@@ -85,15 +85,15 @@ impl World {
         };
         let key = send.key.clone();
         let Some(open) = self.some_open() else { return };
-        if let Ok(id) = open.beside.send(send) {
+        if let Ok(id) = open.app.send(send) {
             open.written.sends.push((id, key));
             self.trace.note(|| format!("{id} is sent from beside"));
         }
     }
 
     pub(super) fn allow_settle(&mut self) -> Verdict {
-        let mut beside = self.disk.beside(ENVIRONMENT);
-        let allowed = beside.allow_settle(QUEUE).and_then(|()| beside.commit());
+        let mut app = self.disk.app_transaction(ENVIRONMENT);
+        let allowed = app.allow_settle(QUEUE).and_then(|()| app.commit());
         demand!(allowed == Ok(()), "it cannot be allowed: {allowed:?}");
         Ok(())
     }
@@ -103,15 +103,15 @@ impl World {
         let random = &mut self.streams.workload;
         let by = random.millis(1_000, 60_000);
         let cancelled = random.pick(&ids).copied().filter(|_| random.chance(80));
-        let hand = random.pick(&self.hands).copied();
+        let hand = random.pick(&self.held_leases).copied();
         let Some(open) = self.some_open() else { return };
         if let Some(id) = cancelled {
-            if open.beside.cancel(QUEUE, id).is_ok() {
+            if open.app.cancel(QUEUE, id).is_ok() {
                 open.written.cancels.push(id);
             }
         } else if let Some(hand) = hand {
             // The lease may have ended by then.
-            let _ = open.beside.extend(QUEUE, hand.lease, by);
+            let _ = open.app.extend(QUEUE, hand.lease, by);
         }
     }
 
@@ -130,15 +130,15 @@ impl World {
     }
 
     /// Lets a worker act on its lease, usually in a transaction.
-    fn use_a_hand(&mut self) -> Verdict {
-        if self.hands.is_empty() {
+    fn use_a_lease(&mut self) -> Verdict {
+        if self.held_leases.is_empty() {
             return Ok(());
         }
-        let index = self.streams.workload.size(0, self.hands.len() - 1);
-        let hand = self.hands.swap_remove(index);
+        let index = self.streams.workload.size(0, self.held_leases.len() - 1);
+        let hand = self.held_leases.swap_remove(index);
         match self.streams.workload.below(10) {
-            0..=5 => self.settle_beside(hand, true),
-            6 => self.settle_beside(hand, false),
+            0..=5 => self.settle_from_sql(hand, true),
+            6 => self.settle_from_sql(hand, false),
             7 => self.settle(hand, SettleAction::Ack),
             8 => self.settle(hand, SettleAction::Nack(None)),
             // The worker abandons the lease.
@@ -147,13 +147,10 @@ impl World {
         Ok(())
     }
 
-    fn settle_beside(&mut self, hand: Hand, complete: bool) {
+    fn settle_from_sql(&mut self, hand: HeldLease, complete: bool) {
         let Some(open) = self.some_open() else { return };
-        let done = if complete {
-            open.beside.complete(hand.lease, None)
-        } else {
-            open.beside.fail(hand.lease, None)
-        };
+        let done =
+            if complete { open.app.complete(hand.lease, None) } else { open.app.fail(hand.lease, None) };
         if done.is_ok() {
             let list = if complete { &mut open.written.completes } else { &mut open.written.fails };
             list.push(hand);
@@ -162,7 +159,7 @@ impl World {
             .note(|| format!("{:?} is settled from beside, complete: {complete}: {done:?}", hand.lease));
     }
 
-    fn settle(&mut self, hand: Hand, action: SettleAction) {
+    fn settle(&mut self, hand: HeldLease, action: SettleAction) {
         let settlement =
             Settlement { queue: QUEUE.into(), lease: hand.lease, action, holder: Default::default() };
         let settle = Settle { settlements: vec![settlement], sends: Vec::new(), require: Require::Fresh };
@@ -171,23 +168,23 @@ impl World {
 
     /// Commits or rolls back a transaction.
     pub(super) fn end(&mut self, open: Open) -> Verdict {
-        let Open { beside, written } = open;
+        let Open { app, written } = open;
         if self.streams.workload.chance(300) {
             self.trace.note(|| format!("rolled back: {written:?}"));
             self.met.rolled_back += 1;
-            beside.roll_back();
+            app.roll_back();
             return Ok(());
         }
         let late = written.completes.iter().filter(|hand| hand.until <= self.now()).count();
         self.met.late += u64::try_from(late).unwrap_or(0);
-        match beside.commit() {
+        match app.commit() {
             Ok(()) => {
                 self.trace.note(|| format!("committed: {written:?}"));
                 self.met.sent += u64::try_from(written.sends.len()).unwrap_or(0);
                 self.met.settled += u64::try_from(written.completes.len()).unwrap_or(0);
                 self.ledger.committed(&written)
             }
-            Err(BesideError::Over) => Ok(()),
+            Err(AppTransactionError::Over) => Ok(()),
             Err(error) => Err(Breach(format!("a transaction did not commit: {error:?}"))),
         }
     }
@@ -195,8 +192,8 @@ impl World {
     /// Returns the leases that open transactions are settling.
     fn held(&self) -> Vec<LeaseRef> {
         let settled = |open: &Open| {
-            let hands = open.written.completes.iter().chain(&open.written.fails);
-            hands.map(|hand| hand.lease).collect::<Vec<_>>()
+            let held_leases = open.written.completes.iter().chain(&open.written.fails);
+            held_leases.map(|hand| hand.lease).collect::<Vec<_>>()
         };
         self.open.iter().flat_map(settled).collect()
     }
@@ -209,7 +206,7 @@ impl World {
                 let held = self.held();
                 for grant in grants {
                     self.ledger.granted(grant, &held)?;
-                    self.hands.push(Hand { lease: grant.lease(), until: grant.lease_until });
+                    self.held_leases.push(HeldLease { lease: grant.lease(), until: grant.lease_until });
                 }
                 Ok(())
             }
@@ -229,7 +226,7 @@ impl World {
 
     /// Drains the queue: leases the remaining messages, and acks them or completes them from SQL.
     pub(super) fn finish_or_lease(&mut self) -> Verdict {
-        let Some(hand) = self.hands.pop() else {
+        let Some(hand) = self.held_leases.pop() else {
             self.lease(5);
             return Ok(());
         };
@@ -237,13 +234,13 @@ impl World {
             self.settle(hand, SettleAction::Ack);
             return Ok(());
         }
-        let mut beside = self.disk.beside(ENVIRONMENT);
-        beside.set_now(self.now());
+        let mut app = self.disk.app_transaction(ENVIRONMENT);
+        app.set_now(self.now());
         let mut written = Written { began: self.ledger.moment(), ..Written::default() };
-        if beside.complete(hand.lease, None).is_ok() {
+        if app.complete(hand.lease, None).is_ok() {
             written.completes.push(hand);
         }
-        let committed = beside.commit();
+        let committed = app.commit();
         demand!(committed == Ok(()), "a transaction did not commit: {committed:?}");
         self.ledger.committed(&written)
     }

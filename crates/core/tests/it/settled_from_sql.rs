@@ -3,17 +3,17 @@
 use crate::check::check;
 
 #[test]
-fn a_settlement_ends_a_lease_with_the_commit_that_takes_it_in() {
+fn a_settlement_ends_a_lease_in_the_commit_that_applies_it() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a b
         -> sent
         lease max=2
         -> a#1 deliveries=1 until=30, b#1 deliveries=1 until=30
-        beside complete a#1
-        beside fail b#1 delay=5
+        sql complete a#1
+        sql fail b#1 delay=5
         claims
         -> 1:settled 2:settled
         take_in
@@ -28,20 +28,20 @@ fn a_settlement_ends_a_lease_with_the_commit_that_takes_it_in() {
 
 /// The worker acks or nacks a lease that its handler settled, and gets the same response before and after intake.
 #[test]
-fn what_its_holder_settled_in_a_transaction_is_no_lost_lease() {
+fn a_lease_that_its_holder_settled_from_sql_is_not_reported_stale() {
     for take_in in [["", "take_in"], ["take_in", ""]] {
         let [late, early] = take_in;
         check(&format!(
             "create jobs
-            beside allow
+            sql allow
             take_in
             send a b c
             -> sent
             lease max=3
             -> a#1 deliveries=1 until=30, b#1 deliveries=1 until=30, c#1 deliveries=1 until=30
-            beside complete a#1
-            beside complete b#1
-            beside fail c#1 delay=5
+            sql complete a#1
+            sql complete b#1
+            sql fail c#1 delay=5
             {early}
             extend a#1
             ack a#1
@@ -60,16 +60,16 @@ fn what_its_holder_settled_in_a_transaction_is_no_lost_lease() {
 }
 
 #[test]
-fn a_committed_settlement_wins_over_the_end_of_its_lease() {
+fn a_committed_settlement_wins_over_lease_expiry() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a
         -> sent
         lease
         -> a#1 deliveries=1 until=30
-        beside complete a#1
+        sql complete a#1
         after 31
         show
         -> leased=1 why=all_leased until=32
@@ -82,10 +82,10 @@ fn a_committed_settlement_wins_over_the_end_of_its_lease() {
 }
 
 #[test]
-fn the_flag_outlives_a_change_of_policies_and_a_reopening() {
+fn the_sql_settlement_flag_survives_an_update_and_a_restart() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         update jobs timeout=40
         -> generation=2 revision=3
@@ -102,10 +102,10 @@ fn the_flag_outlives_a_change_of_policies_and_a_reopening() {
 }
 
 #[test]
-fn a_cancellation_ends_what_nobody_settles() {
+fn a_cancellation_applies_unless_a_transaction_is_settling_the_lease() {
     check(
         "create jobs finished=100
-        beside allow
+        sql allow
         take_in
         send a b c d
         -> sent
@@ -115,10 +115,10 @@ fn a_cancellation_ends_what_nobody_settles() {
         lease
         -> c#1 deliveries=1 until=30
         hold a#1
-        beside cancel a
-        beside cancel b
-        beside cancel c
-        beside cancel d
+        sql cancel a
+        sql cancel b
+        sql cancel c
+        sql cancel d
         take_in
         get a
         -> a leased counts=1/0/0 due=30 expires=345600
@@ -134,7 +134,7 @@ fn a_cancellation_ends_what_nobody_settles() {
 }
 
 #[test]
-fn an_extension_from_beside_counts_before_its_lease_ends() {
+fn a_sql_extension_applies_before_its_lease_expires() {
     check(
         "create jobs
         send a
@@ -142,7 +142,7 @@ fn an_extension_from_beside_counts_before_its_lease_ends() {
         lease
         -> a#1 deliveries=1 until=30
         later 20
-        beside extend a#1 by=60
+        sql extend a#1 by=60
         leases_wait
         after 5
         take_in
@@ -164,7 +164,7 @@ fn an_extension_from_beside_counts_before_its_lease_ends() {
 
 /// It is capped at twelve hours from the grant, because the sender cannot receive an error.
 #[test]
-fn an_extension_from_beside_lasts_as_long_as_a_lease_may() {
+fn a_sql_extension_is_capped_at_the_maximum_lease_duration() {
     check(
         "create jobs
         send a
@@ -172,7 +172,7 @@ fn an_extension_from_beside_lasts_as_long_as_a_lease_may() {
         lease
         -> a#1 deliveries=1 until=30
         later 20
-        beside extend a#1 by=43200
+        sql extend a#1 by=43200
         take_in
         held a#1
         -> held until=43200",
@@ -183,13 +183,13 @@ fn an_extension_from_beside_lasts_as_long_as_a_lease_may() {
 fn a_settlement_in_a_restored_copy_counts() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a b
         -> sent
         lease max=2
         -> a#1 deliveries=1 until=30, b#1 deliveries=1 until=30
-        beside complete a#1
+        sql complete a#1
         leases_wait
         restore wait
         take_in
@@ -205,7 +205,7 @@ fn a_settlement_in_a_restored_copy_counts() {
 fn a_lease_of_a_restored_copy_is_left_to_the_transaction_that_holds_it() {
     check(
         "create jobs
-        beside allow
+        sql allow
         take_in
         send a b c
         -> sent
@@ -219,7 +219,7 @@ fn a_lease_of_a_restored_copy_is_left_to_the_transaction_that_holds_it() {
         -> ready=1 leased=2 why=delivering
         ack a#1
         -> stale a
-        beside complete a#1
+        sql complete a#1
         take_in
         let_go b#1
         after 1
@@ -231,12 +231,12 @@ fn a_lease_of_a_restored_copy_is_left_to_the_transaction_that_holds_it() {
 }
 
 #[test]
-fn a_group_is_settled_from_beside_by_its_own_flag() {
+fn a_group_has_its_own_sql_settlement_flag() {
     check(
         "create topics/t
         create topics/t/groups/g
         create topics/t/groups/h
-        beside allow queue=topics/t/groups/g
+        sql allow queue=topics/t/groups/g
         take_in
         send a queue=topics/t
         -> sent
@@ -251,7 +251,7 @@ fn a_group_is_settled_from_beside_by_its_own_flag() {
         -> leased=1 why=all_leased until=61
         show queue=topics/t/groups/h
         -> ready=1 why=no_consumer since=0
-        beside complete a#1
+        sql complete a#1
         take_in
         show queue=topics/t/groups/g
         -> why=empty",

@@ -20,7 +20,7 @@ use crate::extract::Environment;
 const TRIES: usize = 10;
 
 /// Returns the command that creates a topic, group or partition with default settings.
-pub(crate) fn make(name: Box<str>, start: Start) -> CreateQueue {
+pub(crate) fn create_command(name: Box<str>, start: Start) -> CreateQueue {
     CreateQueue {
         spec: default_of(name::called(&name).0),
         name,
@@ -32,9 +32,9 @@ pub(crate) fn make(name: Box<str>, start: Start) -> CreateQueue {
 
 /// A command, and the errors of its nacks.
 #[derive(Clone)]
-pub(crate) struct Reporting(pub(crate) Command, pub(crate) NackErrors);
+pub(crate) struct CommandWithErrors(pub(crate) Command, pub(crate) NackErrors);
 
-impl From<Command> for Reporting {
+impl From<Command> for CommandWithErrors {
     fn from(command: Command) -> Self {
         Self(command, Vec::new())
     }
@@ -43,7 +43,7 @@ impl From<Command> for Reporting {
 impl App {
     /// Creates the default topic unless it exists.
     pub(crate) async fn ensure_default_topic(&self, environment: &Environment) -> Result<(), ApiError> {
-        let create = make(name::topic(DEFAULT_TOPIC), Start::default());
+        let create = create_command(name::topic(DEFAULT_TOPIC), Start::default());
         match self.submit(environment, Command::CreateQueue(create)).await {
             Err(error) if error.code() != ErrorCode::TopicAlreadyExists => Err(error),
             _ => Ok(()),
@@ -68,28 +68,28 @@ impl App {
         self.submit_event(environment, command).await
     }
 
-    /// As [`App::ask`]. If the command needs a missing resource that is in `makes`, creates all of those in
+    /// As [`App::ask`]. If the command needs a missing resource that is in `create_if_missing`, creates all of those in
     /// order and retries.
-    pub(crate) async fn ask_making(
+    pub(crate) async fn ask_creating(
         &self,
         environment: &Environment,
-        makes: &[CreateQueue],
-        command: impl Into<Reporting>,
+        create_if_missing: &[CreateQueue],
+        command: impl Into<CommandWithErrors>,
     ) -> Result<Answer, ApiError> {
         let command = command.into();
         for _ in 1..TRIES {
-            if makes.is_empty() {
+            if create_if_missing.is_empty() {
                 break;
             }
             let mut answer = self.ask(environment, command.clone()).await?;
             let Outcome::Rejected(Rejection::QueueNotFound { name }) = &answer.outcome else {
                 return Ok(answer);
             };
-            if !makes.iter().any(|make| make.name == *name) {
+            if !create_if_missing.iter().any(|create_command| create_command.name == *name) {
                 return Ok(answer);
             }
-            for make in makes {
-                let made = self.ask(environment, Command::CreateQueue(make.clone())).await?.outcome;
+            for create_command in create_if_missing {
+                let made = self.ask(environment, Command::CreateQueue(create_command.clone())).await?.outcome;
                 match made {
                     // It existed already, or a concurrent request created it.
                     Outcome::Rejected(Rejection::QueueAlreadyExists { .. }) => {}
@@ -104,34 +104,38 @@ impl App {
         self.ask(environment, command).await
     }
 
-    /// As [`App::ask_making`], but a rejection is an error.
-    pub(crate) async fn submit_making(
+    /// As [`App::ask_creating`], but a rejection is an error.
+    pub(crate) async fn submit_creating(
         &self,
         environment: &Environment,
-        makes: &[CreateQueue],
-        command: impl Into<Reporting>,
+        create_if_missing: &[CreateQueue],
+        command: impl Into<CommandWithErrors>,
     ) -> Result<Answer, ApiError> {
-        let answer = self.ask_making(environment, makes, command).await?;
+        let answer = self.ask_creating(environment, create_if_missing, command).await?;
         match answer.outcome {
             Outcome::Rejected(rejection) => Err(rejection.into()),
             _ => Ok(answer),
         }
     }
 
-    /// As [`App::submit_once`], creating missing resources like [`App::ask_making`].
-    pub(crate) async fn submit_once_making(
+    /// As [`App::submit_once`], creating missing resources like [`App::ask_creating`].
+    pub(crate) async fn submit_once_creating(
         &self,
         environment: &Environment,
-        makes: &[CreateQueue],
+        create_if_missing: &[CreateQueue],
         key: Option<Idempotency>,
-        command: impl Into<Reporting>,
+        command: impl Into<CommandWithErrors>,
     ) -> Result<(Outcome, bool), ApiError> {
-        let Reporting(command, errors) = command.into();
+        let CommandWithErrors(command, errors) = command.into();
         let command = match key {
             Some(idempotency) => Command::Once(Once { idempotency, command: Box::new(command) }),
             None => command,
         };
-        match self.submit_making(environment, makes, Reporting(command, errors)).await?.outcome {
+        match self
+            .submit_creating(environment, create_if_missing, CommandWithErrors(command, errors))
+            .await?
+            .outcome
+        {
             Outcome::Repeated(first) => Ok((*first, true)),
             outcome => Ok((outcome, false)),
         }

@@ -13,14 +13,14 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 /// A private mount or network namespace.
 #[derive(Debug)]
-pub struct Apart {
+pub struct Namespace {
     /// Exits when its stdin closes.
     holder: Child,
     has_files: bool,
     has_network: bool,
 }
 
-impl Apart {
+impl Namespace {
     /// Creates a mount namespace with a tmpfs of `mebibytes` MiB on a directory.
     ///
     /// # Errors
@@ -120,7 +120,7 @@ impl Apart {
     }
 }
 
-impl Drop for Apart {
+impl Drop for Namespace {
     fn drop(&mut self) {
         drop(self.holder.stdin.take());
         if let Err(error) = self.holder.wait() {

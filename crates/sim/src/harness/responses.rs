@@ -10,7 +10,7 @@ use super::World;
 use crate::auditor::{Answered, Breach, Submitted, Verdict, demand, token_of};
 use crate::faults::Fault;
 use crate::names::{Kind, kind_of};
-use crate::workload::{Hand, Reading, Sending, data_of, predict};
+use crate::workload::{HeldLease, Reading, Sending, data_of, predict};
 
 /// The number of rounds within which an idle server must respond: one per stored page, plus a few.
 const ROUNDS_TO_ANSWER: usize = 2_000;
@@ -77,7 +77,7 @@ impl World {
         }
         for lease in leases {
             if look {
-                self.workload.retired.push(Hand { queue: queue.clone(), lease });
+                self.workload.retired.push(HeldLease { queue: queue.clone(), lease });
             } else {
                 self.workload.take(&queue, lease);
                 self.workload.background.offer(&queue, lease, &self.auditor, &mut self.streams.workload);

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use millpond_api::vercel::answer::{Delivered, LINE_END, LINES, PayloadEncoder, push_line_head};
 use millpond_api::vercel::handle::ReceiptHandle;
-use millpond_api::vercel::header::AnswerForm;
+use millpond_api::vercel::header::ResponseFormat;
 use millpond_api::vercel::multipart::{self, PART_END};
 use millpond_core::outcome::Grant;
 use millpond_core::row::MessageContent;
@@ -23,15 +23,15 @@ use millpond_engine::{EngineError, Receipt};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::random;
-use crate::answers::{Answers, Streamed};
 use crate::convert::message::content_type_of;
 use crate::delivery::Deliveries;
 use crate::error::ApiError;
+use crate::responses::{ResponseBudget, Streamed};
 use crate::stream::DataStream;
 
 /// A response under construction.
 pub(super) struct Writer {
-    form: AnswerForm,
+    form: ResponseFormat,
     boundary: String,
     /// Buffered output that has not been moved to `pieces` yet.
     text: Vec<u8>,
@@ -53,10 +53,14 @@ enum Piece {
 }
 
 impl Writer {
-    pub(super) fn new(form: AnswerForm, receipt: Option<Receipt>, deliveries: Option<Deliveries>) -> Self {
+    pub(super) fn new(
+        form: ResponseFormat,
+        receipt: Option<Receipt>,
+        deliveries: Option<Deliveries>,
+    ) -> Self {
         let boundary = match form {
-            AnswerForm::Lines => String::new(),
-            AnswerForm::Parts => format!("vqs-boundary-{:016x}{:016x}", random(), random()),
+            ResponseFormat::Lines => String::new(),
+            ResponseFormat::Parts => format!("vqs-boundary-{:016x}{:016x}", random(), random()),
         };
         let (text, pieces, ended) = (Vec::new(), VecDeque::new(), Vec::new());
         Self { form, boundary, text, pieces, ended, receipt, deliveries, streams: false, bytes: 0 }
@@ -90,13 +94,13 @@ impl Writer {
             content_type: &content_type_of(content)?,
         };
         let end = match self.form {
-            AnswerForm::Lines => {
+            ResponseFormat::Lines => {
                 let mut head = String::new();
                 push_line_head(&mut head, &message);
                 self.text.extend_from_slice(head.as_bytes());
                 LINE_END.as_bytes()
             }
-            AnswerForm::Parts => {
+            ResponseFormat::Parts => {
                 multipart::push_part_head(&mut self.text, &self.boundary, &message);
                 PART_END
             }
@@ -112,20 +116,20 @@ impl Writer {
 
     fn push_payload(&mut self, payload: &[u8]) {
         match self.form {
-            AnswerForm::Lines => {
+            ResponseFormat::Lines => {
                 let mut encoder = PayloadEncoder::default();
                 self.text.extend_from_slice(encoder.push(payload).as_bytes());
                 self.text.extend_from_slice(encoder.finish().as_bytes());
             }
-            AnswerForm::Parts => self.text.extend_from_slice(payload),
+            ResponseFormat::Parts => self.text.extend_from_slice(payload),
         }
     }
 
     fn push_stream(&mut self, stream: DataStream, bytes: u64) {
         self.end_piece();
         let encoder = match self.form {
-            AnswerForm::Lines => Some(PayloadEncoder::default()),
-            AnswerForm::Parts => None,
+            ResponseFormat::Lines => Some(PayloadEncoder::default()),
+            ResponseFormat::Parts => None,
         };
         self.bytes += encoder.as_ref().map_or(bytes, |_| PayloadEncoder::encoded_bytes(bytes));
         self.pieces.push_back(Piece::Payload(stream, encoder));
@@ -139,8 +143,8 @@ impl Writer {
     }
 
     /// Builds the response. Its buffered bytes count against the response memory budget.
-    pub(super) fn finish(mut self, answers: &Answers) -> Result<Response, ApiError> {
-        if self.form == AnswerForm::Parts {
+    pub(super) fn finish(mut self, responses: &ResponseBudget) -> Result<Response, ApiError> {
+        if self.form == ResponseFormat::Parts {
             multipart::push_end(&mut self.text, &self.boundary);
         }
         self.end_piece();
@@ -148,7 +152,7 @@ impl Writer {
             Piece::Text(text, _) => text.len(),
             Piece::Payload(..) => 0,
         });
-        let share = if self.streams { answers.share(held.sum())? } else { None };
+        let share = if self.streams { responses.share(held.sum())? } else { None };
         let Self { pieces, deliveries, bytes, .. } = self;
         let body = AnswerBody { pieces, deliveries, left: bytes, _share: share };
         let mut response = Response::new(Body::new(body));
@@ -156,8 +160,8 @@ impl Writer {
             response.extensions_mut().insert(Streamed);
         }
         let media_type = match self.form {
-            AnswerForm::Lines => Ok(HeaderValue::from_static(LINES)),
-            AnswerForm::Parts => {
+            ResponseFormat::Lines => Ok(HeaderValue::from_static(LINES)),
+            ResponseFormat::Parts => {
                 let boundary = &self.boundary;
                 HeaderValue::try_from(format!("{}; boundary={boundary}", multipart::MEDIA_TYPE))
             }

@@ -17,7 +17,7 @@ use crate::delivery::Deliveries;
 use crate::error::ApiError;
 
 /// The total size of the responses that are being written at once, excluding small ones.
-pub const ANSWERS_BYTES_MAX: usize = 256 << 20;
+pub const RESPONSES_BYTES_MAX: usize = 256 << 20;
 /// The largest response that is exempt from the budget.
 const SMALL_BYTES: u64 = 16 << 10;
 /// The number of bytes per semaphore permit.
@@ -29,18 +29,18 @@ pub(crate) struct Streamed;
 
 /// The response memory budget.
 #[derive(Debug)]
-pub(crate) struct Answers {
+pub(crate) struct ResponseBudget {
     units: Arc<Semaphore>,
     bytes_max: usize,
 }
 
-impl Default for Answers {
+impl Default for ResponseBudget {
     fn default() -> Self {
-        Self::bounded(ANSWERS_BYTES_MAX)
+        Self::bounded(RESPONSES_BYTES_MAX)
     }
 }
 
-impl Answers {
+impl ResponseBudget {
     fn bounded(bytes_max: usize) -> Self {
         let unit = usize::try_from(UNIT_BYTES).unwrap_or(1);
         Self { units: Arc::new(Semaphore::new(bytes_max / unit)), bytes_max }
@@ -126,36 +126,36 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_share_is_held_until_the_bytes_are_written() {
-        let answers = Answers::bounded(2 * BIG);
+    async fn a_memory_reservation_is_held_until_the_response_is_written() {
+        let responses = ResponseBudget::bounded(2 * BIG);
         let deliveries = Deliveries::default();
-        let first = answers.hold(answer(BIG), Some(&deliveries)).expect("there is room");
-        let second = answers.hold(answer(BIG), None).expect("there is room");
-        let error = answers.hold(answer(BIG), None).expect_err("there is none");
+        let first = responses.hold(answer(BIG), Some(&deliveries)).expect("there is room");
+        let second = responses.hold(answer(BIG), None).expect("there is room");
+        let error = responses.hold(answer(BIG), None).expect_err("there is none");
         assert_eq!(error.code(), ErrorCode::ServerOverloaded);
-        assert!(answers.hold(answer(16 << 10), None).is_ok(), "it is small");
+        assert!(responses.hold(answer(16 << 10), None).is_ok(), "it is small");
 
         assert_eq!(to_bytes(first.into_body(), usize::MAX).await.expect("whole").len(), BIG);
         deliveries.flushed();
-        assert_eq!(answers.units.available_permits(), 0, "nothing of it was written");
+        assert_eq!(responses.units.available_permits(), 0, "nothing of it was written");
         deliveries.wrote(BIG);
         deliveries.flushed();
-        assert_eq!(answers.units.available_permits(), 32);
+        assert_eq!(responses.units.available_permits(), 32);
         drop(second);
-        assert_eq!(answers.units.available_permits(), 64);
+        assert_eq!(responses.units.available_permits(), 64);
     }
 
     #[tokio::test]
-    async fn what_is_streamed_takes_no_share_and_a_connection_that_ends_gives_it_back() {
-        let answers = Answers::bounded(BIG);
+    async fn a_stream_reserves_no_memory_and_a_closed_connection_releases_its_reservation() {
+        let responses = ResponseBudget::bounded(BIG);
         let mut streamed = answer(BIG);
         streamed.extensions_mut().insert(Streamed);
-        answers.hold(streamed, None).expect("it takes none");
-        assert_eq!(answers.units.available_permits(), 32);
+        responses.hold(streamed, None).expect("it takes none");
+        assert_eq!(responses.units.available_permits(), 32);
         let deliveries = Deliveries::default();
-        let held = answers.hold(answer(BIG), Some(&deliveries)).expect("there is room");
+        let held = responses.hold(answer(BIG), Some(&deliveries)).expect("there is room");
         to_bytes(held.into_body(), usize::MAX).await.expect("whole");
         deliveries.end();
-        assert_eq!(answers.units.available_permits(), 32);
+        assert_eq!(responses.units.available_permits(), 32);
     }
 }

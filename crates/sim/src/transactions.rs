@@ -2,7 +2,7 @@
 //! handlers' writes. They stay open past lease expiry, commit late or roll back, while the owner fails,
 //! crashes or is replaced.
 //!
-//! Its model (`beside/ledger.rs`) is small and strict: a committed message is delivered, and never again once
+//! Its model (`app/ledger.rs`) is small and strict: a committed message is delivered, and never again once
 //! its handler's writes have committed. The main model (`auditor.rs`) does not cover such transactions.
 //!
 //! This is a separate simulation with one queue. It does not cover restores, topics, uploads or dead letters.
@@ -21,20 +21,20 @@ use millpond_core::time::Timestamp;
 use millpond_core::{Command, Stamp};
 use millpond_engine::clock::StampClock;
 use millpond_engine::environment::{Action, Environment, EnvironmentSettings, Ticket};
-use millpond_store::{MemoryBeside, MemoryDisk, StoreFactory};
+use millpond_store::{MemoryAppTransaction, MemoryDisk, StoreFactory};
 
 use crate::auditor::{Breach, Verdict, demand};
 use crate::clock::SimClock;
 use crate::faults::NextFault;
 use crate::invariants;
-use crate::io::{Event, Io, Question};
+use crate::io::{Event, Io, ReadRequest};
 use crate::opening::{ENVIRONMENT, open};
 use crate::random::Streams;
 use crate::settings::draw_settings;
 use crate::trace::Trace;
 use crate::workload::Theme;
 
-use ledger::{Hand, Ledger, Written};
+use ledger::{HeldLease, Ledger, Written};
 
 pub(crate) const QUEUE: &str = "jobs";
 /// The number of steps with faults.
@@ -46,7 +46,7 @@ const CHECK_EVERY: u64 = 24;
 
 /// The coverage of a run, so that a run in which nothing happens cannot pass.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Met {
+pub struct TransactionCoverage {
     /// Messages that were sent by committed transactions.
     pub sent: u64,
     /// Leases that were settled by committed transactions.
@@ -63,7 +63,7 @@ pub struct Met {
 
 /// An open transaction.
 pub(crate) struct Open {
-    beside: MemoryBeside,
+    app: MemoryAppTransaction,
     written: Written,
 }
 
@@ -83,10 +83,10 @@ pub(crate) struct World {
     wakes: Arc<AtomicU64>,
     woken: u64,
     open: Vec<Open>,
-    hands: Vec<Hand>,
+    held_leases: Vec<HeldLease>,
     ledger: Ledger,
     steps: u64,
-    pub(crate) met: Met,
+    pub(crate) met: TransactionCoverage,
     pub(crate) trace: Trace,
 }
 
@@ -122,10 +122,10 @@ impl World {
             wakes,
             woken: 0,
             open: Vec::new(),
-            hands: Vec::new(),
+            held_leases: Vec::new(),
             ledger: Ledger::default(),
             steps: 0,
-            met: Met::default(),
+            met: TransactionCoverage::default(),
             trace,
         })
     }
@@ -222,10 +222,10 @@ impl World {
                     });
                     self.io.commit(*changes);
                 }
-                Action::Rows(id, keys) => self.io.ask(id, Question::Rows(keys)),
-                Action::Contents(id, messages) => self.io.ask(id, Question::Contents(messages)),
-                Action::Scan(id, scan) => self.io.ask(id, Question::Scan(scan)),
-                Action::External(id, limit) => self.io.ask(id, Question::External(limit)),
+                Action::Rows(id, keys) => self.io.ask(id, ReadRequest::Rows(keys)),
+                Action::Contents(id, messages) => self.io.ask(id, ReadRequest::Contents(messages)),
+                Action::Scan(id, scan) => self.io.ask(id, ReadRequest::Scan(scan)),
+                Action::External(id, limit) => self.io.ask(id, ReadRequest::External(limit)),
                 Action::Answer(ticket, answer) => self.answered(ticket, &answer)?,
                 Action::Alert(_) | Action::Push(_) => {}
                 Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _) => {

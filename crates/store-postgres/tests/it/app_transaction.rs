@@ -5,18 +5,18 @@ use std::time::Duration;
 use millpond_core::command::LeaseRef;
 use millpond_core::external::ExternalSend;
 use millpond_core::id::MessageId;
-use millpond_store::BesideError;
+use millpond_store::AppTransactionError;
 use millpond_store::persisted::data_kind_code;
-use millpond_store_conformance::Beside;
+use millpond_store_conformance::AppTransaction;
 use postgres::{Client, NoTls};
 
 /// An open transaction.
-pub(crate) struct SqlBeside {
+pub(crate) struct SqlAppTransaction {
     client: Client,
     environment: String,
 }
 
-impl SqlBeside {
+impl SqlAppTransaction {
     pub(crate) fn begin(url: &str, environment: &str) -> Self {
         let mut client = Client::connect(url, NoTls).expect("the database is reachable");
         let begin = "set search_path = millpond; set lock_timeout = '200ms'; begin";
@@ -28,16 +28,16 @@ impl SqlBeside {
     fn call<T>(
         &mut self,
         call: impl FnOnce(&mut Client) -> Result<T, postgres::Error>,
-    ) -> Result<T, BesideError> {
+    ) -> Result<T, AppTransactionError> {
         self.client.batch_execute("savepoint call").expect("it is open");
         let result = call(&mut self.client);
         let end = if result.is_ok() { "release call" } else { "rollback to call" };
         self.client.batch_execute(end).expect("it is open");
         result.map_err(|error| match error.code().map(postgres::error::SqlState::code) {
-            Some("MP010") => BesideError::Stale,
-            Some("MP012") => BesideError::NotAllowed,
-            Some("42704") => BesideError::NoQueue,
-            Some("55P03") => BesideError::Waits,
+            Some("MP010") => AppTransactionError::Stale,
+            Some("MP012") => AppTransactionError::NotAllowed,
+            Some("42704") => AppTransactionError::NoQueue,
+            Some("55P03") => AppTransactionError::Waits,
             _ => panic!("{error}: {:?}", error.as_db_error()),
         })
     }
@@ -51,7 +51,7 @@ impl SqlBeside {
         function: &str,
         lease: LeaseRef,
         delay: Option<Duration>,
-    ) -> Result<(), BesideError> {
+    ) -> Result<(), AppTransactionError> {
         let sql = format!(
             "select {function}($1, $2, null, $3::text::jsonb || jsonb_strip_nulls(jsonb_build_object('delivery', $4::text, 'retry_after', $5::float8)))"
         );
@@ -64,8 +64,8 @@ impl SqlBeside {
     }
 }
 
-impl Beside for SqlBeside {
-    fn send(&mut self, send: ExternalSend) -> Result<MessageId, BesideError> {
+impl AppTransaction for SqlAppTransaction {
+    fn send(&mut self, send: ExternalSend) -> Result<MessageId, AppTransactionError> {
         let content = &send.content.content;
         let kind = i16::try_from(data_kind_code(content.data_kind)).expect("codes are small");
         let seconds = |duration: Option<Duration>| duration.map(|duration| duration.as_secs_f64());
@@ -96,35 +96,35 @@ impl Beside for SqlBeside {
         Ok(row.get::<_, String>(0).parse().expect("it is an id"))
     }
 
-    fn complete(&mut self, lease: LeaseRef) -> Result<(), BesideError> {
+    fn complete(&mut self, lease: LeaseRef) -> Result<(), AppTransactionError> {
         self.settle("complete", lease, None)
     }
 
-    fn fail(&mut self, lease: LeaseRef, delay: Option<Duration>) -> Result<(), BesideError> {
+    fn fail(&mut self, lease: LeaseRef, delay: Option<Duration>) -> Result<(), AppTransactionError> {
         self.settle("fail", lease, delay)
     }
 
-    fn extend(&mut self, _: &str, lease: LeaseRef, by: Duration) -> Result<(), BesideError> {
+    fn extend(&mut self, _: &str, lease: LeaseRef, by: Duration) -> Result<(), AppTransactionError> {
         let sql = "select extend($1, $2, make_interval(secs => $3), $4::text::jsonb || jsonb_build_object('delivery', $5::text))";
         let (message, generation) = (lease.message.to_string(), lease.generation.0.cast_signed());
         let (options, delivery, by) = (self.options(), lease.delivery.0.to_string(), by.as_secs_f64());
         self.call(|client| client.execute(sql, &[&message, &generation, &by, &options, &delivery]).map(drop))
     }
 
-    fn cancel(&mut self, queue: &str, message: MessageId) -> Result<(), BesideError> {
+    fn cancel(&mut self, queue: &str, message: MessageId) -> Result<(), AppTransactionError> {
         let (options, message) = (self.options(), message.to_string());
         let sql = "select cancel($1, $2, $3::text::jsonb)";
         self.call(|client| client.execute(sql, &[&queue, &message, &options]).map(drop))
     }
 
-    fn allow_settle(&mut self, queue: &str) -> Result<(), BesideError> {
+    fn allow_settle(&mut self, queue: &str) -> Result<(), AppTransactionError> {
         let options = self.options();
         let sql = "select allow_sql_settle($1, $2::text::jsonb)";
         self.call(|client| client.execute(sql, &[&queue, &options]).map(drop))
     }
 
-    fn commit(mut self: Box<Self>) -> Result<(), BesideError> {
-        self.client.batch_execute("commit").map_err(|_| BesideError::Over)
+    fn commit(mut self: Box<Self>) -> Result<(), AppTransactionError> {
+        self.client.batch_execute("commit").map_err(|_| AppTransactionError::Over)
     }
 
     fn roll_back(mut self: Box<Self>) {

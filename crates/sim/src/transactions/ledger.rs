@@ -13,7 +13,7 @@ use crate::auditor::{Breach, Verdict, demand};
 
 /// A lease that a worker holds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Hand {
+pub(crate) struct HeldLease {
     pub(crate) lease: LeaseRef,
     pub(crate) until: Timestamp,
 }
@@ -25,8 +25,8 @@ pub(crate) struct Written {
     pub(crate) began: u64,
     pub(crate) sends: Vec<(MessageId, Option<Box<str>>)>,
     /// Leases that it completes, with their handlers' writes.
-    pub(crate) completes: Vec<Hand>,
-    pub(crate) fails: Vec<Hand>,
+    pub(crate) completes: Vec<HeldLease>,
+    pub(crate) fails: Vec<HeldLease>,
     pub(crate) cancels: Vec<MessageId>,
 }
 

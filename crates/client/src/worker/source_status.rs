@@ -9,14 +9,14 @@ use crate::source::{GroupReader, Source};
 use crate::topic::Group;
 
 /// The properties of a queue or group that a worker needs.
-pub(super) struct Standing {
+pub(super) struct SourceStatus {
     pub(super) visibility_timeout: Option<Duration>,
     /// The number of ready, delayed and leased messages.
     pub(super) unfinished_count: u64,
     pub(super) paused: bool,
 }
 
-impl Standing {
+impl SourceStatus {
     pub(super) async fn of(client: &Client, source: &Source) -> Result<Self, Error> {
         match source {
             Source::Queue(queue) => {

@@ -13,7 +13,7 @@ use super::{Contents, Known, MemoryDisk};
 
 /// An error in an application transaction. Whether the transaction can continue depends on the backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum BesideError {
+pub enum AppTransactionError {
     /// The queue does not allow application transactions to settle its leases.
     NotAllowed,
     /// The queue does not exist or does not accept sends.
@@ -29,7 +29,7 @@ pub enum BesideError {
 /// An application transaction, rolled back when dropped. Until it commits, its only visible effect is that it
 /// holds the claims of the leases that it settles.
 #[derive(Debug)]
-pub struct MemoryBeside {
+pub struct MemoryAppTransaction {
     disk: MemoryDisk,
     environment: String,
     transaction: TransactionId,
@@ -41,11 +41,11 @@ pub struct MemoryBeside {
 impl MemoryDisk {
     /// Begins an application transaction. Creates the environment if necessary, without opening it.
     #[must_use]
-    pub fn beside(&self, environment: &str) -> MemoryBeside {
+    pub fn app_transaction(&self, environment: &str) -> MemoryAppTransaction {
         let mut contents = self.lock();
         let restores = contents.restores;
         let known = contents.environments.entry(environment.to_owned()).or_default();
-        MemoryBeside {
+        MemoryAppTransaction {
             disk: self.clone(),
             environment: environment.to_owned(),
             transaction: known.data.intake.begin(),
@@ -56,7 +56,7 @@ impl MemoryDisk {
     }
 }
 
-impl MemoryBeside {
+impl MemoryAppTransaction {
     /// Sets the simulated database clock, which does not advance by itself.
     pub fn set_now(&mut self, now: Timestamp) {
         self.now = now;
@@ -65,12 +65,12 @@ impl MemoryBeside {
     /// Sends a message and returns its new ID. The ID in `send` is ignored.
     ///
     /// # Errors
-    /// [`BesideError::NoQueue`], [`BesideError::Over`].
-    pub fn send(&mut self, mut send: ExternalSend) -> Result<MessageId, BesideError> {
+    /// [`AppTransactionError::NoQueue`], [`AppTransactionError::Over`].
+    pub fn send(&mut self, mut send: ExternalSend) -> Result<MessageId, AppTransactionError> {
         let now = self.now;
         let message = self.with(|known| {
             if !known.data.takes_messages(&send.queue) {
-                return Err(BesideError::NoQueue);
+                return Err(AppTransactionError::NoQueue);
             }
             let sequence = known.data.intake.draw_sequence();
             let nonce = mix(sequence.0) >> (u64::BITS - MessageId::NONCE_BITS);
@@ -84,20 +84,20 @@ impl MemoryBeside {
     /// Acks a lease.
     ///
     /// # Errors
-    /// Any [`BesideError`] except `NoQueue`.
-    pub fn complete(&mut self, lease: LeaseRef, output: Option<Box<str>>) -> Result<(), BesideError> {
+    /// Any [`AppTransactionError`] except `NoQueue`.
+    pub fn complete(&mut self, lease: LeaseRef, output: Option<Box<str>>) -> Result<(), AppTransactionError> {
         self.settle(ExternalSettle { lease, action: ExternalAction::Complete { output } })
     }
 
     /// Nacks a lease.
     ///
     /// # Errors
-    /// As [`MemoryBeside::complete`].
-    pub fn fail(&mut self, lease: LeaseRef, delay: Option<Duration>) -> Result<(), BesideError> {
+    /// As [`MemoryAppTransaction::complete`].
+    pub fn fail(&mut self, lease: LeaseRef, delay: Option<Duration>) -> Result<(), AppTransactionError> {
         self.settle(ExternalSettle { lease, action: ExternalAction::Fail { output: None, delay } })
     }
 
-    fn settle(&mut self, settle: ExternalSettle) -> Result<(), BesideError> {
+    fn settle(&mut self, settle: ExternalSettle) -> Result<(), AppTransactionError> {
         self.claim(settle.lease)?;
         self.add(ExternalCommand::Settle(settle))
     }
@@ -105,21 +105,21 @@ impl MemoryBeside {
     /// Writes a job command that needs no claim.
     ///
     /// # Errors
-    /// [`BesideError::Over`].
-    pub fn job(&mut self, command: ExternalJob) -> Result<(), BesideError> {
+    /// [`AppTransactionError::Over`].
+    pub fn job(&mut self, command: ExternalJob) -> Result<(), AppTransactionError> {
         self.add(ExternalCommand::Job(Box::new(command), None))
     }
 
     /// Claims a job's lease, and writes the command that settles it.
     ///
     /// # Errors
-    /// As [`MemoryBeside::complete`].
-    pub fn settle_job(&mut self, lease: LeaseRef, command: ExternalJob) -> Result<(), BesideError> {
+    /// As [`MemoryAppTransaction::complete`].
+    pub fn settle_job(&mut self, lease: LeaseRef, command: ExternalJob) -> Result<(), AppTransactionError> {
         let key = self.claim(lease)?;
         self.add(ExternalCommand::Job(Box::new(command), Some(key)))
     }
 
-    fn claim(&self, lease: LeaseRef) -> Result<LeaseKey, BesideError> {
+    fn claim(&self, lease: LeaseRef) -> Result<LeaseKey, AppTransactionError> {
         let key = LeaseKey { delivery: lease.delivery, generation: lease.generation };
         self.with(|known| {
             known.data.check_settlement(&lease, self.now)?;
@@ -130,32 +130,32 @@ impl MemoryBeside {
     /// Extends a lease.
     ///
     /// # Errors
-    /// [`BesideError::Over`].
-    pub fn extend(&mut self, queue: &str, lease: LeaseRef, by: Duration) -> Result<(), BesideError> {
+    /// [`AppTransactionError::Over`].
+    pub fn extend(&mut self, queue: &str, lease: LeaseRef, by: Duration) -> Result<(), AppTransactionError> {
         self.add(ExternalCommand::Extend { queue: queue.into(), lease, by })
     }
 
     /// Cancels a message.
     ///
     /// # Errors
-    /// [`BesideError::Over`].
-    pub fn cancel(&mut self, queue: &str, message: MessageId) -> Result<(), BesideError> {
+    /// [`AppTransactionError::Over`].
+    pub fn cancel(&mut self, queue: &str, message: MessageId) -> Result<(), AppTransactionError> {
         self.add(ExternalCommand::Cancel(MessageRef { queue: queue.into(), message }))
     }
 
     /// Allows application transactions to settle the leases of a queue or group.
     ///
     /// # Errors
-    /// [`BesideError::Over`].
-    pub fn allow_settle(&mut self, queue: &str) -> Result<(), BesideError> {
+    /// [`AppTransactionError::Over`].
+    pub fn allow_settle(&mut self, queue: &str) -> Result<(), AppTransactionError> {
         self.add(ExternalCommand::AllowSettle { queue: queue.into() })
     }
 
     /// Commits the transaction and notifies the disk's watcher.
     ///
     /// # Errors
-    /// [`BesideError::Over`], in which case nothing was written.
-    pub fn commit(mut self) -> Result<(), BesideError> {
+    /// [`AppTransactionError::Over`], in which case nothing was written.
+    pub fn commit(mut self) -> Result<(), AppTransactionError> {
         let commands = std::mem::take(&mut self.commands);
         let adds = !commands.is_empty();
         let transaction = self.transaction;
@@ -172,22 +172,25 @@ impl MemoryBeside {
     /// Rolls the transaction back.
     pub fn roll_back(self) {}
 
-    fn add(&mut self, command: ExternalCommand) -> Result<(), BesideError> {
+    fn add(&mut self, command: ExternalCommand) -> Result<(), AppTransactionError> {
         let id = self.with(|known| Ok(known.data.intake.draw_id()))?;
         self.commands.push(External { id, command });
         Ok(())
     }
 
-    fn with<T>(&self, act: impl FnOnce(&mut Known) -> Result<T, BesideError>) -> Result<T, BesideError> {
+    fn with<T>(
+        &self,
+        act: impl FnOnce(&mut Known) -> Result<T, AppTransactionError>,
+    ) -> Result<T, AppTransactionError> {
         let contents: &mut Contents = &mut self.disk.lock();
         if contents.restores != self.restores {
-            return Err(BesideError::Over);
+            return Err(AppTransactionError::Over);
         }
-        contents.environments.get_mut(&self.environment).ok_or(BesideError::Over).and_then(act)
+        contents.environments.get_mut(&self.environment).ok_or(AppTransactionError::Over).and_then(act)
     }
 }
 
-impl Drop for MemoryBeside {
+impl Drop for MemoryAppTransaction {
     fn drop(&mut self) {
         let transaction = self.transaction;
         // A transaction that a restore has aborted holds no claims.
