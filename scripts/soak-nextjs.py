@@ -20,7 +20,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 GUIDE = ROOT / "docs/guides/deploy-a-vercel-app.md"
-PROJECT = ROOT / "crates/blackbox/tests/vercel/nextjs"
+PROJECT = ROOT / "testing/blackbox/tests/vercel/nextjs"
 PRELOAD = ROOT / "sdk/vercel-preload/millpond-vercel.mjs"
 GUIDE_SERVER = "http://127.0.0.1:8400"
 GUIDE_APP = "http://127.0.0.1:3000"

@@ -1,7 +1,7 @@
 //! A load generator and benchmark report for queue servers.
 //!
 //! [`run`] implements `millpond bench`, which drives a Millpond server over HTTP. The load loops depend only
-//! on [`System`] and [`Caller`], so `bench-peers/` can run the same workloads on other servers.
+//! on [`System`] and [`Caller`], so `benchmarks/peers/` can run the same workloads on other servers.
 //!
 //! The generator shares the machine with the server. It uses one thread, polls each connection in the task
 //! that owns it, and reports its own CPU time as well as the server's.

@@ -6,11 +6,11 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { action, mutation, Queue, Workpool } from 'millpond/workpool'
 
-import { listCommands, listExports } from '../../../crates/compat/fixtures/record/sdk-exports.mjs'
+import { listCommands, listExports } from '../../../testing/compat/fixtures/record/sdk-exports.mjs'
 import { repository, startServer } from './support/server.mjs'
 import { eventually } from './support/wait.mjs'
 
-const fixture = (name) => readFileSync(join(repository, 'crates/compat/fixtures/4facaf1', name), 'utf8')
+const fixture = (name) => readFileSync(join(repository, 'testing/compat/fixtures/4facaf1', name), 'utf8')
 
 test('every released export, member, command and flag still exists', async () => {
   const sdk = join(repository, 'sdk/typescript')

@@ -14,8 +14,8 @@ const ALLOWED: [(&str, &[&str]); 22] = [
             "core",
             "dashboard",
             "engine",
+            "export",
             "load",
-            "moving",
             "push",
             "server",
             "store",
@@ -28,8 +28,8 @@ const ALLOWED: [(&str, &[&str]); 22] = [
     ("core", &["recurrence"]),
     ("dashboard", &["api"]),
     ("engine", &["core", "store"]),
+    ("export", &["api", "core", "store"]),
     ("load", &[]),
-    ("moving", &["api", "core", "store"]),
     ("push", &["api", "core", "engine"]),
     ("recurrence", &[]),
     ("server", &["api", "core", "engine", "push", "store"]),
@@ -46,14 +46,7 @@ const ALLOWED: [(&str, &[&str]); 22] = [
 pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
     for file in files {
         let path = file.path.display().to_string();
-        let Some(name) = path.strip_prefix("crates/").and_then(|rest| rest.strip_suffix("/Cargo.toml"))
-        else {
-            continue;
-        };
-        // A manifest nested inside a crate belongs to a separate workspace.
-        if name.contains('/') {
-            continue;
-        }
+        let Some(name) = member_name(file) else { continue };
         let Some((_, allowed)) = ALLOWED.iter().find(|(known, _)| *known == name) else {
             findings
                 .push(Finding(format!("{path}:1: crate {name} is not in the list of allowed dependencies")));
@@ -67,7 +60,15 @@ pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Returns the workspace crates in the `[dependencies]` section.
+/// Returns the name of the package, without its prefix, if the file is the manifest of a member of the main workspace.
+fn member_name(file: &SourceFile) -> Option<&str> {
+    if !file.path.ends_with("Cargo.toml") || file.text.lines().any(|line| line == "[workspace]") {
+        return None;
+    }
+    file.text.lines().find_map(|line| line.strip_prefix("name = \"millpond-")?.strip_suffix('"'))
+}
+
+/// Our crates in the section `[dependencies]`.
 fn our_dependencies(manifest: &str) -> Vec<&str> {
     let section = manifest.split("\n[").find(|section| section.starts_with("dependencies]"));
     let lines = section.unwrap_or_default().lines();

@@ -1,7 +1,7 @@
 //! No input makes a parser panic, and accepted input round-trips.
 //!
-//! The same entry points have libFuzzer targets under `fuzz/`. These tests give them a little random and
-//! mutated input on every run.
+//! The same entry points have libFuzzer targets under `testing/fuzz/`; here they get a little of both noise and
+//! damaged valid input, on every run.
 
 use millpond_api::dead_letters::{ListDeadLettersRequest, RedriveRequest, ReplayRequest};
 use millpond_api::deployment::DeploymentBody;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use millpond_moving::{Damage, check};
+use millpond_export::{Damage, check};
 use millpond_store::Snapshots;
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
 use millpond_core::time::Timestamp;
-use millpond_moving::{Moved, Origin, export};
+use millpond_export::{Moved, Origin, export};
 use millpond_store::Snapshots;
 
 use super::moved::{failure, show};
@@ -147,7 +147,7 @@ impl Export {
         });
         bar.finish_and_clear();
         let moved = moved.map_err(|error| failure(WHAT, location, &error))?;
-        to.flush().map_err(|error| failure(WHAT, location, &millpond_moving::MoveError::Write(error)))?;
+        to.flush().map_err(|error| failure(WHAT, location, &millpond_export::MoveError::Write(error)))?;
         Ok(moved)
     }
 }

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use millpond_moving::import;
+use millpond_export::import;
 
 use super::moved::{failure, show};
 use super::offline::{DataLocation, environment_name, of_writer};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use millpond_moving::{MoveError, Moved};
+use millpond_export::{MoveError, Moved};
 use millpond_store::RowKind;
 use serde::Serialize;
 

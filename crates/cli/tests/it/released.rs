@@ -13,7 +13,7 @@ fn every_flag_of_0_2_is_still_there() {
 }
 
 fn assert_declared(commit: &str) {
-    let path = format!("{}/../compat/fixtures/{commit}/commands.txt", env!("CARGO_MANIFEST_DIR"));
+    let path = format!("{}/../../testing/compat/fixtures/{commit}/commands.txt", env!("CARGO_MANIFEST_DIR"));
     for line in std::fs::read_to_string(path).unwrap().lines() {
         let (command, names) = line.split_once(':').unwrap();
         let help = Ran::of(run(millpond().args(command.split_whitespace()).arg("-h"))).done();

@@ -24,7 +24,7 @@ async fn every_route_of_0_1_is_still_routed() {
 
 #[tokio::test]
 async fn every_route_of_0_2_is_still_routed() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/fixtures/4facaf1/routes.json");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/compat/fixtures/4facaf1/routes.json");
     let released: Value = std::fs::read_to_string(path).expect("the fixture exists").parse().expect("JSON");
     let operations = released["operations"].as_array().expect("a list");
     let routes: Vec<_> = operations.iter().flat_map(|operation| strings(&operation["routes"])).collect();

@@ -38,7 +38,7 @@ struct Released {
 impl Released {
     fn unpack() -> Self {
         let root = tempfile::tempdir().unwrap();
-        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../compat/fixtures/09e60e5/stored.tar.gz");
+        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/compat/fixtures/09e60e5/stored.tar.gz");
         assert!(Command::new("tar").args(["-xzf", archive]).current_dir(&root).status().unwrap().success());
         Self { data: root.path().join("data"), backup: root.path().join("backup"), root }
     }

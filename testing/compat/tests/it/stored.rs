@@ -1,0 +1,142 @@
+//! Opens each stored format of each release: data directory, backup, PostgreSQL dump and export.
+
+use std::path::Path;
+use std::process::Command;
+
+use millpond_core::id::Incarnation;
+use millpond_core::time::Timestamp;
+use millpond_export::{Origin, export, import};
+use millpond_server::config::DEFAULT_ENVIRONMENT;
+use millpond_store::persisted::{answer_from_text, answer_to_text};
+use millpond_store_postgres::{PostgresFactory, PostgresSettings};
+use millpond_store_sqlite::{SqliteBackup, SqliteFactory, SqliteSettings, SqliteSnapshots};
+use millpond_test_postgres::Cluster;
+use serde_json::json;
+use tempfile::TempDir;
+
+use crate::contents::{Opening, assert_messages_flow, assert_reads};
+use crate::server::Server;
+use crate::{Release, interfaces, work};
+
+const SECOND_ENVIRONMENT_QUEUE: &str = "orgs/shop/projects/web/envs/staging/queues/other";
+
+/// Declares a module with the tests of one release.
+macro_rules! test_release {
+    ($module:ident, $release:expr) => {
+        test_release!($module, $release, a_data_directory_opens_whole a_backup_restores_whole a_backup_exports_whole
+            a_postgresql_dump_opens_whole an_export_imports_whole_into_sqlite an_export_imports_whole_into_postgresql
+            responses_stored_under_idempotency_keys_keep_their_encoding);
+    };
+    ($module:ident, $release:expr, $($test:ident)+) => {
+        mod $module {
+            $(#[test]
+            fn $test() {
+                super::$test($release);
+            })+
+        }
+    };
+}
+
+test_release!(v0_1, crate::Release::V0_1);
+test_release!(v0_2, crate::Release::V0_2);
+
+fn unpack(release: Release) -> TempDir {
+    let root = tempfile::tempdir().unwrap();
+    let archive = release.path("stored.tar.gz");
+    assert!(Command::new("tar").args(["-xzf", &archive]).current_dir(&root).status().unwrap().success());
+    root
+}
+
+/// An unpacked directory looks like a restored copy, but an upgrade is a restart.
+fn sqlite(path: &Path) -> SqliteFactory {
+    SqliteFactory::open(path, SqliteSettings { assume_restart: true, ..SqliteSettings::default() }).unwrap()
+}
+
+fn postgres(cluster: &Cluster) -> PostgresFactory {
+    let settings = PostgresSettings { assume_restart: true, ..PostgresSettings::default() };
+    PostgresFactory::open(&cluster.url("postgres"), settings).unwrap()
+}
+
+fn assert_whole(server: &Server, opening: Opening) {
+    assert_reads(server, opening);
+    assert_work_continues(server, opening);
+}
+
+fn assert_work_continues(server: &Server, opening: Opening) {
+    assert_messages_flow(server, opening);
+    if server.release >= Release::V0_2 {
+        work::assert_continues(server, opening);
+    }
+}
+
+fn a_data_directory_opens_whole(release: Release) {
+    let root = unpack(release);
+    let server = Server::start(sqlite(&root.path().join("data")), release, "sqlite.json");
+    assert_whole(&server, Opening::Restart);
+    server.get(SECOND_ENVIRONMENT_QUEUE);
+}
+
+fn a_backup_restores_whole(release: Release) {
+    let root = unpack(release);
+    let mut backup = SqliteBackup::open(&root.path().join("backup")).unwrap();
+    backup.include_all_keys();
+    let names: Vec<_> = backup.environments().map(|entry| entry.environment.clone()).collect();
+    let factory = sqlite(&root.path().join("restored"));
+    factory.restore(&backup, &names, Incarnation(0), |_| {}).unwrap();
+    let server = Server::start(factory, release, "sqlite.json");
+    assert_whole(&server, Opening::Restore);
+    server.get(SECOND_ENVIRONMENT_QUEUE);
+}
+
+fn a_backup_exports_whole(release: Release) {
+    let root = unpack(release);
+    let backup = SqliteSnapshots::open(&root.path().join("backup")).unwrap();
+    let (origin, mut lines) = (Origin { made_by: "test", made_at: Timestamp::ZERO }, Vec::new());
+    export(&backup, DEFAULT_ENVIRONMENT, origin, &mut lines, &mut |_| {}).unwrap();
+    let factory = sqlite(&root.path().join("imported"));
+    import(&mut &lines[..], &factory, None, &mut |_| {}).unwrap();
+    assert_whole(&Server::start(factory, release, "sqlite.json"), Opening::Import);
+}
+
+fn a_postgresql_dump_opens_whole(release: Release) {
+    let root = unpack(release);
+    let cluster = Cluster::start().unwrap();
+    cluster.sql("postgres", "create role app").unwrap();
+    cluster.load_file("postgres", &root.path().join("dump.sql")).unwrap();
+    let server = Server::start(postgres(&cluster), release, "postgres.json");
+    assert_reads(&server, Opening::Restart);
+    interfaces::assert_sql_objects(&cluster);
+    assert_eq!(server.lease("queues/intake", &json!({}))["event"]["data"], "sent while no server ran");
+    if release >= Release::V0_2 {
+        interfaces::assert_view_rows(&cluster, release);
+        work::assert_intake_applies(&server);
+    }
+    assert_work_continues(&server, Opening::Restart);
+}
+
+fn an_export_imports_whole_into_sqlite(release: Release) {
+    let root = unpack(release);
+    let lines = std::fs::read(root.path().join("export.jsonl")).unwrap();
+    let factory = sqlite(&root.path().join("imported"));
+    import(&mut &lines[..], &factory, None, &mut |_| {}).unwrap();
+    assert_whole(&Server::start(factory, release, "postgres.json"), Opening::Import);
+}
+
+fn an_export_imports_whole_into_postgresql(release: Release) {
+    let root = unpack(release);
+    let lines = std::fs::read(root.path().join("export.jsonl")).unwrap();
+    let cluster = Cluster::start().unwrap();
+    let factory = postgres(&cluster);
+    import(&mut &lines[..], &factory, None, &mut |_| {}).unwrap();
+    interfaces::assert_sql_objects(&cluster);
+    assert_whole(&Server::start(factory, release, "postgres.json"), Opening::Import);
+}
+
+/// The fixture is the release's encoding of every kind of response.
+fn responses_stored_under_idempotency_keys_keep_their_encoding(release: Release) {
+    let responses = release.text("idempotent-responses.jsonl");
+    assert!(!responses.is_empty());
+    for text in responses.lines() {
+        assert_eq!(answer_from_text(text).as_ref().and_then(answer_to_text).as_deref(), Some(text));
+    }
+}
