@@ -36,13 +36,12 @@ soak:
 
 # The figures of docs/benchmarks.md, on an otherwise idle machine.
 bench:
-	cargo build --release --package millpond-bench
-	target/release/millpond-bench report > target/bench.json
+	@benchmarks/run engine
 
 # Millpond beside other queue servers, which it installs. OPTIONS="--rounds 1" is shorter.
 bench-peers:
-	@scripts/bench-peers $(OPTIONS)
+	@benchmarks/run peers $(OPTIONS)
 
 # Millpond on PostgreSQL beside other queues there. OPTIONS="--rounds 1" is shorter.
 bench-postgres:
-	@scripts/bench-postgres $(OPTIONS)
+	@benchmarks/run postgres $(OPTIONS)
