@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use millpond_core::command::{
+use millpond_load::Processes;
+use millpond_rules::command::{
     CreateQueue, Holder, Idempotency, Lease, LeaseRef, NewMessage, Reading, Require, Send, Settle,
     SettleAction, Settlement, Start, WaiterId,
 };
-use millpond_core::row::{DataKind, MessageContent};
-use millpond_core::spec::QueueSpec;
-use millpond_core::{Command, Outcome};
-use millpond_engine::{Answer, Engine, EngineSettings};
-use millpond_load::Processes;
+use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::{Answer, Engine, EngineSettings};
 use millpond_store::StoreFactory;
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 
@@ -123,7 +123,7 @@ impl Target {
             receipt.delivered();
         }
         let Outcome::Leased(grants) = answer.outcome else { bail!("not leased") };
-        Ok(grants.iter().map(millpond_core::outcome::Grant::lease).collect())
+        Ok(grants.iter().map(millpond_rules::outcome::Grant::lease).collect())
     }
 
     pub(crate) async fn ack(&self, queue: &str, leases: Vec<LeaseRef>) -> anyhow::Result<()> {

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::ValueEnum;
-use millpond_core::spec::QueueSpec;
 use millpond_load::Processes;
+use millpond_rules::spec::QueueSpec;
 use serde_json::{Value, json};
 
 use self::at_once::AtOnce;
@@ -184,6 +184,6 @@ fn keyed_by(key: String) -> SendOptions {
 
 /// Returns a key in no particular order, like the random keys that clients choose.
 fn key(caller: u64, turn: u64) -> String {
-    let high = millpond_core::mix(caller);
-    format!("{:016x}-{:016x}", millpond_core::mix(high ^ turn), millpond_core::mix(high.wrapping_add(turn)))
+    let high = millpond_rules::mix(caller);
+    format!("{:016x}-{:016x}", millpond_rules::mix(high ^ turn), millpond_rules::mix(high.wrapping_add(turn)))
 }

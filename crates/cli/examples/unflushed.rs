@@ -64,7 +64,7 @@ mod wiring {
 
     use std::sync::Arc;
 
-    use millpond_engine::clock::{Clock, SystemClock};
+    use millpond_runtime::clock::{Clock, SystemClock};
     use millpond_server::Settings;
     use millpond_store::{StoreError, StoreFactory};
     use millpond_store_sqlite::{SqliteFactory, SqliteSettings, Synchronous};

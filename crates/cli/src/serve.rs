@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Args};
-use millpond_engine::Engine;
-use millpond_engine::clock::Clock;
+use millpond_runtime::Engine;
+use millpond_runtime::clock::Clock;
 use millpond_server::{Listener, Settings, SettingsError, Shutdown, StopSignals, Tls, app, bind, serve};
 use tokio::runtime::Runtime;
 

@@ -4,10 +4,10 @@ use std::fmt::{self, Display};
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
-use millpond_engine::clock::Clock;
-use millpond_engine::{Engine, EngineSettings};
 use millpond_push::alerter::Alerter;
 use millpond_push::{PushSettings, Pusher};
+use millpond_runtime::clock::Clock;
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::{
     AccessControl, AllowedHosts, App, DRAIN_MAX, OidcSettings, Settings, SettingsError, Shutdown,
 };

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use millpond_engine::clock::{Clock, Reading, SystemClock};
+use millpond_runtime::clock::{Clock, Reading, SystemClock};
 use millpond_server::Settings;
 use millpond_server::config::Database;
 use millpond_store::{Backup, Snapshots, StoreError, StoreErrorKind, StoreFactory};

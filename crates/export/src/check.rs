@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::id::{MessageId, QueueNumber, Sequence};
-use millpond_core::job::{JobEntry, JobId, JobValue};
-use millpond_core::record::Record;
-use millpond_core::row::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
+use millpond_rules::id::{MessageId, QueueNumber, Sequence};
+use millpond_rules::job::{JobEntry, JobId, JobValue};
+use millpond_rules::record::Record;
+use millpond_rules::row::{CountersRow, DeliveryRow, MessageRow, QueueRow, Role};
 use millpond_store::{Snapshots, StoreError, StoreErrorKind, StoredRow};
 
 use crate::MoveProgress;

@@ -2,8 +2,8 @@
 
 use std::io::Write;
 
-use millpond_core::id::Incarnation;
-use millpond_core::time::Timestamp;
+use millpond_rules::id::Incarnation;
+use millpond_rules::time::Timestamp;
 use millpond_store::{RowCounts, Snapshots};
 
 use crate::format::{Check, Checksum, Counts, End, Header, Line};

@@ -3,9 +3,9 @@
 //! Later versions must be able to read this format. A new field needs `#[serde(default)]`; any other change
 //! needs a new [`VERSION`].
 
-use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::EnvironmentRow;
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::row::EnvironmentRow;
+use millpond_rules::time::Timestamp;
 use millpond_store::{RowCounts, RowKind, SnapshotHead};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

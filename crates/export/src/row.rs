@@ -3,13 +3,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use millpond_core::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
-use millpond_core::remembered::{Remembered, SentIds};
-use millpond_core::row::{
+use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
+use millpond_rules::remembered::{Remembered, SentIds};
+use millpond_rules::row::{
     ChunkRow, CountersRow, Data, DeadLetter, DedupKey, DedupRow, DeliveryRow, MessageContent, MessageRow,
     QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
 };
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 use millpond_store::persisted::{
     LIVE_BYTES, answer_from_text, answer_to_text, data_kind_code, data_kind_of, dead_reason_code,
     dead_reason_of, hold_code, hold_of, live_from_bytes, live_to_bytes, queue_spec_from_text,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use millpond_core::command::LeaseRef;
+use millpond_rules::command::LeaseRef;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -101,8 +101,8 @@ mod tests {
     use std::pin::Pin;
     use std::task::{Context, Waker};
 
-    use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
-    use millpond_core::time::Timestamp;
+    use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
+    use millpond_rules::time::Timestamp;
     use tokio::time::advance;
 
     use super::*;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use millpond_api::time;
-use millpond_core::alert::{ATTEMPT_LEASE, AlertCommand, AlertDispatch, AlertRow, Recipient};
-use millpond_core::command::SetSecret;
-use millpond_core::{Command, JobCommand, Outcome};
-use millpond_engine::Engine;
+use millpond_rules::alert::{ATTEMPT_LEASE, AlertCommand, AlertDispatch, AlertRow, Recipient};
+use millpond_rules::command::SetSecret;
+use millpond_rules::{Command, JobCommand, Outcome};
+use millpond_runtime::Engine;
 use serde_json::json;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};

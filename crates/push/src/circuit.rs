@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 
 /// The backoff after the first failure.
 const WAIT_FIRST: Duration = Duration::from_secs(1);

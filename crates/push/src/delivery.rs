@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use millpond_core::command::{Holder, Require, Settle, SettleAction, Settlement, Trouble};
-use millpond_core::limits::TRIGGER_WAIT_MAX;
-use millpond_core::outcome::Grant;
-use millpond_core::row::MessageContent;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
-use millpond_engine::Receipt;
+use millpond_rules::command::{Holder, Require, Settle, SettleAction, Settlement, Trouble};
+use millpond_rules::limits::TRIGGER_WAIT_MAX;
+use millpond_rules::outcome::Grant;
+use millpond_rules::row::MessageContent;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::Receipt;
 use tokio::sync::oneshot;
 
 use crate::call::{CallError, CallRequest, Reply};

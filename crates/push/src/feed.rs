@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond_core::command::Reading;
-use millpond_core::outcome::TriggerView;
-use millpond_core::row::TriggerRow;
+use millpond_rules::command::Reading;
+use millpond_rules::outcome::TriggerView;
+use millpond_rules::row::TriggerRow;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 

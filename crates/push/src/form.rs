@@ -12,9 +12,9 @@ use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use millpond_api::vercel::handle::{ReceiptHandle, push_tag};
 use millpond_api::vercel::{self, EVENT_TYPE};
 use millpond_api::{DataKind, Event, time};
-use millpond_core::outcome::Grant;
-use millpond_core::row::{self, Data, MessageContent};
-use millpond_core::time::Timestamp;
+use millpond_rules::outcome::Grant;
+use millpond_rules::row::{self, Data, MessageContent};
+use millpond_rules::time::Timestamp;
 
 /// The largest inline payload, in bytes. Larger ones are pushed by reference.
 pub const INLINE_BYTES_MAX: u64 = 256 << 10;

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::{CreateQueue, Lease, Start, WaiterId};
-use millpond_core::limits::WAIT_MAX;
-use millpond_core::outcome::Rejection;
-use millpond_core::spec::QueueSpec;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
-use millpond_engine::{Answer, EngineError};
+use millpond_rules::command::{CreateQueue, Lease, Start, WaiterId};
+use millpond_rules::limits::WAIT_MAX;
+use millpond_rules::outcome::Rejection;
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::{Answer, EngineError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::backoff::Backoff;

@@ -11,12 +11,12 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use millpond_core::command::{LeaseRef, Listed, SetSecret};
-use millpond_core::evidence::NackErrors;
-use millpond_core::id::Uid;
-use millpond_core::row::TriggerRow;
-use millpond_core::{Command, Outcome};
-use millpond_engine::{Engine, EngineError, PushNotice};
+use millpond_rules::command::{LeaseRef, Listed, SetSecret};
+use millpond_rules::evidence::NackErrors;
+use millpond_rules::id::Uid;
+use millpond_rules::row::TriggerRow;
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::{Engine, EngineError, PushNotice};
 use tokio::sync::{mpsc, watch};
 
 use crate::acks::Acks;

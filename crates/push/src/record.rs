@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use millpond_core::id::MessageId;
-use millpond_core::time::Timestamp;
+use millpond_rules::id::MessageId;
+use millpond_rules::time::Timestamp;
 
 /// The number of recent pushes that are kept individually.
 pub const RECORDS_MAX: usize = 100;
@@ -153,7 +153,7 @@ impl Records {
 
 #[cfg(test)]
 mod tests {
-    use millpond_core::id::Sequence;
+    use millpond_rules::id::Sequence;
 
     use super::*;
 

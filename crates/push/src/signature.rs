@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac as _};
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use millpond_api::Fault;
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 use sha2::Sha256;
 
 /// The message ID, which is the same in every push of a message.

@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond_core::id::Uid;
+use millpond_rules::id::Uid;
 use tokio::sync::Notify;
 
 pub(crate) struct Slots {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::Mac as _;
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::signature::Secret;

@@ -7,10 +7,10 @@ use axum::Router;
 use millpond_api::ErrorCode;
 use millpond_api::limits::BINARY_BODY_BYTES_MAX;
 use millpond_api::name::EnvironmentName;
-use millpond_core::command::Idempotency;
-use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome};
-use millpond_core::{Command, EventCommand, EventOutcome, Outcome};
-use millpond_engine::{Answer, Engine};
+use millpond_rules::command::Idempotency;
+use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome};
+use millpond_rules::{Command, EventCommand, EventOutcome, Outcome};
+use millpond_runtime::{Answer, Engine};
 use millpond_store::Servers;
 
 use crate::access::AccessControl;
@@ -217,10 +217,10 @@ impl App {
     pub(crate) async fn submit_job(
         &self,
         environment: &Environment,
-        command: millpond_core::JobCommand,
-    ) -> Result<millpond_engine::JobAnswer, ApiError> {
+        command: millpond_rules::JobCommand,
+    ) -> Result<millpond_runtime::JobAnswer, ApiError> {
         let answer = Phases::engine(self.engine.submit_job(&environment.text, command)).await?;
-        if let millpond_core::JobOutcome::Rejected(rejection) = answer.outcome {
+        if let millpond_rules::JobOutcome::Rejected(rejection) = answer.outcome {
             return Err(rejection.into());
         }
         Ok(answer)
@@ -232,8 +232,8 @@ impl App {
         environment: &Environment,
         command: EvidenceCommand,
     ) -> Result<EvidenceOutcome, ApiError> {
-        match self.submit_job(environment, millpond_core::JobCommand::Evidence(command)).await?.outcome {
-            millpond_core::JobOutcome::Evidence(outcome) => Ok(outcome),
+        match self.submit_job(environment, millpond_rules::JobCommand::Evidence(command)).await?.outcome {
+            millpond_rules::JobOutcome::Evidence(outcome) => Ok(outcome),
             other => Err(crate::handlers::unexpected(&other)),
         }
     }

@@ -5,10 +5,10 @@
 
 use millpond_api::ErrorCode;
 use millpond_api::publish::DEFAULT_TOPIC;
-use millpond_core::command::{CreateQueue, Idempotency, Once, Start};
-use millpond_core::evidence::NackErrors;
-use millpond_core::{Command, EventCommand, EventOutcome, Outcome, Rejection};
-use millpond_engine::Answer;
+use millpond_rules::command::{CreateQueue, Idempotency, Once, Start};
+use millpond_rules::evidence::NackErrors;
+use millpond_rules::{Command, EventCommand, EventOutcome, Outcome, Rejection};
+use millpond_runtime::Answer;
 
 use crate::app::App;
 use crate::convert::name;

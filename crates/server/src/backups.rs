@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_api::backup::{BackedUpEnvironment, Backup, BackupProgress, BackupState};
 use millpond_api::time;
-use millpond_engine::{Engine, EngineError};
+use millpond_runtime::{Engine, EngineError};
 use millpond_store::{BackedUp, RowKind};
 
 pub use retention::BackupRetention;
@@ -79,7 +79,7 @@ impl Backups {
         let (backups, engine, name) = (Arc::clone(self), engine.clone(), begun.name.clone());
         let directory = PathBuf::from(&begun.directory);
         tokio::spawn(async move {
-            let mut note = |progress: millpond_engine::BackupProgress| {
+            let mut note = |progress: millpond_runtime::BackupProgress| {
                 backups.change(&name, |backup| backup.progress = Some(shown(progress)));
             };
             let made = engine.back_up(&directory, &environments, &mut note).await;
@@ -135,7 +135,7 @@ fn environment(of: BackedUp) -> BackedUpEnvironment {
     }
 }
 
-fn shown(progress: millpond_engine::BackupProgress) -> BackupProgress {
+fn shown(progress: millpond_runtime::BackupProgress) -> BackupProgress {
     BackupProgress {
         environment: progress.environment,
         done_count: u64::try_from(progress.done).unwrap_or(u64::MAX),
@@ -176,7 +176,7 @@ fn id_of(millis: i64, directory: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
-    use millpond_engine::EngineSettings;
+    use millpond_runtime::EngineSettings;
     use millpond_store::MemoryDisk;
 
     use super::*;

@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use millpond_api::limits::BINARY_BODY_BYTES_MAX;
 use millpond_api::name::EnvironmentName;
 use millpond_api::{Fault, InputError};
-use millpond_core::limits::CHUNK_BYTES;
-use millpond_engine::EngineSettings;
 use millpond_push::AllowList;
 use millpond_push::mail::{MailSettingsError, Mailer};
 pub use millpond_push::target::ALLOWED_DEFAULT;
+use millpond_rules::limits::CHUNK_BYTES;
+use millpond_runtime::EngineSettings;
 
 pub use crate::backups::BackupRetention;
 use crate::connections::{CONNECTIONS, CONNECTIONS_MAX};

@@ -17,7 +17,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use millpond_engine::Receipt;
+use millpond_runtime::Receipt;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// The receipts and memory reservations of the responses that one connection is writing. Clones share the state.

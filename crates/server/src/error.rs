@@ -9,8 +9,8 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use millpond_api::{ErrorCode, InputError, Problem};
-use millpond_core::time::Timestamp;
-use millpond_engine::EngineError;
+use millpond_rules::time::Timestamp;
+use millpond_runtime::EngineError;
 
 /// The retry delay suggested to clients when the server is overloaded.
 const RETRY_OVERLOADED_MS: u64 = 250;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use millpond_api::Fault;
 use millpond_api::event::binary;
 use millpond_api::limits::CALL_BYTES_MAX;
-use millpond_core::command::Idempotency;
-use millpond_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
+use millpond_rules::command::Idempotency;
+use millpond_rules::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use sha2::{Digest, Sha256};
 
 use crate::app::App;

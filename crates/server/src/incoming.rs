@@ -9,13 +9,13 @@ use axum::body::Body;
 use http_body::Body as _;
 use millpond_api::send::SendOptions;
 use millpond_api::{Event, EventData};
-use millpond_core::command::{AppendUpload, BeginUpload, CreateQueue, FinishUpload, NewMessage, Send};
-use millpond_core::id::UploadId;
-use millpond_core::limits::{CHUNK_BYTES, WAIT_MAX};
-use millpond_core::outcome::Sent;
-use millpond_core::row::{Data, DataKind, MessageContent};
-use millpond_core::{Command, Outcome};
-use millpond_engine::Answer;
+use millpond_rules::command::{AppendUpload, BeginUpload, CreateQueue, FinishUpload, NewMessage, Send};
+use millpond_rules::id::UploadId;
+use millpond_rules::limits::{CHUNK_BYTES, WAIT_MAX};
+use millpond_rules::outcome::Sent;
+use millpond_rules::row::{Data, DataKind, MessageContent};
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::Answer;
 
 use crate::app::App;
 use crate::bodies::Share;
@@ -62,7 +62,7 @@ impl Draft<'_> {
         self.sent(app, Command::Send(Send { queue: self.queue.clone(), messages, idempotency })).await
     }
 
-    fn take_key(&mut self) -> Option<millpond_core::command::Idempotency> {
+    fn take_key(&mut self) -> Option<millpond_rules::command::Idempotency> {
         std::mem::take(&mut self.key).with_digest(self.digest.take())
     }
 }
@@ -138,7 +138,7 @@ impl Upload<'_> {
             key: self.draft.key.text().map(Into::into),
             wait: WAIT_MAX,
             // The engine assigns the ID.
-            waiter: millpond_core::command::WaiterId(0),
+            waiter: millpond_rules::command::WaiterId(0),
         });
         Phases::may_wait(WAIT_MAX);
         // If the upload is abandoned, dropping the receipt makes the engine remove its chunks.

@@ -24,8 +24,8 @@ mod text;
 use std::sync::Arc;
 
 use millpond_api::access::Parent;
-use millpond_engine::EngineMetrics;
-use millpond_engine::histogram::HistogramReading;
+use millpond_runtime::EngineMetrics;
+use millpond_runtime::histogram::HistogramReading;
 use tokio::sync::Mutex;
 
 use crate::app::App;

@@ -12,7 +12,7 @@ use axum::body::Body;
 use bytes::{Buf as _, Bytes, BytesMut};
 use http_body::Body as _;
 use millpond_api::ErrorCode;
-use millpond_core::limits::{CHUNK_BYTES, UPLOAD_STALL_MAX};
+use millpond_rules::limits::{CHUNK_BYTES, UPLOAD_STALL_MAX};
 
 use crate::bodies::Share;
 use crate::error::ApiError;

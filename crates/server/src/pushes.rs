@@ -6,13 +6,13 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use millpond_api::Fault;
-use millpond_core::command::LeaseRef;
-use millpond_core::id::{MessageId, Uid};
-use millpond_core::row::TriggerRow;
-use millpond_core::time::Timestamp;
 use millpond_push::record::{Ended, Record, Statistics};
 use millpond_push::token::{Claims, TokenError};
 use millpond_push::{Pusher, Target};
+use millpond_rules::command::LeaseRef;
+use millpond_rules::id::{MessageId, Uid};
+use millpond_rules::row::TriggerRow;
+use millpond_rules::time::Timestamp;
 
 pub use millpond_api::push::PushOutcome;
 

@@ -15,7 +15,7 @@ use millpond_api::limits::{
     VERCEL_CACHE_VALUE_BYTES_MAX,
 };
 use millpond_api::vercel::cache::CacheOptions;
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 

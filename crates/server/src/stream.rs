@@ -10,13 +10,13 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use millpond_engine::EngineError;
+use millpond_runtime::EngineError;
 
 type Reading = Pin<Box<dyn Future<Output = Result<Vec<u8>, EngineError>> + Send>>;
 
 /// The bytes `at..until` of a chunked payload. The chunks stay pinned until this is dropped.
 pub(crate) struct DataStream {
-    pin: Arc<millpond_engine::Pin>,
+    pin: Arc<millpond_runtime::Pin>,
     chunk_bytes: u64,
     at: u64,
     until: u64,
@@ -24,7 +24,7 @@ pub(crate) struct DataStream {
 }
 
 impl DataStream {
-    pub(crate) fn new(pin: millpond_engine::Pin, chunk_bytes: u64, at: u64, until: u64) -> Self {
+    pub(crate) fn new(pin: millpond_runtime::Pin, chunk_bytes: u64, at: u64, until: u64) -> Self {
         Self { pin: Arc::new(pin), chunk_bytes: chunk_bytes.max(1), at, until, reading: None }
     }
 

@@ -26,7 +26,7 @@ use axum::http::request::Parts;
 use millpond_api::InputError;
 use millpond_api::vercel::header;
 use millpond_api::vercel::path::Names;
-use millpond_core::command::{CreateQueue, Start};
+use millpond_rules::command::{CreateQueue, Start};
 
 use crate::app::App;
 use crate::auto_create::create_command;

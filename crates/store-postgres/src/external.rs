@@ -15,13 +15,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::LeaseKey;
-use millpond_core::command::{LeaseRef, MessageRef, NewMessage};
-use millpond_core::external::{
+use millpond_rules::LeaseKey;
+use millpond_rules::command::{LeaseRef, MessageRef, NewMessage};
+use millpond_rules::external::{
     External, ExternalAction, ExternalCommand, ExternalId, ExternalSend, ExternalSettle,
 };
-use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
-use millpond_core::row::MessageContent;
+use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
+use millpond_rules::row::MessageContent;
 use millpond_store::StoreError;
 use millpond_store::persisted::{data_kind_of, external_job_from_json};
 use tokio_postgres::Row;
@@ -184,7 +184,7 @@ fn send(row: &Row) -> Result<ExternalSend, StoreError> {
         partition: optional_written(row, 4)?,
         message: message(row)?,
         content,
-        visible_at: get::<Option<i64>>(row, 12)?.map(millpond_core::time::Timestamp::from_millis),
+        visible_at: get::<Option<i64>>(row, 12)?.map(millpond_rules::time::Timestamp::from_millis),
         key: optional_written(row, 15)?,
     })
 }

@@ -1,7 +1,7 @@
 //! Reads ranges of job entries.
 
-use millpond_core::RowKey;
-use millpond_core::job::{JobEntry, JobRange};
+use millpond_rules::RowKey;
+use millpond_rules::job::{JobEntry, JobRange};
 use millpond_store::StoreError;
 use millpond_store::persisted::{job_entry_from_text, job_range_to_text};
 use tokio_postgres::Row;

@@ -13,7 +13,7 @@
 //! | `watcher`, `external`, `sweep` | Commands sent from SQL, lease claims and their cleanup |
 //! | `upkeep` | Vacuuming |
 //!
-//! Each [`ChangeSet`](millpond_core::ChangeSet) is one pipelined transaction: the fence, then one statement
+//! Each [`ChangeSet`](millpond_rules::ChangeSet) is one pipelined transaction: the fence, then one statement
 //! with array parameters per kind of row. Only the owner writes these rows, so the statements do not contend
 //! for locks.
 //!

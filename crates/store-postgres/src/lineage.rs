@@ -10,7 +10,7 @@
 //! Some hosted databases restrict the functions that return the identifier and the timeline. The start time of
 //! the PostgreSQL process then stands in for both, so a new server treats any database restart as a restore.
 
-use millpond_core::id::CommitSequence;
+use millpond_rules::id::CommitSequence;
 use millpond_store::{Lineage, StoreError};
 
 use crate::error::is_restricted;

@@ -1,14 +1,14 @@
 //! Converts between typed rows and columns. The codes are part of the stored format (`migrations/`). Unsigned
 //! integers are stored as signed ones with the same bits.
 
-use millpond_core::id::{Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
-use millpond_core::remembered::{Remembered, SentIds};
-use millpond_core::row::{
+use millpond_rules::id::{Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
+use millpond_rules::remembered::{Remembered, SentIds};
+use millpond_rules::row::{
     CountersRow, DeadLetter, DedupKey, DedupRow, DeliveryRow, DeliveryState, EnvironmentRow, MessageContent,
     QueueRow, ReadyKey, RunRow, SecretRow, SegmentRow, TriggerRow, UploadRow,
 };
-use millpond_core::time::Timestamp;
-use millpond_core::{LowWater, StoredOrder};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{LowWater, StoredOrder};
 use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{
     LIVE_BYTES, answer_from_text, dead_reason_of, hold_of, live_from_bytes, queue_spec_from_text, role_of,
@@ -404,6 +404,6 @@ pub(crate) fn low_water(row: &Row) -> Read<LowWater> {
 }
 
 /// Decodes the column `value` of a record.
-pub(crate) fn record(row: &Row) -> Result<millpond_core::record::Record, StoreError> {
+pub(crate) fn record(row: &Row) -> Result<millpond_rules::record::Record, StoreError> {
     known(0, millpond_store::persisted::record_from_text(&text(row, 0)?))
 }

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use millpond_core::id::{CommitSequence, Sequence};
+use millpond_rules::id::{CommitSequence, Sequence};
 use millpond_store::persisted::record_key_to_text;
 use millpond_store::{
     PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreError, StoreErrorKind, StoredRow,

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millpond_core::ChangeSet;
-use millpond_core::id::{CommitSequence, Incarnation};
+use millpond_rules::ChangeSet;
+use millpond_rules::id::{CommitSequence, Incarnation};
 use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 
 use crate::external::{Claims, Reached};
@@ -130,7 +130,7 @@ impl Store for PostgresStore {
         )))
     }
 
-    fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
+    fn records(&mut self) -> Result<Option<Vec<millpond_rules::record::Record>>, StoreError> {
         let sql = "select value, key from record where environment = $1 and key < 'job/' \
             union all select value, key from record where environment = $1 and key >= 'job0' order by key";
         let rows =

@@ -19,7 +19,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::ownership::Ownership;

@@ -11,7 +11,7 @@ use std::future::Future as _;
 use std::task::Poll;
 
 use futures_util::future::{BoxFuture, maybe_done, poll_fn};
-use millpond_core::ChangeSet;
+use millpond_rules::ChangeSet;
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Error;
 use tokio_postgres::types::ToSql;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use millpond_core::id::CommitSequence;
+use millpond_rules::id::CommitSequence;
 use millpond_store::{
     AccessKey, BackedUp, Backup, CopyProgress, RowCounts, RowKind, StoreError, StoreErrorKind,
 };

@@ -2,8 +2,8 @@
 //!
 //! Each chunk has its own statement. A 256 KiB row fills 64 pages by itself, so batching would save nothing.
 
-use millpond_core::ChangeSet;
-use millpond_core::id::Sequence;
+use millpond_rules::ChangeSet;
+use millpond_rules::id::Sequence;
 use millpond_store::checksum;
 use rusqlite::{Connection, Error, params};
 

@@ -8,9 +8,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::EnvironmentRow;
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::row::EnvironmentRow;
+use millpond_rules::time::Timestamp;
 use millpond_store::{AccessKey, Backup, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory};
 use rusqlite::{Connection, params};
 

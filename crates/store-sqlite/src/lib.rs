@@ -10,7 +10,7 @@
 //! | `reserve` | Space that is released when the disk fills up (`space.rs`) |
 //! | `backups/` | The server's default backup directory (`backup.rs`) |
 //!
-//! Each [`ChangeSet`](millpond_core::ChangeSet) is one transaction, in WAL mode with `synchronous=FULL`,
+//! Each [`ChangeSet`](millpond_rules::ChangeSet) is one transaction, in WAL mode with `synchronous=FULL`,
 //! whose first statement advances the fence. Readers have their own connections, and checkpoints run on a
 //! background thread.
 //!

@@ -16,7 +16,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use millpond_core::id::CommitSequence;
+use millpond_rules::id::CommitSequence;
 use millpond_store::{Lineage, StoreError};
 
 use crate::connection::sync_directory;

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond_core::id::CommitSequence;
+use millpond_rules::id::CommitSequence;
 use millpond_store::{StoreError, StoreErrorKind};
 
 use crate::catalogue::Catalogue;

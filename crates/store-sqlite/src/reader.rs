@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::row::MessageContent;
-use millpond_core::{Claim, Page, RowKey, Rows, Scan};
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::row::MessageContent;
+use millpond_rules::{Claim, Page, RowKey, Rows, Scan};
 use millpond_store::checksum::{damaged_chunk, damaged_content};
 use millpond_store::{StoreError, StoreReader};
 use rusqlite::{Connection, Error, OptionalExtension, Statement, params};

@@ -1,8 +1,8 @@
 //! Reads and writes records.
 
-use millpond_core::ChangeSet;
-use millpond_core::job::{JobEntry, JobRange};
-use millpond_core::record::Record;
+use millpond_rules::ChangeSet;
+use millpond_rules::job::{JobEntry, JobRange};
+use millpond_rules::record::Record;
 use millpond_store::persisted::{
     job_entry_from_text, job_range_to_text, record_from_text, record_key_to_text, record_to_text,
 };

@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use millpond_core::id::{Incarnation, LeaseGeneration};
+use millpond_rules::id::{Incarnation, LeaseGeneration};
 use millpond_store::{AccessKey, BackedUp, StoreError, StoreErrorKind};
 use rusqlite::{Connection, OpenFlags, params};
 

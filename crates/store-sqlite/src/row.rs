@@ -1,12 +1,12 @@
 //! Converts between typed rows and columns. The codes are part of the stored format (`schema.rs`). Unsigned
 //! integers are stored as signed ones with the same bits.
 
-use millpond_core::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
-use millpond_core::remembered::{Remembered, SentIds};
-use millpond_core::row::{
+use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid};
+use millpond_rules::remembered::{Remembered, SentIds};
+use millpond_rules::row::{
     CountersRow, DeadLetter, DedupKey, DedupRow, DeliveryRow, MessageContent, QueueRow, UploadRow,
 };
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 use millpond_store::checksum::{MessageColumns, intact_chunk};
 use millpond_store::persisted::{
     answer_from_text, dead_reason_of, hold_of, queue_spec_from_text, role_of, state_of,

@@ -3,9 +3,9 @@
 //! Both use `WITHOUT ROWID` tables, so the rows of one log or cursor are adjacent and one statement deletes
 //! them.
 
-use millpond_core::ChangeSet;
-use millpond_core::id::{LogNumber, QueueNumber};
-use millpond_core::row::{RunRow, SegmentRow};
+use millpond_rules::ChangeSet;
+use millpond_rules::id::{LogNumber, QueueNumber};
+use millpond_rules::row::{RunRow, SegmentRow};
 use millpond_store::persisted::{LIVE_BYTES, live_from_bytes, live_to_bytes};
 use rusqlite::{Connection, Error, Row, params};
 

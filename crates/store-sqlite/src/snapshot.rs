@@ -3,9 +3,9 @@
 use std::fs::File;
 use std::path::Path;
 
-use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::{EnvironmentRow, MessageRow};
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::row::{EnvironmentRow, MessageRow};
+use millpond_rules::time::Timestamp;
 use millpond_store::persisted::record_key_to_text;
 use millpond_store::{
     PAGE_BYTES, PAGE_ROWS, RowKind, Snapshot, SnapshotHead, Snapshots, StoreError, StoreErrorKind, StoredRow,

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_core::ChangeSet;
-use millpond_core::id::CommitSequence;
+use millpond_rules::ChangeSet;
+use millpond_rules::id::CommitSequence;
 use millpond_store::{CopyProgress, Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 use rusqlite::config::DbConfig;
 use rusqlite::{Connection, Error, params};
@@ -202,7 +202,7 @@ impl Store for SqliteStore {
         Ok(Box::new(SqliteReader::new(self.database.open_reader(self.open.cache_kib / 2)?)))
     }
 
-    fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
+    fn records(&mut self) -> Result<Option<Vec<millpond_rules::record::Record>>, StoreError> {
         crate::record::loaded(self.connection()?).map(Some).map_err(before_commit("reading records"))
     }
 

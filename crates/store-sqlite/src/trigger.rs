@@ -1,9 +1,9 @@
 //! Reads and writes triggers and the push signing secret.
 
-use millpond_core::ChangeSet;
-use millpond_core::id::Uid;
-use millpond_core::row::{SecretRow, TriggerRow};
-use millpond_core::time::Timestamp;
+use millpond_rules::ChangeSet;
+use millpond_rules::id::Uid;
+use millpond_rules::row::{SecretRow, TriggerRow};
+use millpond_rules::time::Timestamp;
 use millpond_store::persisted::{trigger_spec_from_text, trigger_spec_to_text};
 use rusqlite::{Connection, Error, OptionalExtension, Row, params};
 

@@ -7,12 +7,12 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::remembered::Remembered;
-use millpond_core::row::{
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::remembered::Remembered;
+use millpond_rules::row::{
     CountersRow, DedupKey, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow,
 };
-use millpond_core::{ChangeSet, DeliveryChange, MessageCopy};
+use millpond_rules::{ChangeSet, DeliveryChange, MessageCopy};
 use millpond_store::checksum::{self, MessageColumns};
 use millpond_store::persisted::{
     answer_to_text, dead_reason_code, hold_code, queue_spec_to_text, role_columns, state_code,

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use millpond_core::{RowKey, id::Sequence};
+use millpond_rules::{RowKey, id::Sequence};
 use millpond_store::{Lineage, StoreErrorKind, StoreFactory};
 use millpond_store_conformance::lifecycle::{Lifecycle, Run};
 use millpond_store_conformance::rows::{ENVIRONMENT, Owner, assert_fails, delivery, secret, trigger};

@@ -1,9 +1,9 @@
 //! Disk faults under the real SQLite: acknowledged commits survive a power cut, a failed flush can be
 //! resolved, and deletes still work on a full disk.
 
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::row::{DeliveryState, Hold, TriggerRow};
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::row::{DeliveryState, Hold, TriggerRow};
+use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::{Lineage, MemoryDisk, Opened, Resolution, StoreError, StoreErrorKind, StoreFactory};
 use millpond_store_conformance::rows::{
     ENVIRONMENT, Owner, delivery, insert, insert_copy, odd_trigger, run, secret, segment, trigger,
@@ -126,7 +126,7 @@ fn play(seed: u64, synchronous: Synchronous, disk: Disk) -> Played {
 
 /// Formats everything that is stored, for comparison.
 fn everything(owner: &mut Owner) -> String {
-    let scan = millpond_core::Scan::Expiry { after: None, limit: usize::MAX };
+    let scan = millpond_rules::Scan::Expiry { after: None, limit: usize::MAX };
     let deliveries = owner.scan(&scan).deliveries;
     let sequences: Vec<Sequence> = deliveries.iter().map(|row| row.sequence).collect();
     let contents = owner.reader.contents(&sequences).expect("reads work");

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use millpond_core::id::CommitSequence;
+use millpond_rules::id::CommitSequence;
 
 use crate::{RowCounts, StoreError};
 

@@ -1,6 +1,6 @@
 //! The engine's storage interface: the [`Store`] trait, its errors and an in-memory implementation.
 //!
-//! A store knows no queue rules. It keeps typed rows ([`millpond_core::row`]), writes each [`ChangeSet`]
+//! A store knows no queue rules. It keeps typed rows ([`millpond_rules::row`]), writes each [`ChangeSet`]
 //! atomically, and reads by key or in index order. Every backend must pass `millpond-store-conformance`.
 //!
 //! # Contract
@@ -51,12 +51,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::record::Record;
-use millpond_core::row::{
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::record::Record;
+use millpond_rules::row::{
     CountersRow, EnvironmentRow, MessageContent, QueueRow, RunRow, SecretRow, SegmentRow, TriggerRow,
 };
-use millpond_core::{ChangeSet, External, LowWater, Page, RowKey, Rows, Scan};
+use millpond_rules::{ChangeSet, External, LowWater, Page, RowKey, Rows, Scan};
 
 pub use access_key::AccessKey;
 pub use backup::{BackedUp, Backup, CopyProgress};

@@ -14,15 +14,15 @@ mod store;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond_core::external::External;
-use millpond_core::id::CommitSequence;
-use millpond_core::record::Record;
-use millpond_core::row::{
+use millpond_rules::external::External;
+use millpond_rules::id::CommitSequence;
+use millpond_rules::record::Record;
+use millpond_rules::row::{
     ChunkRow, CountersRow, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow, RunRow, SecretRow,
     SegmentRow, TriggerRow, UploadRow,
 };
 
-use millpond_core::{Claim, LeaseKey, LowWater};
+use millpond_rules::{Claim, LeaseKey, LowWater};
 
 use crate::{AccessKey, Lineage, Opened, Store, StoreError, StoreErrorKind, StoreFactory, Wake};
 

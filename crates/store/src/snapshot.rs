@@ -4,9 +4,9 @@
 //! a data directory without a running server. On PostgreSQL it can run alongside a server, but holds back
 //! vacuum.
 
-use millpond_core::id::CommitSequence;
-use millpond_core::record::Record;
-use millpond_core::row::{
+use millpond_rules::id::CommitSequence;
+use millpond_rules::record::Record;
+use millpond_rules::row::{
     ChunkRow, CountersRow, DedupRow, DeliveryRow, EnvironmentRow, MessageRow, QueueRow, RunRow, SecretRow,
     SegmentRow, TriggerRow, UploadRow,
 };

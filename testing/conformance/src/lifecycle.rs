@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_core::id::{CommitSequence, LeaseGeneration, Sequence};
-use millpond_core::row::{CountersRow, DataKind, DeliveryRow, DeliveryState, MessageContent, MessageRow};
-use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_rules::id::{CommitSequence, LeaseGeneration, Sequence};
+use millpond_rules::row::{CountersRow, DataKind, DeliveryRow, DeliveryState, MessageContent, MessageRow};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::{Store, StoreError};
 
 use crate::rows::{counters, delivery, environment, queue};

@@ -3,20 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::id::{
+use millpond_rules::id::{
     CommitSequence, Incarnation, LeaseGeneration, LogNumber, QueueNumber, Sequence, Uid,
 };
-use millpond_core::remembered::{Remembered, SentIds};
-use millpond_core::row::{
+use millpond_rules::remembered::{Remembered, SentIds};
+use millpond_rules::row::{
     ChunkRow, CountersRow, DataKind, DeadLetter, DeadReason, DedupKey, DedupRow, DeliveryRow, DeliveryState,
     EnvironmentRow, Hold, MessageContent, MessageRow, QueueRow, Role, RunRow, SecretRow, SegmentRow,
     TriggerRow, UploadRow,
 };
-use millpond_core::spec::{
+use millpond_rules::spec::{
     AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec, TriggerSpec,
 };
-use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, DeliveryChange, MessageCopy, Page, ProgressKey, RowKey, Scan};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{ChangeSet, DeliveryChange, MessageCopy, Page, ProgressKey, RowKey, Scan};
 use millpond_store::{Opened, Store, StoreError, StoreErrorKind, StoreFactory, StoreReader};
 
 /// The environment that most rules use.

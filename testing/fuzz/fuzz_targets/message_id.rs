@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use millpond_core::id::MessageId;
+use millpond_rules::id::MessageId;
 
 fuzz_target!(|text: &str| {
     if let Ok(id) = text.parse::<MessageId>() {

@@ -19,9 +19,9 @@ mod workload;
 
 use std::collections::BTreeMap;
 
-use millpond_core::app::{AppCommand, AppOutcome};
-use millpond_core::{Command, JobOutcome};
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::app::{AppCommand, AppOutcome};
+use millpond_rules::{Command, JobOutcome};
+use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict};
 use crate::driver::{Backup, Driver, Request, Simulation};

@@ -43,12 +43,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use millpond_core::command::Send;
-use millpond_core::id::{CommitSequence, LeaseGeneration, MessageId, QueueNumber, Sequence, UploadId};
-use millpond_core::row::{DeliveryRow, MessageContent};
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, CoreSettings, Outcome};
-use millpond_engine::environment::Ticket;
+use millpond_rules::command::Send;
+use millpond_rules::id::{CommitSequence, LeaseGeneration, MessageId, QueueNumber, Sequence, UploadId};
+use millpond_rules::row::{DeliveryRow, MessageContent};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, CoreSettings, Outcome};
+use millpond_runtime::environment::Ticket;
 
 use group_settle::Acked;
 
@@ -248,7 +248,7 @@ impl Auditor {
     /// Adds a message to the model.
     fn admit(
         &mut self,
-        message: &millpond_core::command::NewMessage,
+        message: &millpond_rules::command::NewMessage,
         id: MessageId,
         queue: QueueNumber,
         index: u64,

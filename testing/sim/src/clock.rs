@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use millpond_core::time::Timestamp;
-use millpond_engine::clock::Reading;
+use millpond_rules::time::Timestamp;
+use millpond_runtime::clock::Reading;
 
 use crate::random::Random;
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use millpond_core::Command;
-use millpond_core::command::{SettleAction, Settlement};
-use millpond_core::outcome::{Outcome, Rejection};
-use millpond_engine::environment::Action;
-use millpond_engine::{BulkDone, PushNotice};
+use millpond_rules::Command;
+use millpond_rules::command::{SettleAction, Settlement};
+use millpond_rules::outcome::{Outcome, Rejection};
+use millpond_runtime::environment::Action;
+use millpond_runtime::{BulkDone, PushNotice};
 
 use crate::faults::Fault;
 use crate::names::{self, kind_of};

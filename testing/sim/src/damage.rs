@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millpond_core::command::{CreateQueue, NewMessage, Revive, Send, Start};
-use millpond_core::limits::LEASE_MAX;
-use millpond_core::outcome::Tally;
-use millpond_core::row::{DeliveryRow, DeliveryState};
-use millpond_core::spec::{AtLimit, QueueSpec};
-use millpond_core::{Command, Outcome};
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::command::{CreateQueue, NewMessage, Revive, Send, Start};
+use millpond_rules::limits::LEASE_MAX;
+use millpond_rules::outcome::Tally;
+use millpond_rules::row::{DeliveryRow, DeliveryState};
+use millpond_rules::spec::{AtLimit, QueueSpec};
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::environment::{Action, Ticket};
 use millpond_store::checksum::{damaged_content, is_damaged};
 
 use crate::auditor::{Token, Verdict, demand, token_of};

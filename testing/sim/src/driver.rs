@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use millpond_core::id::CommitSequence;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, JobCommand, Stamp};
-use millpond_engine::CommitFailure;
-use millpond_engine::environment::{Action, Doubt, EnvironmentSettings, Leftovers, Ticket};
+use millpond_rules::id::CommitSequence;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, JobCommand, Stamp};
+use millpond_runtime::CommitFailure;
+use millpond_runtime::environment::{Action, Doubt, EnvironmentSettings, Leftovers, Ticket};
 use millpond_store::{Lineage, MemoryDump, StoreErrorKind};
 
 use crate::auditor::{Breach, Verdict, demand};

@@ -7,19 +7,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::{
+use millpond_rules::command::{
     Browse, CreateQueue, Holder, Lease, LeaseRef, NewMessage, PurgeTarget, Require, Revive, Send, Settle,
     SettleAction, Settlement, Start, WaiterId,
 };
-use millpond_core::evidence::{EvidenceCommand, LOSS_REPORTED_FOR, LossKind, Resolution};
-use millpond_core::id::QueueNumber;
-use millpond_core::outcome::{QueueView, Tally};
-use millpond_core::record::Record;
-use millpond_core::row::{DeliveryRow, DeliveryState};
-use millpond_core::spec::{AtLimit, AttemptLimit, Counted, QueueSpec};
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, JobCommand, Outcome};
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::evidence::{EvidenceCommand, LOSS_REPORTED_FOR, LossKind, Resolution};
+use millpond_rules::id::QueueNumber;
+use millpond_rules::outcome::{QueueView, Tally};
+use millpond_rules::record::Record;
+use millpond_rules::row::{DeliveryRow, DeliveryState};
+use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, QueueSpec};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, JobCommand, Outcome};
+use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict, demand};
 use crate::driver::{Driver, Request, Simulation};

@@ -9,9 +9,9 @@ mod model;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_core::event::EventRejection;
-use millpond_core::{Command, EventCommand, EventOutcome, Stamp};
-use millpond_engine::environment::{Action, EnvironmentSettings, Ticket};
+use millpond_rules::event::EventRejection;
+use millpond_rules::{Command, EventCommand, EventOutcome, Stamp};
+use millpond_runtime::environment::{Action, EnvironmentSettings, Ticket};
 use millpond_store::{MemoryDisk, StoreErrorKind};
 
 use crate::auditor::{Breach, Verdict, demand};
@@ -96,7 +96,7 @@ impl World {
             .dump(ENVIRONMENT)
             .records
             .iter()
-            .any(|record| matches!(record, millpond_core::record::Record::FanOut(_)))
+            .any(|record| matches!(record, millpond_rules::record::Record::FanOut(_)))
     }
 
     /// Submits requests and waits for all their responses.

@@ -2,8 +2,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millpond_core::ChangeSet;
-use millpond_core::id::CommitSequence;
+use millpond_rules::ChangeSet;
+use millpond_rules::id::CommitSequence;
 use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 
 use crate::random::Random;
@@ -153,7 +153,7 @@ impl Store for FaultyStore {
         self.inner.reader()
     }
 
-    fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
+    fn records(&mut self) -> Result<Option<Vec<millpond_rules::record::Record>>, StoreError> {
         self.inner.records()
     }
 

@@ -13,11 +13,11 @@ mod walks;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Stamp};
-use millpond_engine::clock::StampClock;
-use millpond_engine::environment::{Environment, EnvironmentSettings, Ticket};
-use millpond_engine::{BulkDone, BulkWalk};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Stamp};
+use millpond_runtime::clock::StampClock;
+use millpond_runtime::environment::{Environment, EnvironmentSettings, Ticket};
+use millpond_runtime::{BulkDone, BulkWalk};
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Auditor, Breach, Submitted, Verdict};

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_core::CoreSettings;
-use millpond_core::evidence::{ATTEMPTS_KEPT, Attempt};
-use millpond_core::id::Sequence;
-use millpond_core::job::{JobEntry, JobValue};
-use millpond_core::record::Record;
-use millpond_core::row::DeliveryRow;
-use millpond_engine::environment::{Environment, EnvironmentSettings};
+use millpond_rules::CoreSettings;
+use millpond_rules::evidence::{ATTEMPTS_KEPT, Attempt};
+use millpond_rules::id::Sequence;
+use millpond_rules::job::{JobEntry, JobValue};
+use millpond_rules::record::Record;
+use millpond_rules::row::DeliveryRow;
+use millpond_runtime::environment::{Environment, EnvironmentSettings};
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Verdict, demand};

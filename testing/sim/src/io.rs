@@ -4,11 +4,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::row::MessageContent;
-use millpond_core::{ChangeSet, Page, RowKey, Rows, Scan};
-use millpond_engine::environment::ReadId;
-use millpond_engine::{CommitFailure, commit};
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::row::MessageContent;
+use millpond_rules::{ChangeSet, Page, RowKey, Rows, Scan};
+use millpond_runtime::environment::ReadId;
+use millpond_runtime::{CommitFailure, commit};
 use millpond_store::{ExternalPage, Store, StoreError, StoreReader};
 
 use crate::auditor::Breach;

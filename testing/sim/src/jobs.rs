@@ -25,8 +25,8 @@ mod workload;
 
 use std::collections::BTreeMap;
 
-use millpond_core::{Command, JobOutcome};
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::{Command, JobOutcome};
+use millpond_runtime::environment::{Action, Ticket};
 
 use crate::auditor::{Breach, Verdict, demand};
 use crate::driver::{Backup, Driver, Request, Simulation};

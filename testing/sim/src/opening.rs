@@ -1,8 +1,8 @@
 //! Opens an environment for the simulations that have a model of their own.
 
-use millpond_core::time::Timestamp;
-use millpond_engine::clock::StampClock;
-use millpond_engine::environment::{Environment, EnvironmentSettings};
+use millpond_rules::time::Timestamp;
+use millpond_runtime::clock::StampClock;
+use millpond_runtime::environment::{Environment, EnvironmentSettings};
 use millpond_store::{Lineage, MemoryDisk, Opened, Store, StoreError, StoreFactory};
 
 use crate::auditor::Breach;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use millpond_core::mix;
+use millpond_rules::mix;
 
 /// One stream of random numbers.
 #[derive(Clone, Debug)]

@@ -8,17 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::{
+use millpond_rules::command::{
     CreateQueue, Holder, Lease, LeaseMessage, LeaseRef, MoveMessages, NewMessage, NewTrigger, PutTriggers,
     Reading, Require, Send, Settle, SettleAction, Settlement, Start, WaiterId,
 };
-use millpond_core::id::MessageId;
-use millpond_core::limits::LEASE_MAX;
-use millpond_core::outcome::Tally;
-use millpond_core::row::{DataKind, DeliveryRow, MessageContent, Role};
-use millpond_core::spec::{QueueSpec, TriggerSpec};
-use millpond_core::{Command, Outcome};
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::id::MessageId;
+use millpond_rules::limits::LEASE_MAX;
+use millpond_rules::outcome::Tally;
+use millpond_rules::row::{DataKind, DeliveryRow, MessageContent, Role};
+use millpond_rules::spec::{QueueSpec, TriggerSpec};
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::environment::{Action, Ticket};
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Token, Verdict, demand, token_of};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_core::CoreSettings;
-use millpond_core::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
-use millpond_engine::environment::EnvironmentSettings;
+use millpond_rules::CoreSettings;
+use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
+use millpond_runtime::environment::EnvironmentSettings;
 
 use crate::random::Random;
 use crate::workload::Theme;

@@ -1,7 +1,7 @@
 //! The event log of a run, recorded only on request.
 
-use millpond_core::row::DeliveryRow;
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_rules::row::DeliveryRow;
+use millpond_rules::{ChangeSet, DeliveryChange};
 
 /// An event log, one line per event.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

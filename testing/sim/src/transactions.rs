@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millpond_core::command::CreateQueue;
-use millpond_core::spec::QueueSpec;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Stamp};
-use millpond_engine::clock::StampClock;
-use millpond_engine::environment::{Action, Environment, EnvironmentSettings, Ticket};
+use millpond_rules::command::CreateQueue;
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Stamp};
+use millpond_runtime::clock::StampClock;
+use millpond_runtime::environment::{Action, Environment, EnvironmentSettings, Ticket};
 use millpond_store::{MemoryAppTransaction, MemoryDisk, StoreFactory};
 
 use crate::auditor::{Breach, Verdict, demand};

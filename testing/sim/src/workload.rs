@@ -41,13 +41,13 @@ mod tick;
 mod undo;
 mod update_queue;
 
-use millpond_core::command::{BeginUpload, Browse, LeaseRef, Once, PinId, WaiterId};
-use millpond_core::id::{MessageId, Sequence, UploadId};
-use millpond_core::limits::MOVE_MESSAGES_MAX;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
-use millpond_engine::BulkWalk;
-use millpond_engine::environment::Ticket;
+use millpond_rules::command::{BeginUpload, Browse, LeaseRef, Once, PinId, WaiterId};
+use millpond_rules::id::{MessageId, Sequence, UploadId};
+use millpond_rules::limits::MOVE_MESSAGES_MAX;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::BulkWalk;
+use millpond_runtime::environment::Ticket;
 
 use crate::auditor::{Answered, Auditor, Life, Message, Token, Verdict};
 use crate::names::{self, kind_of};

@@ -3,17 +3,17 @@
 use super::{Finding, SourceFile};
 
 /// The workspace crates that each crate may list under `[dependencies]`. A new entry is an architectural change.
-const ALLOWED: [(&str, &[&str]); 22] = [
+const ALLOWED: [(&str, &[&str]); 24] = [
     ("api", &[]),
-    ("bench", &["client", "core", "engine", "load", "store", "store-sqlite"]),
-    ("blackbox", &["api", "core", "store", "store-sqlite", "test-postgres", "test-wait"]),
+    ("bench", &["client", "rules", "runtime", "load", "store", "store-sqlite"]),
+    ("blackbox", &["api", "rules", "store", "store-sqlite", "test-postgres", "test-wait"]),
     (
         "cli",
         &[
             "client",
-            "core",
+            "rules",
             "dashboard",
-            "engine",
+            "runtime",
             "export",
             "load",
             "push",
@@ -25,23 +25,29 @@ const ALLOWED: [(&str, &[&str]); 22] = [
     ),
     ("client", &[]),
     ("compat", &[]),
-    ("core", &["recurrence"]),
+    ("core", &["rules"]),
+    ("engine", &["core", "rules", "runtime", "store"]),
+    ("rules", &["recurrence"]),
     ("dashboard", &["api"]),
-    ("engine", &["core", "store"]),
-    ("export", &["api", "core", "store"]),
+    ("runtime", &["rules", "store"]),
+    ("export", &["api", "rules", "store"]),
     ("load", &[]),
-    ("push", &["api", "core", "engine"]),
+    ("push", &["api", "rules", "runtime"]),
     ("recurrence", &[]),
-    ("server", &["api", "core", "engine", "push", "store"]),
-    ("sim", &["core", "engine", "store", "store-sqlite"]),
-    ("store", &["core"]),
-    ("store-conformance", &["core", "store"]),
-    ("store-postgres", &["core", "store"]),
-    ("store-sqlite", &["core", "store"]),
+    ("server", &["api", "rules", "runtime", "push", "store"]),
+    ("sim", &["rules", "runtime", "store", "store-sqlite"]),
+    ("store", &["rules"]),
+    ("store-conformance", &["rules", "store"]),
+    ("store-postgres", &["rules", "store"]),
+    ("store-sqlite", &["rules", "store"]),
     ("test-postgres", &["test-wait"]),
-    ("test-stores", &["core", "store", "store-postgres", "store-sqlite", "test-postgres"]),
+    ("test-stores", &["rules", "store", "store-postgres", "store-sqlite", "test-postgres"]),
     ("test-wait", &[]),
 ];
+
+/// The crates that keep the released embedding API, and those that may use them.
+const FACADE: [&str; 2] = ["core", "engine"];
+const FACADE_USERS: [&str; 3] = ["compat", "core", "engine"];
 
 pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
     for file in files {
@@ -52,6 +58,13 @@ pub(super) fn check(files: &[SourceFile], findings: &mut Vec<Finding>) {
                 .push(Finding(format!("{path}:1: crate {name} is not in the list of allowed dependencies")));
             continue;
         };
+        if !FACADE_USERS.contains(&name) {
+            for facade in FACADE.iter().filter(|facade| names_package(&file.text, facade)) {
+                findings.push(Finding(format!(
+                    "{path}:1: {name} may not use the facade {facade}, even in tests"
+                )));
+            }
+        }
         for dependency in our_dependencies(&file.text) {
             if !allowed.contains(&dependency) {
                 findings.push(Finding(format!("{path}:1: {name} may not depend on {dependency}")));
@@ -66,6 +79,13 @@ fn member_name(file: &SourceFile) -> Option<&str> {
         return None;
     }
     file.text.lines().find_map(|line| line.strip_prefix("name = \"millpond-")?.strip_suffix('"'))
+}
+
+/// Returns whether any section of a manifest depends on one of our crates.
+fn names_package(manifest: &str, name: &str) -> bool {
+    manifest.lines().any(|line| {
+        line.split(['.', ' ', '=']).next().and_then(|own| own.strip_prefix("millpond-")) == Some(name)
+    })
 }
 
 /// Our crates in the section `[dependencies]`.

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use millpond_core::spec::QueueSpec;
-use millpond_core::{Command, Outcome};
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::{Command, Outcome};
 use serde_json::{Value, json};
 
 use super::times;

@@ -6,8 +6,8 @@ use std::process::{Command as Process, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use millpond_core::spec::QueueSpec;
 use millpond_load::Processes;
+use millpond_rules::spec::QueueSpec;
 use serde_json::{Value, json};
 
 use super::{figures, times};

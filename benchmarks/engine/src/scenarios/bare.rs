@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use millpond_core::ChangeSet;
-use millpond_core::id::CommitSequence;
-use millpond_core::spec::QueueSpec;
 use millpond_load::Processes;
+use millpond_rules::ChangeSet;
+use millpond_rules::id::CommitSequence;
+use millpond_rules::spec::QueueSpec;
 use millpond_store::{Opened, Resolution, Store, StoreError, StoreFactory, StoreReader, StoreStats};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 use serde_json::{Value, json};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use millpond_core::spec::QueueSpec;
 use millpond_load::Processes;
+use millpond_rules::spec::QueueSpec;
 use serde_json::{Value, json};
 
 use super::{figures, times};

@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_core::Command;
-use millpond_core::command::{CreateQueue, Start};
-use millpond_core::spec::QueueSpec;
-use millpond_engine::{Engine, EngineSettings};
 use millpond_load::Processes;
+use millpond_rules::Command;
+use millpond_rules::command::{CreateQueue, Start};
+use millpond_rules::spec::QueueSpec;
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_store::{StoreError, StoreErrorKind};
 use millpond_store_sqlite::{SqliteFactory, SqliteSettings};
 use serde_json::{Value, json};

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use millpond_core::command::{AppendUpload, BeginUpload, FinishUpload, NewMessage, Send, WaiterId};
-use millpond_core::limits::{CHUNK_BYTES, DATA_BYTES_MAX};
-use millpond_core::row::{Data, DataKind, MessageContent};
-use millpond_core::spec::QueueSpec;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{AppendUpload, BeginUpload, FinishUpload, NewMessage, Send, WaiterId};
+use millpond_rules::limits::{CHUNK_BYTES, DATA_BYTES_MAX};
+use millpond_rules::row::{Data, DataKind, MessageContent};
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::{Command, Outcome};
 use serde_json::{Value, json};
 
 use super::at_once::others;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use millpond_core::time::Timestamp;
 use millpond_export::{Moved, Origin, export};
+use millpond_rules::time::Timestamp;
 use millpond_store::Snapshots;
 
 use super::moved::{failure, show};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 use millpond_store::StoreError;
 use serde_json::json;
 
@@ -70,6 +70,6 @@ impl ResetClock {
                 .advise("choose one of the environments above"));
         }
         let now = Timestamp::from_millis(store.clock.read().wall_millis);
-        millpond_engine::reset_clock(&*store.factory, &self.name, now).map_err(failed)
+        millpond_runtime::reset_clock(&*store.factory, &self.name, now).map_err(failed)
     }
 }

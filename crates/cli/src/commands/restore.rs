@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
-use millpond_core::id::Incarnation;
-use millpond_core::time::Timestamp;
+use millpond_rules::id::Incarnation;
+use millpond_rules::time::Timestamp;
 use millpond_store::{AccessKey, BackedUp, RowKind, StoreError, StoreFactory as _};
 use serde::Serialize;
 

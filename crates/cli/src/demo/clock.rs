@@ -5,8 +5,8 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use millpond_engine::Engine;
-use millpond_engine::clock::{Clock, Reading, SystemClock};
+use millpond_runtime::Engine;
+use millpond_runtime::clock::{Clock, Reading, SystemClock};
 
 /// How far in the past the clock starts.
 pub(super) const HISTORY: Duration = Duration::from_secs(30 * 60);

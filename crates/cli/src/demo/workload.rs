@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use http::Method;
-use millpond_engine::Engine;
+use millpond_runtime::Engine;
 use serde_json::json;
 
 use super::api::Api;

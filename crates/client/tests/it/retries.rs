@@ -29,7 +29,7 @@ async fn a_send_keeps_its_idempotency_key_across_retries() {
     assert_eq!(requests.len(), 3);
     assert!(requests.windows(2).all(|pair| pair[0] == pair[1]), "{requests:#?}");
     let key = header(&requests[0], "idempotency-key").expect("a key");
-    let key = key.strip_prefix(millpond_core::limits::RETRY_KEY_PREFIX).expect("a short-lived key");
+    let key = key.strip_prefix(millpond_rules::limits::RETRY_KEY_PREFIX).expect("a short-lived key");
     assert_eq!((key.len(), key.as_bytes()[14]), (36, b'7'), "a UUID of version 7: {key}");
 }
 

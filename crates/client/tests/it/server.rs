@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use millpond_api::name::EnvironmentName;
 use millpond_client::{Client, NewQueue, RetryPolicy};
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::config::DEFAULT_ENVIRONMENT;
 use millpond_server::{AllowedHosts, App, CONNECTIONS, Shutdown, app, bind, serve};
 use millpond_test_stores::{TestStore, new_store};

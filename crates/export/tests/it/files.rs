@@ -2,8 +2,8 @@
 
 use std::io::{BufReader, Error, Read};
 
-use millpond_core::id::Incarnation;
 use millpond_export::{MoveError, import};
+use millpond_rules::id::Incarnation;
 use millpond_store::{MemoryDisk, Snapshots as _};
 
 use crate::world::{NAME, export_of, found, import_of, memory, moved};

@@ -1,10 +1,10 @@
 //! Export and import preserve every row, between every kind of store.
 
-use millpond_core::id::{CommitSequence, Incarnation};
-use millpond_core::row::DueKey;
-use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, LowWater, StoredOrder};
 use millpond_export::{MoveError, export, import};
+use millpond_rules::id::{CommitSequence, Incarnation};
+use millpond_rules::row::DueKey;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{ChangeSet, LowWater, StoredOrder};
 use millpond_store::{
     MemoryDisk, Opened, Resolution, Snapshot, SnapshotHead, Snapshots, Store, StoreError, StoreErrorKind,
     StoreFactory, StoreReader, StoreStats, StoredRow,

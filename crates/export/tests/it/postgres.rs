@@ -1,9 +1,9 @@
 //! PostgreSQL as source and target, including while a server uses the schema.
 
-use millpond_core::DeliveryChange;
-use millpond_core::id::Sequence;
-use millpond_core::row::QueueRow;
 use millpond_export::{MoveError, export};
+use millpond_rules::DeliveryChange;
+use millpond_rules::id::Sequence;
+use millpond_rules::row::QueueRow;
 use millpond_store::{Snapshots as _, StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings, PostgresSnapshots};

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use millpond_core::id::{LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::remembered::Remembered;
-use millpond_core::row::{
+use millpond_export::{MoveError, MoveProgress, Moved, Origin, export, import};
+use millpond_rules::id::{LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::remembered::Remembered;
+use millpond_rules::row::{
     Data, DataKind, DeliveryState, Hold, MessageContent, MessageRow, QueueRow, UploadRow,
 };
-use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, DeliveryChange};
-use millpond_export::{MoveError, MoveProgress, Moved, Origin, export, import};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::{MemoryDisk, MemoryDump, SnapshotHead, Snapshots, StoreFactory, StoredRow};
 use millpond_store_conformance::rows::{
     Owner, at, call, chunk, counters, dedup, delivery, odd_delivery, odd_queue, odd_trigger, progress, queue,
@@ -34,7 +34,7 @@ struct Draw(u64);
 
 impl Draw {
     fn below(&mut self, bound: u64) -> u64 {
-        self.0 = millpond_core::mix(self.0.wrapping_add(0x9e37_79b9_7f4a_7c15));
+        self.0 = millpond_rules::mix(self.0.wrapping_add(0x9e37_79b9_7f4a_7c15));
         self.0 % bound
     }
 }
@@ -97,7 +97,8 @@ fn one(draw: &mut Draw, changes: &mut ChangeSet, sequence: u64) {
     let hold = if state == DeliveryState::Leased { Hold::Extended } else { row.hold };
     let generation = LeaseGeneration(draw.below(1 << 53));
     let queue = if row.is_progress() { row.queue } else { QueueNumber(1) };
-    let mut row = millpond_core::row::DeliveryRow { state, hold, lease_generation: generation, queue, ..row };
+    let mut row =
+        millpond_rules::row::DeliveryRow { state, hold, lease_generation: generation, queue, ..row };
     if !row.is_progress() {
         let (message, chunks) = message(draw, sequence);
         row.chunks = message.chunks;
@@ -154,7 +155,7 @@ pub(crate) fn import_of(mut file: &[u8], into: &dyn StoreFactory) -> Result<Move
 /// Returns the expected result of importing a dump: the same rows, with all leases void.
 pub(crate) fn moved(mut dump: MemoryDump) -> MemoryDump {
     dump.environment.leases_void_below = LeaseGeneration::HIGHEST;
-    dump.commit = millpond_core::id::CommitSequence(0);
+    dump.commit = millpond_rules::id::CommitSequence(0);
     // Low-water marks are hints, and are not exported.
     dump.low_water.clear();
     dump
@@ -163,7 +164,7 @@ pub(crate) fn moved(mut dump: MemoryDump) -> MemoryDump {
 /// Returns the actual result of an import, normalized in the same way.
 pub(crate) fn found(into: &MemoryDisk) -> MemoryDump {
     let mut dump = into.dump(NAME);
-    dump.commit = millpond_core::id::CommitSequence(0);
+    dump.commit = millpond_rules::id::CommitSequence(0);
     dump
 }
 

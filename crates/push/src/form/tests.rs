@@ -1,6 +1,6 @@
 //! Tests each header of the Vercel push format.
 
-use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
+use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
 use proptest::prelude::*;
 
 use super::*;

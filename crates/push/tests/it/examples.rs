@@ -6,8 +6,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use tokio::sync::oneshot;
 
 use bytes::Bytes;
-use millpond_core::time::Timestamp;
 use millpond_push::signature::{Secret, sign};
+use millpond_rules::time::Timestamp;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use millpond_core::alert::{AlertChange, AlertCommand, AlertDelivery, AlertOutcome};
-use millpond_core::{JobCommand, JobOutcome};
-use millpond_engine::{Engine, EngineSettings};
 use millpond_push::CallSettings;
 use millpond_push::alerter::Alerter;
 use millpond_push::mail::Mailer;
+use millpond_rules::alert::{AlertChange, AlertCommand, AlertDelivery, AlertOutcome};
+use millpond_rules::{JobCommand, JobOutcome};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::{
+use millpond_push::record::{Ended, Statistics};
+use millpond_push::{PushSettings, Pusher};
+use millpond_rules::command::{
     CreateQueue, Holder, LeaseMessage, LeaseRef, NewMessage, NewTrigger, PutTriggers, Reading, Require, Send,
     Settle, SettleAction, Settlement, Start, TriggersOf,
 };
-use millpond_core::id::{LeaseGeneration, MessageId, Sequence, Uid};
-use millpond_core::outcome::{QueueView, Why};
-use millpond_core::row::{DataKind, MessageContent};
-use millpond_core::spec::{QueueSpec, TriggerSpec};
-use millpond_core::{Command, Outcome};
-use millpond_engine::{Engine, EngineSettings};
-use millpond_push::record::{Ended, Statistics};
-use millpond_push::{PushSettings, Pusher};
+use millpond_rules::id::{LeaseGeneration, MessageId, Sequence, Uid};
+use millpond_rules::outcome::{QueueView, Why};
+use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::spec::{QueueSpec, TriggerSpec};
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::{TestStore, new_store};
 use millpond_test_wait::eventually_async;
 use tokio::sync::{mpsc, oneshot};

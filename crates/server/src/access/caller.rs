@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 
 use millpond_api::access::{Parent, Scope};
 use millpond_api::{ErrorCode, time};
-use millpond_engine::Engine;
+use millpond_runtime::Engine;
 
 use super::rate::RateLimit;
 use super::{Permission, invalid};

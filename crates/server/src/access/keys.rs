@@ -14,7 +14,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use millpond_api::ErrorCode;
 use millpond_api::access::{KeyRequest, Parent, Scope};
 use millpond_api::limits::ACCESS_KEYS_MAX;
-use millpond_engine::{Engine, EngineError};
+use millpond_runtime::{Engine, EngineError};
 use millpond_store::AccessKey;
 use tokio::sync::Mutex;
 

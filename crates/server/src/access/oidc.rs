@@ -10,7 +10,7 @@ use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Validation};
 use millpond_api::access::{Parent, Scope};
 use millpond_api::name::{EnvironmentName, check_id};
-use millpond_engine::Engine;
+use millpond_runtime::Engine;
 use quick_cache::sync::Cache;
 use serde_json::{Map, Value};
 

@@ -1,7 +1,7 @@
 //! Converts alerts and their settings.
 
 use millpond_api::shape::Parsed;
-use millpond_core::alert::{AlertChange, AlertDelivery, AlertRow, AlertRule, AlertSettings};
+use millpond_rules::alert::{AlertChange, AlertDelivery, AlertRow, AlertRule, AlertSettings};
 
 use super::job::{Object, at};
 

@@ -2,11 +2,11 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use millpond_core::app::{
+use millpond_rules::app::{
     AppQueueView, AppView, BatchMessage, BatchOutcome, BatchView, Consumer, LeasedBatch, Producer,
     VersionView,
 };
-use millpond_core::row::{Data, DataKind};
+use millpond_rules::row::{Data, DataKind};
 
 use super::app_input::V8_ATTRIBUTES;
 use super::job::{Object, at, span};

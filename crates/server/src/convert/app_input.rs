@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use millpond_api::InputError;
 use millpond_api::app::{MESSAGE_BYTES_MAX, SEND_BYTES_MAX};
 use millpond_api::shape::Parsed;
-use millpond_core::app::{BatchOutcome, Consumer, Deploy, Producer, SettleBatch};
-use millpond_core::command::NewMessage;
-use millpond_core::id::{LeaseGeneration, MessageId};
-use millpond_core::job::Span;
-use millpond_core::row::{DataKind, MessageContent};
+use millpond_rules::app::{BatchOutcome, Consumer, Deploy, Producer, SettleBatch};
+use millpond_rules::command::NewMessage;
+use millpond_rules::id::{LeaseGeneration, MessageId};
+use millpond_rules::job::Span;
+use millpond_rules::row::{DataKind, MessageContent};
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 

@@ -2,7 +2,7 @@
 //! overview.
 
 use millpond_api::queue::Why;
-use millpond_core::evidence::{Attempt, Health, LastFailure, Loss, LossKind, Overview};
+use millpond_rules::evidence::{Attempt, Health, LastFailure, Loss, LossKind, Overview};
 use serde_json::json;
 
 use super::job::{Object, at};

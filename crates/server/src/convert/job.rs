@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use millpond_api::{duration, time};
-use millpond_core::job::statistics::Sample;
-use millpond_core::job::{
+use millpond_rules::job::statistics::Sample;
+use millpond_rules::job::{
     JobOptions, JobQueueView, JobSettings, JobState, JobView, NewJob, Refusal, ScheduleKind, ScheduleRow,
     SentJob, SkipReason, Span, StartTime,
 };
-use millpond_core::row::{Data, DataKind};
-use millpond_core::time::Timestamp;
+use millpond_rules::row::{Data, DataKind};
+use millpond_rules::time::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use millpond_api::input_error::InputError;
 use millpond_api::shape::Parsed;
-use millpond_core::id::LeaseGeneration;
-use millpond_core::job::{
+use millpond_rules::id::LeaseGeneration;
+use millpond_rules::job::{
     Fetch, FlowJob, GroupLimit, JobAction, JobGroup, JobId, JobOptions, JobQueueChange, JobState, JobStep,
     JobTarget, Matching, NewJob, NewSchedule, SettleJobs, Span, StartTime, UpdateJobs,
 };
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 
 use crate::error::ApiError;
 

@@ -10,11 +10,11 @@ use millpond_api::message::{Message, MessageDeath, MessageState};
 use millpond_api::name::{Kind, ResourceName};
 use millpond_api::send::SendOptions;
 use millpond_api::{AttributeValue, DataKind, Event, time, vercel};
-use millpond_core::command::NewMessage;
-use millpond_core::evidence::Attempt;
-use millpond_core::id::MessageId;
-use millpond_core::outcome::Grant;
-use millpond_core::row::{self, Data, DeadLetter, DeadReason, DeliveryRow, DeliveryState, MessageContent};
+use millpond_rules::command::NewMessage;
+use millpond_rules::evidence::Attempt;
+use millpond_rules::id::MessageId;
+use millpond_rules::outcome::Grant;
+use millpond_rules::row::{self, Data, DeadLetter, DeadReason, DeliveryRow, DeliveryState, MessageContent};
 
 use crate::error::ApiError;
 use crate::extract::ResourcePath;

@@ -1,9 +1,9 @@
 //! Explains what has become of one message or job.
 
-use millpond_core::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
-use millpond_core::id::MessageId;
-use millpond_core::job::JobId;
-use millpond_core::row::{DeadReason, DeliveryRow, DeliveryState};
+use millpond_rules::evidence::{Attempt, Blocker, Health, LossKind, Trail, Whereabouts};
+use millpond_rules::id::MessageId;
+use millpond_rules::job::JobId;
+use millpond_rules::row::{DeadReason, DeliveryRow, DeliveryState};
 use serde_json::json;
 
 use super::evidence::{attempt, describe_loss, why};

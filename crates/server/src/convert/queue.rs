@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use millpond_api::name::{EnvironmentName, Kind, QueueReference, ResourceName, TopicReference};
 use millpond_api::purge::PurgeTarget;
 use millpond_api::queue::{self, Condition, ConditionStatus, Queue, QueueMeta, QueueStatus, QueueUpdate};
-use millpond_core::command::{self, CreateQueue, Start};
-use millpond_core::outcome::QueueView;
-use millpond_core::row::QueueRow;
-use millpond_core::spec::QueueSpec;
-use millpond_core::time::Timestamp;
+use millpond_rules::command::{self, CreateQueue, Start};
+use millpond_rules::outcome::QueueView;
+use millpond_rules::row::QueueRow;
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::time::Timestamp;
 use serde_json::{Map, Value, json};
 
 use crate::convert::{name, spec, why};

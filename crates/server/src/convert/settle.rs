@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 
 use millpond_api::name::{EnvironmentName, Kind};
 use millpond_api::settle::{LeaseId, SendTo, SettleRequest, SettleSend};
-use millpond_core::command::{
+use millpond_rules::command::{
     CreateQueue, Holder, LeaseRef, Require, Send, Settle, SettleAction, Settlement, Start,
 };
-use millpond_core::evidence::NackErrors;
-use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
-use millpond_core::outcome::Stale;
+use millpond_rules::evidence::NackErrors;
+use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
+use millpond_rules::outcome::Stale;
 
 use crate::auto_create::create_command;
 use crate::convert::message::{content_of, new_message};
@@ -125,8 +125,8 @@ fn lease_ref(id: &LeaseId) -> Option<LeaseRef> {
 
 #[cfg(test)]
 mod tests {
-    use millpond_core::outcome::WhyStale;
-    use millpond_core::time::Timestamp;
+    use millpond_rules::outcome::WhyStale;
+    use millpond_rules::time::Timestamp;
 
     use super::*;
 

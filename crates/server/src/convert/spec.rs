@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use millpond_api::name::{EnvironmentName, Kind, QueueReference};
 use millpond_api::queue::{self as wire, Naming, UpdateMask};
-use millpond_core::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
+use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
 
 use crate::convert::queue::queue_of;
 use crate::error::ApiError;

@@ -4,8 +4,8 @@ use millpond_api::name::EnvironmentName;
 use millpond_api::publish::DEFAULT_TOPIC;
 use millpond_api::queue::{Condition, ConditionStatus};
 use millpond_api::subscription::{self, Subscription, SubscriptionStatus, SubscriptionUpdate};
-use millpond_core::event::{PutSubscription, SubscriptionSpec, SubscriptionView};
-use millpond_core::record::SubscriptionRow;
+use millpond_rules::event::{PutSubscription, SubscriptionSpec, SubscriptionView};
+use millpond_rules::record::SubscriptionRow;
 
 use super::queue::{NO_ANNOTATIONS, merge_annotations, meta_from, queue_of, topic_id_of};
 use crate::error::ApiError;

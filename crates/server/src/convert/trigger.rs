@@ -4,10 +4,10 @@ use millpond_api::deployment::{self, Deployment};
 use millpond_api::name::{EnvironmentName, QueueReference};
 use millpond_api::push::{self, PushCounts, TriggerPushes};
 use millpond_api::trigger::{Trigger, TriggerBody, TriggerState, TriggerTrouble};
-use millpond_core::command::NewTrigger;
-use millpond_core::outcome::TriggerView;
-use millpond_core::spec::TriggerSpec;
-use millpond_core::time::Timestamp;
+use millpond_rules::command::NewTrigger;
+use millpond_rules::outcome::TriggerView;
+use millpond_rules::spec::TriggerSpec;
+use millpond_rules::time::Timestamp;
 
 use crate::convert::queue::queue_of;
 use crate::error::ApiError;

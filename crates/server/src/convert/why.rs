@@ -4,10 +4,10 @@
 
 use millpond_api::duration::render as show;
 use millpond_api::queue::Why;
-use millpond_core::job::{JobQueueView, JobWhy};
-use millpond_core::outcome::{QueueView, Why as CoreWhy};
-use millpond_core::row::Role;
-use millpond_core::time::Timestamp;
+use millpond_rules::job::{JobQueueView, JobWhy};
+use millpond_rules::outcome::{QueueView, Why as CoreWhy};
+use millpond_rules::row::Role;
+use millpond_rules::time::Timestamp;
 
 use super::job::at;
 

@@ -1,8 +1,8 @@
 //! Converts watches, and renders workers.
 
 use millpond_api::shape::Parsed;
-use millpond_core::job::{Fetch, Span};
-use millpond_core::worker::{Watch, WatchedQueue, Worker, WorkerId, WorkerQueueView, WorkerView};
+use millpond_rules::job::{Fetch, Span};
+use millpond_rules::worker::{Watch, WatchedQueue, Worker, WorkerId, WorkerQueueView, WorkerView};
 use serde_json::{Value, json};
 
 use super::job::at;

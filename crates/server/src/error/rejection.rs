@@ -4,11 +4,11 @@
 
 use millpond_api::name::{Kind, check_id};
 use millpond_api::{ErrorCode, time};
-use millpond_core::app::limits::DAILY_OPERATIONS;
-use millpond_core::command::TriggersOf;
-use millpond_core::outcome::DeadLetterProblem;
-use millpond_core::time::Timestamp;
-use millpond_core::{EventRejection, JobRejection, Rejection};
+use millpond_rules::app::limits::DAILY_OPERATIONS;
+use millpond_rules::command::TriggersOf;
+use millpond_rules::outcome::DeadLetterProblem;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{EventRejection, JobRejection, Rejection};
 
 use super::{ApiError, RETRY_UNAVAILABLE_MS};
 use crate::convert::name::called;

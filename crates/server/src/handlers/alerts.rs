@@ -4,9 +4,9 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::{ErrorCode, alert as request, page};
-use millpond_core::alert::{ALERTS_KEPT, AlertChange, AlertCommand, AlertOutcome};
-use millpond_core::{JobCommand, JobOutcome};
 use millpond_push::mail::is_address;
+use millpond_rules::alert::{ALERTS_KEPT, AlertChange, AlertCommand, AlertOutcome};
+use millpond_rules::{JobCommand, JobOutcome};
 
 use super::{json, read, triggers, unexpected};
 use crate::app::App;

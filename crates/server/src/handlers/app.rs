@@ -9,10 +9,10 @@ use millpond_api::job::{BODY_BYTES_MAX, JOBS_MAX};
 use millpond_api::name::check_id;
 use millpond_api::send::render_sent;
 use millpond_api::{app as request, page};
-use millpond_core::app::{AppCommand, AppOutcome, LeaseBatch};
-use millpond_core::command::Send;
-use millpond_core::job::Span;
-use millpond_core::{Command, JobCommand, JobOutcome, Outcome};
+use millpond_rules::app::{AppCommand, AppOutcome, LeaseBatch};
+use millpond_rules::command::Send;
+use millpond_rules::job::Span;
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
 
 use super::{JSON, json, read, unexpected};
 use crate::app::App;

@@ -14,12 +14,12 @@ use bytes::Bytes;
 use millpond_api::access::Scope;
 use millpond_api::name::Kind;
 use millpond_api::{ErrorCode, Fault};
-use millpond_core::command::{MessageRef, OpenData};
-use millpond_core::id::{LeaseGeneration, MessageId};
-use millpond_core::outcome::DataView;
-use millpond_core::row::Data;
-use millpond_core::{Command, Outcome, Rejection};
-use millpond_engine::Answer;
+use millpond_rules::command::{MessageRef, OpenData};
+use millpond_rules::id::{LeaseGeneration, MessageId};
+use millpond_rules::outcome::DataView;
+use millpond_rules::row::Data;
+use millpond_rules::{Command, Outcome, Rejection};
+use millpond_runtime::Answer;
 
 use super::messages::named;
 use super::unexpected;

@@ -11,10 +11,10 @@ use millpond_api::dead_letters::{
     render_dead_letters, render_redriven, render_replayed,
 };
 use millpond_api::page;
-use millpond_core::command::{Browse, WaiterId};
-use millpond_core::row::DeliveryState;
-use millpond_core::time::Timestamp;
-use millpond_engine::Which;
+use millpond_rules::command::{Browse, WaiterId};
+use millpond_rules::row::DeliveryState;
+use millpond_rules::time::Timestamp;
+use millpond_runtime::Which;
 
 use super::json;
 use super::messages::{browse_messages, cursor_at, position_of};

@@ -7,9 +7,9 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::deployment::{Deployment, DeploymentBody, check_deployment_id, render_deployments};
 use millpond_api::{ErrorCode, InputError};
-use millpond_core::Rejection;
-use millpond_core::command::{PutTriggers, TriggersOf};
-use millpond_core::outcome::TriggerView;
+use millpond_rules::Rejection;
+use millpond_rules::command::{PutTriggers, TriggersOf};
+use millpond_rules::outcome::TriggerView;
 
 use super::{json, triggers};
 use crate::app::App;

@@ -6,8 +6,8 @@ use axum::response::Response;
 use millpond_api::ErrorCode;
 use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::name::{EnvironmentName, parse_id};
-use millpond_core::command::Listed;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::Listed;
+use millpond_rules::{Command, Outcome};
 use serde_json::json;
 
 use super::triggers::body_of;

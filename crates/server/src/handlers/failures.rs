@@ -9,11 +9,11 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::Fault;
 use millpond_api::failures::{ERROR_ID_BYTES, EXAMINED_DEFAULT, EXAMINED_MAX, SELECTION};
-use millpond_core::command::{Browse, Cursor, WaiterId};
-use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Health, Resolution, Trail};
-use millpond_core::row::{DeliveryRow, DeliveryState};
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{Browse, Cursor, WaiterId};
+use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, Health, Resolution, Trail};
+use millpond_rules::row::{DeliveryRow, DeliveryState};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
 
 use super::messages::trails_of;
 use super::statistics::parameter;

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use millpond_api::job::JOBS_MAX;
 use millpond_api::name::check_job_queue_id;
 use millpond_api::page;
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::{JobCommand, JobOutcome};
 
 use super::{read, read_unkeyed};
 use crate::app::App;

@@ -17,9 +17,9 @@ use millpond_api::lease::{LeaseRequest, add_stale};
 use millpond_api::limits::{CALL_BYTES_MAX, LEASE_RESPONSE_BYTES_MAX};
 use millpond_api::name::Kind;
 use millpond_api::settle::LeaseId;
-use millpond_core::command::{Lease, Reading, Require, Settle, SettleAction, WaiterId};
-use millpond_core::{Command, Outcome};
-use millpond_engine::{Answer, Receipt};
+use millpond_rules::command::{Lease, Reading, Require, Settle, SettleAction, WaiterId};
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::{Answer, Receipt};
 
 use super::{JSON, unexpected};
 use crate::app::App;

@@ -7,10 +7,10 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::name::Kind;
 use millpond_api::queue::{LIST_PARAMETERS, ListQueuesRequest, Queue, render_queues};
-use millpond_core::command::Listed;
-use millpond_core::limits::LISTED_QUEUES_MAX;
-use millpond_core::outcome::QueueView;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::Listed;
+use millpond_rules::limits::LISTED_QUEUES_MAX;
+use millpond_rules::outcome::QueueView;
+use millpond_rules::{Command, Outcome};
 
 use super::{json, unexpected};
 use crate::app::App;

@@ -9,12 +9,12 @@ use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::message::{Message, PeekRequest, render_messages};
 use millpond_api::name::Kind;
 use millpond_api::{ErrorCode, page};
-use millpond_core::command::{Browse, Cursor, MessageRef, WaiterId};
-use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Trail};
-use millpond_core::id::Sequence;
-use millpond_core::row::{DeliveryRow, DueKey, MessageContent, ReadyKey};
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{Browse, Cursor, MessageRef, WaiterId};
+use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, Trail};
+use millpond_rules::id::Sequence;
+use millpond_rules::row::{DeliveryRow, DueKey, MessageContent, ReadyKey};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
 
 use super::{json, unexpected};
 use crate::app::App;

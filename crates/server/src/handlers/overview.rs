@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::{Fault, page};
-use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, OverviewKind, OverviewQuery};
+use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, OverviewKind, OverviewQuery};
 
 use super::statistics::parameter;
 use super::{json, unexpected};

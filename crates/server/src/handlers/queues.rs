@@ -9,9 +9,9 @@ use axum::response::Response;
 use millpond_api::name::Kind;
 use millpond_api::purge::{PurgeRequest, render_purged};
 use millpond_api::queue::{QueueBody, QueueUpdate};
-use millpond_core::command::DeleteQueue;
-use millpond_core::outcome::QueueView;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::DeleteQueue;
+use millpond_rules::outcome::QueueView;
+use millpond_rules::{Command, Outcome};
 
 use super::unexpected;
 use super::update_queue::{IfMatch, one_etag};

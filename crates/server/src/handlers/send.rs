@@ -12,9 +12,9 @@ use millpond_api::send::{
     SEND_PARAMETERS, SendForm, SendOptions, SendRequest, TOPIC_SEND_PARAMETERS, has_event_headers,
     render_sent,
 };
-use millpond_core::command::{NewMessage, Send, Start};
-use millpond_core::outcome::Sent;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{NewMessage, Send, Start};
+use millpond_rules::outcome::Sent;
+use millpond_rules::{Command, Outcome};
 
 use super::{json, unexpected};
 use crate::app::App;

@@ -11,9 +11,9 @@ use millpond_api::name::Kind;
 use millpond_api::settle::{
     AckRequest, ExtendRequest, LeaseId, NackRequest, SettleRequest, render_settled, render_stale,
 };
-use millpond_core::command::{Require, Settle, SettleAction};
-use millpond_core::outcome::Sent;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{Require, Settle, SettleAction};
+use millpond_rules::outcome::Sent;
+use millpond_rules::{Command, Outcome};
 
 use super::{json, unexpected};
 use crate::access::caller;

@@ -6,9 +6,9 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::signing_secret::{RotateRequest, SigningSecret};
-use millpond_core::command::SetSecret;
-use millpond_core::{Command, Outcome};
 use millpond_push::signature::Secret;
+use millpond_rules::command::SetSecret;
+use millpond_rules::{Command, Outcome};
 
 use super::{json, triggers};
 use crate::app::App;

@@ -9,11 +9,11 @@ use axum::response::Response;
 use millpond_api::job::LIMIT_MAX;
 use millpond_api::name::Kind;
 use millpond_api::{Fault, duration, time};
-use millpond_core::job::Span;
-use millpond_core::job::limits::{JOBS_MAX, SPAN_MAX};
-use millpond_core::job::statistics::{Aggregate, Sample, downsample};
-use millpond_core::time::Timestamp;
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::job::Span;
+use millpond_rules::job::limits::{JOBS_MAX, SPAN_MAX};
+use millpond_rules::job::statistics::{Aggregate, Sample, downsample};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{JobCommand, JobOutcome};
 
 use super::{json, unexpected};
 use crate::app::App;

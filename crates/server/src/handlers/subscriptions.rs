@@ -8,8 +8,8 @@ use millpond_api::ErrorCode;
 use millpond_api::name::{Kind, check_topic_id};
 use millpond_api::queue::{LIST_PARAMETERS, ListQueuesRequest};
 use millpond_api::subscription::SubscriptionUpdate;
-use millpond_core::event::{DeleteSubscription, PutSubscription, SubscriptionView};
-use millpond_core::{EventCommand, EventOutcome};
+use millpond_rules::event::{DeleteSubscription, PutSubscription, SubscriptionView};
+use millpond_rules::{EventCommand, EventOutcome};
 use serde_json::json;
 
 use super::queues::generate_id;

@@ -8,9 +8,9 @@ use millpond_api::ErrorCode;
 use millpond_api::limits::CALL_BYTES_MAX;
 use millpond_api::name::check_topic_id;
 use millpond_api::trigger::{Trigger, TriggerBody, render_triggers};
-use millpond_core::command::{PutTriggers, TriggersOf};
-use millpond_core::outcome::TriggerView;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{PutTriggers, TriggersOf};
+use millpond_rules::outcome::TriggerView;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::queues::generate_id;
 use super::{json, unexpected};

@@ -7,9 +7,9 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::queue::QueueUpdate;
 use millpond_api::{ErrorCode, Fault};
-use millpond_core::command::{Idempotency, UpdateQueue};
-use millpond_core::outcome::QueueView;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{Idempotency, UpdateQueue};
+use millpond_rules::outcome::QueueView;
+use millpond_rules::{Command, Outcome};
 
 use super::queues::show;
 use super::unexpected;

@@ -3,8 +3,8 @@
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
-use millpond_core::command::MessageRef;
-use millpond_core::evidence::{EvidenceCommand, EvidenceOutcome, Health};
+use millpond_rules::command::MessageRef;
+use millpond_rules::evidence::{EvidenceCommand, EvidenceOutcome, Health};
 
 use super::jobs::queue_of;
 use super::jobs::search::{id_of, lookup};

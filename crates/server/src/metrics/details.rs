@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use millpond_core::time::Timestamp;
-use millpond_core::{JobQueueReading, QueueReading, ScheduleReading};
-use millpond_engine::Engine;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{JobQueueReading, QueueReading, ScheduleReading};
+use millpond_runtime::Engine;
 use tokio::time::{Instant, timeout_at};
 
 use super::names::details as names;
@@ -19,7 +19,7 @@ const SURVEY_WAIT_MAX: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(super) struct Details {
     now: Timestamp,
-    environments: Vec<(Box<str>, millpond_core::Details)>,
+    environments: Vec<(Box<str>, millpond_rules::Details)>,
     /// Environments that did not respond in time.
     missed: usize,
 }

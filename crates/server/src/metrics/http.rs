@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use millpond_api::ErrorCode;
-use millpond_engine::histogram::{DURATION_BOUNDS, Histogram};
+use millpond_runtime::histogram::{DURATION_BOUNDS, Histogram};
 
 use super::names;
 use super::text::Text;

@@ -8,10 +8,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use millpond_api::access::Parent;
-use millpond_core::row::CountersRow;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, QueueReading};
-use millpond_engine::{Conditions, Engine, SurveyPage};
+use millpond_rules::row::CountersRow;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, QueueReading};
+use millpond_runtime::{Conditions, Engine, SurveyPage};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::names;

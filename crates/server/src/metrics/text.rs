@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use millpond_engine::histogram::HistogramReading;
+use millpond_runtime::histogram::HistogramReading;
 
 /// The content type of the format.
 pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -126,7 +126,7 @@ impl Text {
 
 #[cfg(test)]
 mod tests {
-    use millpond_engine::histogram::Histogram;
+    use millpond_runtime::histogram::Histogram;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use millpond_api::limits::{MESSAGE_ID_BYTES_MAX, VERCEL_CACHE_KEY_BYTES_MAX};
 use millpond_api::problem;
 use millpond_api::schema::{about, component, id, problem_of, text, topic_id};
 use millpond_api::vercel::cache::FRESH;
-use millpond_core::limits::IDEMPOTENCY_KEY_BYTES_MAX;
+use millpond_rules::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::errors;

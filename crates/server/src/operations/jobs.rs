@@ -3,7 +3,7 @@
 use millpond_api::ErrorCode::{self, *};
 use millpond_api::job::LIMIT_MAX;
 use millpond_api::schema::{boolean, integer, job_queue_id, text, time, words};
-use millpond_core::job::limits::KEY_BYTES_MAX;
+use millpond_rules::job::limits::KEY_BYTES_MAX;
 use serde_json::json;
 
 use super::Mount::Environment;

@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use millpond_core::time::Timestamp;
 use millpond_push::record::percentile;
+use millpond_rules::time::Timestamp;
 
 use super::{PushOutcome, PushRecord, PushStatistics};
 
@@ -79,7 +79,7 @@ impl PushStatistics {
 
 #[cfg(test)]
 mod tests {
-    use millpond_core::id::{MessageId, Sequence};
+    use millpond_rules::id::{MessageId, Sequence};
 
     use super::*;
 

@@ -15,10 +15,10 @@ use millpond_api::vercel::header::SendHeaders;
 use millpond_api::vercel::multipart::{self, Part};
 use millpond_api::vercel::{TRACE_HEADERS, event};
 use millpond_api::{EventData, Fault};
-use millpond_core::command::{Require, Send, Settle};
-use millpond_core::limits::CHUNK_BYTES;
-use millpond_core::outcome::Sent;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{Require, Send, Settle};
+use millpond_rules::limits::CHUNK_BYTES;
+use millpond_rules::outcome::Sent;
+use millpond_rules::{Command, Outcome};
 
 use super::send::answered_id;
 use super::{Call, Refusal};

@@ -13,11 +13,11 @@ use millpond_api::vercel::answer::{self, Detail};
 use millpond_api::vercel::handle::{ReceiptHandle, group_tag, push_tag};
 use millpond_api::vercel::{header, visibility};
 use millpond_api::{ErrorCode, time};
-use millpond_core::command::{Holder, LeaseRef, MessageRef, Require, Settle, SettleAction, Settlement};
-use millpond_core::id::{LeaseGeneration, MessageId, Sequence};
-use millpond_core::outcome::WhyStale;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{Holder, LeaseRef, MessageRef, Require, Settle, SettleAction, Settlement};
+use millpond_rules::id::{LeaseGeneration, MessageId, Sequence};
+use millpond_rules::outcome::WhyStale;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Call, Refusal};
 use crate::app::App;

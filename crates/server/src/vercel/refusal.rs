@@ -9,7 +9,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use millpond_api::vercel::answer::{self, Detail, JSON};
 use millpond_api::{ErrorCode, InputError};
-use millpond_core::Rejection;
+use millpond_rules::Rejection;
 
 use crate::access::CALLER;
 use crate::error::ApiError;

@@ -17,9 +17,9 @@ use millpond_api::vercel::answer::{Delivered, LINE_END, LINES, PayloadEncoder, p
 use millpond_api::vercel::handle::ReceiptHandle;
 use millpond_api::vercel::header::ResponseFormat;
 use millpond_api::vercel::multipart::{self, PART_END};
-use millpond_core::outcome::Grant;
-use millpond_core::row::MessageContent;
-use millpond_engine::{EngineError, Receipt};
+use millpond_rules::outcome::Grant;
+use millpond_rules::row::MessageContent;
+use millpond_runtime::{EngineError, Receipt};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::random;

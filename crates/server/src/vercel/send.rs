@@ -8,7 +8,7 @@ use millpond_api::vercel::answer::{JSON, render_sent};
 use millpond_api::vercel::event;
 use millpond_api::vercel::handle::duplicate_id;
 use millpond_api::vercel::header::SendHeaders;
-use millpond_core::outcome::Sent;
+use millpond_rules::outcome::Sent;
 
 use super::{Call, Refusal, random};
 use crate::app::App;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::{Body, Bytes};
 use axum::http::Method;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::{AccessControl, CONNECTIONS};
 use millpond_test_stores::new_store;
 use serde_json::{Value, json};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::http::Method;
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::CONNECTIONS;
 use millpond_store::MemoryDisk;
 use millpond_test_wait::eventually_async;

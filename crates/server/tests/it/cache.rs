@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Method;
 use millpond_api::limits::VERCEL_CACHE_VALUE_BYTES_MAX;
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::{CONNECTIONS, RUNTIME_CACHE_BYTES_MIN};
 use millpond_test_stores::new_store;
 use serde_json::{Value, json};

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use axum::body::Body;
 use axum::http::{Method, StatusCode};
 use jsonschema::Validator;
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::{App, CONNECTIONS, RUNTIME_CACHE_BYTES_MIN};
 use millpond_test_stores::new_store;
 use serde_json::{Map, Value, json};

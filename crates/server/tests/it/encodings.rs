@@ -9,7 +9,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::{DeflateEncoder, GzEncoder, ZlibEncoder};
 use futures_util::stream::{self, StreamExt as _};
-use millpond_core::limits::CHUNK_BYTES;
+use millpond_rules::limits::CHUNK_BYTES;
 use serde_json::json;
 
 use crate::harness::{Reply, Server, event, refused};

@@ -8,7 +8,7 @@ mod why;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
 use serde_json::{Value, json};
 

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use millpond_core::id::Uid;
-use millpond_engine::{Engine, EngineSettings};
 use millpond_push::token::TokenError;
+use millpond_rules::id::Uid;
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::{CONNECTIONS, Changed, PushStatistics, Pushes, TargetRefusal, Verified};
 use millpond_test_stores::new_store;
 use tokio::sync::Semaphore;

@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex};
 
-use millpond_core::ChangeSet;
-use millpond_core::id::CommitSequence;
-use millpond_core::record::Record;
+use millpond_rules::ChangeSet;
+use millpond_rules::id::CommitSequence;
+use millpond_rules::record::Record;
 use millpond_store::{Opened, Resolution, Store, StoreError, StoreFactory, StoreReader, StoreStats};
 use millpond_test_stores::TestStore;
 use millpond_test_wait::eventually_async;

@@ -21,7 +21,7 @@ mod workers;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::{TestStore, new_store};
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use axum::body::Body;
 use axum::http::{Method, Request};
 use http_body::Body as _;
-use millpond_core::limits::CHUNK_BYTES;
+use millpond_rules::limits::CHUNK_BYTES;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Method;
-use millpond_engine::{Engine, EngineSettings};
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_server::{CONNECTIONS, serve_connection};
 use millpond_test_stores::{Kind, new_store};
 use millpond_test_wait::eventually_async;

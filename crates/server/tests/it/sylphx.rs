@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Method;
-use millpond_core::limits::CoreSettings;
-use millpond_engine::environment::EnvironmentSettings;
-use millpond_engine::{Engine, EngineSettings};
+use millpond_rules::limits::CoreSettings;
+use millpond_runtime::environment::EnvironmentSettings;
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
 use serde_json::{Value, json};
 

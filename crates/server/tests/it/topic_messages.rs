@@ -1,7 +1,7 @@
 //! Sending to topics, and leasing, settling and peeking through groups.
 
 use axum::http::Method;
-use millpond_core::Command;
+use millpond_rules::Command;
 use serde_json::{Value, json};
 
 use crate::harness::{HOME, Server, event, refused, strings};
@@ -181,7 +181,7 @@ async fn a_send_completes_the_long_poll_of_a_new_group() {
         loop {
             let get = Command::GetQueue { queue: "topics/T/groups/g".into() };
             let answer = server.engine.submit(HOME, get).await.expect("an answer");
-            if matches!(answer.outcome, millpond_core::Outcome::Queue(view) if view.waiting > 0) {
+            if matches!(answer.outcome, millpond_rules::Outcome::Queue(view) if view.waiting > 0) {
                 break;
             }
         }

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Method;
-use millpond_core::limits::CoreSettings;
-use millpond_engine::environment::EnvironmentSettings;
-use millpond_engine::{Engine, EngineSettings};
+use millpond_rules::limits::CoreSettings;
+use millpond_runtime::environment::EnvironmentSettings;
+use millpond_runtime::{Engine, EngineSettings};
 use millpond_test_stores::new_store;
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};

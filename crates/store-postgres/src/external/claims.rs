@@ -13,8 +13,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use millpond_core::id::{LeaseGeneration, Sequence};
-use millpond_core::{Claim, LeaseKey};
+use millpond_rules::id::{LeaseGeneration, Sequence};
+use millpond_rules::{Claim, LeaseKey};
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::error::SqlState;
 

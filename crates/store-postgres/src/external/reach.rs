@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use millpond_core::external::ExternalId;
+use millpond_rules::external::ExternalId;
 use millpond_store::{StoreError, StoreErrorKind};
 use tokio_postgres::Row;
 

@@ -1,7 +1,7 @@
 //! Fences an environment's previous owner and reads the state that the new one starts from.
 
-use millpond_core::id::{CommitSequence, LeaseGeneration};
-use millpond_core::row::{EnvironmentRow, SecretRow};
+use millpond_rules::id::{CommitSequence, LeaseGeneration};
+use millpond_rules::row::{EnvironmentRow, SecretRow};
 use millpond_store::{Lineage, Opened, StoreError, StoreErrorKind};
 use tokio_postgres::Row;
 

@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
-use millpond_core::mix;
+use millpond_rules::mix;
 use millpond_store::ServerEntry;
 
 use crate::presence::{HELD_FOR, ServerRow};

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use millpond_core::id::CommitSequence;
+use millpond_rules::id::CommitSequence;
 use millpond_store::StoreError;
 
 use crate::lineage::Seen;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::id::Sequence;
-use millpond_core::remembered::Remembered;
-use millpond_core::row::{DeliveryRow, MessageRow};
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_rules::id::Sequence;
+use millpond_rules::remembered::Remembered;
+use millpond_rules::row::{DeliveryRow, MessageRow};
+use millpond_rules::{ChangeSet, DeliveryChange};
 use millpond_store::checksum::{self, MessageColumns};
 use millpond_store::persisted::{answer_to_text, data_kind_code, dead_reason_code, hold_code, state_code};
 use millpond_store::{StoreError, StoreErrorKind};

@@ -1,6 +1,6 @@
 //! Statements that write queues, counters, segments, runs, triggers, records and the signing secret.
 
-use millpond_core::ChangeSet;
+use millpond_rules::ChangeSet;
 use millpond_store::persisted::{
     live_to_bytes, queue_spec_to_text, record_key_to_text, record_to_text, role_columns, trigger_spec_to_text,
 };

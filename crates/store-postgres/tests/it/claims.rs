@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use millpond_core::id::{LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
-use millpond_core::time::Timestamp;
-use millpond_core::{Claim, LeaseKey, RowKey};
+use millpond_rules::id::{LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Claim, LeaseKey, RowKey};
 use millpond_store::StoreFactory as _;
 use millpond_store_conformance::rows::{Owner, delivery, queue};
 use millpond_test_postgres::Cluster;

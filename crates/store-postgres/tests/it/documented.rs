@@ -1,8 +1,8 @@
 //! Runs the examples in `docs/reference/sql.md` and checks that it covers every function and view.
 
-use millpond_core::id::{LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow, Role};
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow, Role};
+use millpond_rules::time::Timestamp;
 use millpond_store::StoreFactory as _;
 use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
 use millpond_test_postgres::Cluster;

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millpond_core::id::LeaseGeneration;
-use millpond_core::{ChangeSet, id::CommitSequence};
+use millpond_rules::id::LeaseGeneration;
+use millpond_rules::{ChangeSet, id::CommitSequence};
 use millpond_store::{Lineage, Resolution, StoreError, StoreErrorKind, StoreFactory as _};
 use millpond_store_conformance::rows::{Owner, assert_fails, delivery, environment, insert};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};

@@ -1,11 +1,11 @@
 //! The SQL functions, and the commands that they write to the intake.
 
-use millpond_core::external::{ExternalAction, ExternalCommand};
-use millpond_core::id::{MessageId, QueueNumber, Sequence};
-use millpond_core::job::JobQueueRow;
-use millpond_core::record::Record;
-use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
-use millpond_core::time::Timestamp;
+use millpond_rules::external::{ExternalAction, ExternalCommand};
+use millpond_rules::id::{MessageId, QueueNumber, Sequence};
+use millpond_rules::job::JobQueueRow;
+use millpond_rules::record::Record;
+use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::time::Timestamp;
 use millpond_store::{StoreFactory as _, StoreReader};
 use millpond_store_conformance::rows::{Owner, delivery, insert, queue};
 use millpond_store_postgres::PostgresFactory;
@@ -322,17 +322,17 @@ fn the_watcher_reports_existing_commands_immediately_and_later_ones_too() {
 
 #[test]
 fn the_first_to_claim_a_lease_ends_it() {
-    use millpond_core::{Claim, LeaseKey, RowKey};
+    use millpond_rules::{Claim, LeaseKey, RowKey};
     let cluster = Cluster::start().expect("PostgreSQL is installed");
     let url = cluster.url("postgres");
     let factory = factory(&url);
     let mut owner = Owner::open_named(&factory, DEFAULT);
     let far = Timestamp::from_millis(4_000_000_000_000);
-    let leased = |sequence: u64| millpond_core::row::DeliveryRow {
-        queue: millpond_core::id::QueueNumber(1),
-        state: millpond_core::row::DeliveryState::Leased,
+    let leased = |sequence: u64| millpond_rules::row::DeliveryRow {
+        queue: millpond_rules::id::QueueNumber(1),
+        state: millpond_rules::row::DeliveryState::Leased,
         due_at: far,
-        lease_generation: millpond_core::id::LeaseGeneration(9 << 20),
+        lease_generation: millpond_rules::id::LeaseGeneration(9 << 20),
         ..millpond_store_conformance::rows::delivery(sequence)
     };
     owner.commit(|changes| {
@@ -343,7 +343,7 @@ fn the_first_to_claim_a_lease_ends_it() {
     let id = |sequence| leased(sequence).message_id();
     let key = |sequence| LeaseKey {
         delivery: Sequence(sequence),
-        generation: millpond_core::id::LeaseGeneration(9 << 20),
+        generation: millpond_rules::id::LeaseGeneration(9 << 20),
     };
     let claim = |owner: &mut Owner, sequences: &[u64]| -> Vec<Claim> {
         let keys: Vec<_> = sequences.iter().map(|sequence| RowKey::Claim(key(*sequence))).collect();

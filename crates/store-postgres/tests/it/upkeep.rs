@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use millpond_core::id::{CommitSequence, QueueNumber, Sequence};
-use millpond_core::record::Record;
-use millpond_core::row::ChunkRow;
-use millpond_core::{ChangeSet, ChunkRange, DeliveryChange};
+use millpond_rules::id::{CommitSequence, QueueNumber, Sequence};
+use millpond_rules::record::Record;
+use millpond_rules::row::ChunkRow;
+use millpond_rules::{ChangeSet, ChunkRange, DeliveryChange};
 use millpond_store_conformance::rows::{Owner, delivery, environment, insert};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};
 use millpond_test_postgres::Cluster;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use millpond_core::id::Incarnation;
+use millpond_rules::id::Incarnation;
 use millpond_store::{Snapshots as _, StoreFactory as _};
 use rusqlite::config::DbConfig;
 use rusqlite::types::Value;
@@ -38,7 +38,8 @@ struct Released {
 impl Released {
     fn unpack() -> Self {
         let root = tempfile::tempdir().unwrap();
-        let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/compat/fixtures/09e60e5/stored.tar.gz");
+        let archive =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/compat/fixtures/09e60e5/stored.tar.gz");
         assert!(Command::new("tar").args(["-xzf", archive]).current_dir(&root).status().unwrap().success());
         Self { data: root.path().join("data"), backup: root.path().join("backup"), root }
     }
@@ -187,7 +188,7 @@ fn a_power_cut_at_any_write_of_a_migration_loses_nothing() {
         drop(start());
         disk.power_cut(&mut || {
             random += 1;
-            millpond_core::mix(random)
+            millpond_rules::mix(random)
         });
         let survivor = database(&disk.factory(SqliteSettings::default()).unwrap());
         layouts_after_cuts.insert(get(&survivor.open_reader(0).unwrap(), "user_version").unwrap());

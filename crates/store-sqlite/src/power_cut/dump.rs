@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millpond_core::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::{ChunkRow, Data, EnvironmentRow, MessageRow};
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{CommitSequence, Incarnation, LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::row::{ChunkRow, Data, EnvironmentRow, MessageRow};
+use millpond_rules::time::Timestamp;
 use millpond_store::{MemoryDump, StoreError, StoreErrorKind};
 use rusqlite::{Connection, Error, Row};
 

@@ -1,11 +1,11 @@
 //! Simulates an application transaction that calls the SQL functions, on a [`MemoryDisk`].
 
-use millpond_core::command::{LeaseRef, MessageRef};
-use millpond_core::external::{External, ExternalAction, ExternalCommand, ExternalSend, ExternalSettle};
-use millpond_core::id::MessageId;
-use millpond_core::job::ExternalJob;
-use millpond_core::time::Timestamp;
-use millpond_core::{LeaseKey, mix};
+use millpond_rules::command::{LeaseRef, MessageRef};
+use millpond_rules::external::{External, ExternalAction, ExternalCommand, ExternalSend, ExternalSettle};
+use millpond_rules::id::MessageId;
+use millpond_rules::job::ExternalJob;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{LeaseKey, mix};
 use std::time::Duration;
 
 use super::intake::TransactionId;

@@ -8,16 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-use millpond_core::command::LeaseRef;
-use millpond_core::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use millpond_core::record::{Record, RecordKey};
-use millpond_core::row::{
+use millpond_rules::command::LeaseRef;
+use millpond_rules::id::{CommitSequence, LeaseGeneration, LogNumber, QueueNumber, Sequence};
+use millpond_rules::record::{Record, RecordKey};
+use millpond_rules::row::{
     ChunkRow, CountersRow, Data, DedupKey, DedupRow, DeliveryRow, DeliveryState, DueKey, EnvironmentRow,
     MessageContent, MessageRow, QueueRow, ReadyKey, Role, RunRow, SecretRow, SegmentRow, TriggerRow,
     UploadRow,
 };
-use millpond_core::time::Timestamp;
-use millpond_core::{
+use millpond_rules::time::Timestamp;
+use millpond_rules::{
     ChangeSet, ChunkRange, DeliveryChange, LowWater, MessageCopy, Page, ProgressKey, RowKey, Rows, Scan,
     StoredOrder,
 };

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::external::{External, ExternalId};
-use millpond_core::id::Sequence;
-use millpond_core::{ChangeSet, Claim, LeaseKey};
+use millpond_rules::external::{External, ExternalId};
+use millpond_rules::id::Sequence;
+use millpond_rules::{ChangeSet, Claim, LeaseKey};
 
 use crate::{StoreError, StoreErrorKind};
 

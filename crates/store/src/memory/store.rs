@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::record::Record;
-use millpond_core::row::MessageContent;
-use millpond_core::{ChangeSet, Page, RowKey, Rows, Scan};
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::record::Record;
+use millpond_rules::row::MessageContent;
+use millpond_rules::{ChangeSet, Page, RowKey, Rows, Scan};
 
 use super::environment::Environment;
 use super::{LineageMarker, MemoryDisk};

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use millpond_core::id::{LogNumber, QueueNumber, Sequence, Uid};
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{LogNumber, QueueNumber, Sequence, Uid};
+use millpond_rules::time::Timestamp;
 use serde_with::serde_conv;
 
 /// Lets a `#[serde(remote)]` definition be used inside `Option`, `Vec` and `Box`.

@@ -3,18 +3,18 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use millpond_core::alert::{AlertRow, AlertSettings};
-use millpond_core::app::{AppRow, BatchRow, VersionRow};
-use millpond_core::event::{SubscriptionSpec, SubscriptionView};
-use millpond_core::evidence::{Attempt, EvidenceRow};
-use millpond_core::id::{QueueNumber, Sequence, Uid};
-use millpond_core::job::statistics::Sample;
-use millpond_core::job::{
+use millpond_rules::alert::{AlertRow, AlertSettings};
+use millpond_rules::app::{AppRow, BatchRow, VersionRow};
+use millpond_rules::event::{SubscriptionSpec, SubscriptionView};
+use millpond_rules::evidence::{Attempt, EvidenceRow};
+use millpond_rules::id::{QueueNumber, Sequence, Uid};
+use millpond_rules::job::statistics::Sample;
+use millpond_rules::job::{
     JobEntry, JobId, JobKey, JobQueueRow, JobRange, JobRef, JobRow, JobValue, ScheduleRow, Span,
 };
-use millpond_core::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
-use millpond_core::time::Timestamp;
-use millpond_core::worker::FetchRow;
+use millpond_rules::record::{FanOutRow, Record, RecordKey, SubscriptionRow};
+use millpond_rules::time::Timestamp;
+use millpond_rules::worker::FetchRow;
 use serde::{Deserialize, Serialize};
 use serde_with::{As, serde_conv};
 
@@ -105,7 +105,7 @@ pub fn job_entry_from_text(text: &str) -> Option<JobEntry> {
 
 /// Decodes a job command of the SQL intake.
 #[must_use]
-pub fn external_job_from_json(json: &[u8]) -> Option<millpond_core::job::ExternalJob> {
+pub fn external_job_from_json(json: &[u8]) -> Option<millpond_rules::job::ExternalJob> {
     serde_json::from_slice(json).ok()
 }
 

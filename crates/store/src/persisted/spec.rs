@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use millpond_core::spec::{
+use millpond_rules::spec::{
     AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec, TriggerSpec,
 };
 use serde::{Deserialize, Serialize};

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::process::Command;
 
-use millpond_core::id::Incarnation;
-use millpond_core::time::Timestamp;
 use millpond_export::{Origin, export, import};
+use millpond_rules::id::Incarnation;
+use millpond_rules::time::Timestamp;
 use millpond_server::config::DEFAULT_ENVIRONMENT;
 use millpond_store::persisted::{answer_from_text, answer_to_text};
 use millpond_store_postgres::{PostgresFactory, PostgresSettings};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use millpond_core::command::LeaseRef;
-use millpond_core::external::{ExternalAction, ExternalCommand, ExternalSettle};
-use millpond_core::id::{LeaseGeneration, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState};
-use millpond_core::{Claim, DeliveryChange, LeaseKey, RowKey};
+use millpond_rules::command::LeaseRef;
+use millpond_rules::external::{ExternalAction, ExternalCommand, ExternalSettle};
+use millpond_rules::id::{LeaseGeneration, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState};
+use millpond_rules::{Claim, DeliveryChange, LeaseKey, RowKey};
 use millpond_store::AppTransactionError;
 
 use crate::Place;
@@ -137,7 +137,7 @@ pub(super) fn only_a_lease_that_is_held_is_settled(place: &mut dyn Place) {
     let mut void = leased(4);
     void.lease_generation = LeaseGeneration(4 << 20);
     let ready = DeliveryRow { state: DeliveryState::Ready, ..leased(2) };
-    let elsewhere = DeliveryRow { queue: millpond_core::id::QueueNumber(3), ..leased(3) };
+    let elsewhere = DeliveryRow { queue: millpond_rules::id::QueueNumber(3), ..leased(3) };
     owner.commit(|changes| changes.queues_put.push(queue(3)));
     owner.send([held.clone(), ready.clone(), elsewhere.clone(), void.clone()]);
     let complete = |place: &mut dyn Place, lease| begin(place).complete(lease);
@@ -166,7 +166,7 @@ pub(super) fn other_commands_are_read_unchanged(place: &mut dyn Place) {
     app.cancel("queue-1", row.message_id()).expect("it is written");
     app.allow_settle("queue-1").expect("it is written");
     app.commit().expect("it commits");
-    let message = millpond_core::command::MessageRef { queue: "queue-1".into(), message: row.message_id() };
+    let message = millpond_rules::command::MessageRef { queue: "queue-1".into(), message: row.message_id() };
     let expected = [
         ExternalCommand::Extend { queue: "queue-1".into(), lease: lease(&row), by },
         ExternalCommand::Cancel(message),

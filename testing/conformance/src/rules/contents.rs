@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millpond_core::DeliveryChange;
-use millpond_core::id::Sequence;
-use millpond_core::row::{DataKind, MessageContent, MessageRow};
+use millpond_rules::DeliveryChange;
+use millpond_rules::id::Sequence;
+use millpond_rules::row::{DataKind, MessageContent, MessageRow};
 
 use crate::Place;
 use crate::rows::{Owner, delivery, message};

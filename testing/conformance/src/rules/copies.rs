@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millpond_core::id::Sequence;
-use millpond_core::row::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
-use millpond_core::{ChangeSet, ChunkRange, DeliveryChange, MessageCopy};
+use millpond_rules::id::Sequence;
+use millpond_rules::row::{ChunkRow, Data, DataKind, MessageContent, MessageRow};
+use millpond_rules::{ChangeSet, ChunkRange, DeliveryChange, MessageCopy};
 use millpond_store::StoreErrorKind;
 
 use super::contents::odd_contents;

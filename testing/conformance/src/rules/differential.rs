@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millpond_core::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use millpond_core::remembered::Remembered;
-use millpond_core::row::{
+use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
+use millpond_rules::remembered::Remembered;
+use millpond_rules::row::{
     Data, DeliveryRow, DeliveryState, DueKey, Hold, MessageContent, ReadyKey, TriggerRow, UploadRow,
 };
-use millpond_core::{ChangeSet, ChunkRange, DeliveryChange, ProgressKey, RowKey, Scan};
+use millpond_rules::{ChangeSet, ChunkRange, DeliveryChange, ProgressKey, RowKey, Scan};
 use millpond_store::MemoryDisk;
 
 use crate::Place;
@@ -248,9 +248,9 @@ pub(super) fn random_commits_match_the_memory_store(place: &mut dyn Place) {
             let (mut page, mut expected) = (owner.scan(&scan), reference.scan(&scan));
             // A backend may break ties in this index in any order, so truncated pages can differ.
             if let Scan::DedupExpiry { .. } = scan {
-                let time_of = |row: &millpond_core::row::DedupRow| row.expires_at;
+                let time_of = |row: &millpond_rules::row::DedupRow| row.expires_at;
                 assert!(page.dedup.is_sorted_by_key(time_of));
-                let times = |page: &millpond_core::Page| page.dedup.iter().map(time_of).collect::<Vec<_>>();
+                let times = |page: &millpond_rules::Page| page.dedup.iter().map(time_of).collect::<Vec<_>>();
                 assert_eq!(times(&page), times(&expected), "round {round}: {scan:?}");
                 page.dedup.clear();
                 expected.dedup.clear();

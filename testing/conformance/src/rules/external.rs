@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use millpond_core::command::NewMessage;
-use millpond_core::external::{ExternalCommand, ExternalId, ExternalSend};
-use millpond_core::id::{MessageId, Sequence};
-use millpond_core::time::Timestamp;
+use millpond_rules::command::NewMessage;
+use millpond_rules::external::{ExternalCommand, ExternalId, ExternalSend};
+use millpond_rules::id::{MessageId, Sequence};
+use millpond_rules::time::Timestamp;
 use millpond_store::{AppTransactionError, ExternalPage, StoreErrorKind, StoreFactory};
 
 use crate::rows::{ENVIRONMENT, Owner, assert_fails, delivery, insert, message, queue};
@@ -56,7 +56,7 @@ fn page(owner: &mut Owner, limit: usize) -> ExternalPage {
 fn waiting(owner: &mut Owner) -> Vec<MessageId> {
     let page = page(owner, 1_000);
     assert!(!page.more, "all of it fits");
-    let id = |external: &millpond_core::External| match &external.command {
+    let id = |external: &millpond_rules::External| match &external.command {
         ExternalCommand::Send(send) => Some(send.message),
         _ => None,
     };
@@ -96,7 +96,7 @@ pub(super) fn a_large_message_is_read_unchanged(place: &mut dyn Place) {
     let mut send = sent(1);
     let mut content = (*send.content.content).clone();
     content.data = (0..256 * 1024).map(|at| u8::try_from(at % 251).unwrap_or(0)).collect::<Vec<u8>>().into();
-    content.data_kind = millpond_core::row::DataKind::Binary;
+    content.data_kind = millpond_rules::row::DataKind::Binary;
     send.content.content = Arc::new(content);
     let mut app = begin(place);
     send.message = app.send(send.clone()).expect("it is sent");

@@ -1,9 +1,9 @@
 //! Fencing: a replaced owner cannot write, commits cannot be reordered, and an in-doubt commit can be
 //! resolved.
 
-use millpond_core::RowKey;
-use millpond_core::Scan;
-use millpond_core::id::{CommitSequence, Sequence};
+use millpond_rules::RowKey;
+use millpond_rules::Scan;
+use millpond_rules::id::{CommitSequence, Sequence};
 use millpond_store::{Resolution, StoreErrorKind};
 
 use crate::Place;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use millpond_core::RowKey;
-use millpond_core::id::{QueueNumber, Sequence};
-use millpond_core::job::{JobEntry, JobKey, JobRange, JobValue};
-use millpond_core::record::{Record, RecordKey};
+use millpond_rules::RowKey;
+use millpond_rules::id::{QueueNumber, Sequence};
+use millpond_rules::job::{JobEntry, JobKey, JobRange, JobValue};
+use millpond_rules::record::{Record, RecordKey};
 use millpond_store::StoredRow;
 use millpond_store::persisted::{record_from_text, record_key_to_text, record_to_text};
 

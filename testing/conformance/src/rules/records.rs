@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millpond_core::event::SubscriptionSpec;
-use millpond_core::id::{QueueNumber, Sequence, Uid};
-use millpond_core::record::{FanOutRow, Record, SubscriptionRow};
+use millpond_rules::event::SubscriptionSpec;
+use millpond_rules::id::{QueueNumber, Sequence, Uid};
+use millpond_rules::record::{FanOutRow, Record, SubscriptionRow};
 use millpond_store::AccessKey;
 
 use crate::Place;
@@ -51,7 +51,7 @@ pub(super) fn a_message_is_copied_many_times_in_the_commit_that_removes_it(place
     let content = owner.content(1);
     owner.commit(|changes| {
         (2..5).for_each(|sequence| insert_copy(changes, 1, delivery(sequence)));
-        changes.deliveries.insert(0, millpond_core::DeliveryChange::Remove(Sequence(1)));
+        changes.deliveries.insert(0, millpond_rules::DeliveryChange::Remove(Sequence(1)));
     });
     assert_eq!(
         [2, 3, 4, 1].map(|sequence| owner.content(sequence)),

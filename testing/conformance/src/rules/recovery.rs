@@ -1,8 +1,8 @@
 //! Recovery after a restart, crash or restore. A restore must be detected, because only it voids leases.
 
-use millpond_core::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
-use millpond_core::row::{DeliveryState, Hold, QueueRow, ReadyKey};
-use millpond_core::{DeliveryChange, LowWater, ProgressKey, RowKey, Rows, Scan, StoredOrder};
+use millpond_rules::id::{LeaseGeneration, LogNumber, QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryState, Hold, QueueRow, ReadyKey};
+use millpond_rules::{DeliveryChange, LowWater, ProgressKey, RowKey, Rows, Scan, StoredOrder};
 use millpond_store::{Lineage, Opened};
 
 use crate::Place;
@@ -50,7 +50,7 @@ fn assert_filled(owner: &mut Owner, before: &Rows) {
     let mut opened = owner.opened.clone();
     opened.queues.sort_by_key(|(row, _)| row.number);
     let expected = Opened {
-        commit: millpond_core::id::CommitSequence(3),
+        commit: millpond_rules::id::CommitSequence(3),
         environment: environment(3),
         queues: vec![(queue(1), counters(1, 10)), (QueueRow { deleted: true, ..queue(2) }, counters(2, 20))],
         segments: vec![segment(1, 1)],

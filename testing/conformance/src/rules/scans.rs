@@ -1,8 +1,8 @@
 //! Rules for index scans: ordering, page boundaries and exact detection of the end.
 
-use millpond_core::id::{QueueNumber, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState, DueKey, ReadyKey};
-use millpond_core::{DeliveryChange, Scan};
+use millpond_rules::id::{QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState, DueKey, ReadyKey};
+use millpond_rules::{DeliveryChange, Scan};
 
 use crate::Place;
 use crate::rows::{Owner, at, dedup, delivery};

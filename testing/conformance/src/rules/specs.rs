@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_core::id::{LogNumber, QueueNumber};
-use millpond_core::row::{QueueRow, Role};
-use millpond_core::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
+use millpond_rules::id::{LogNumber, QueueNumber};
+use millpond_rules::row::{QueueRow, Role};
+use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, LostLease, Order, QueueSpec};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, TestRunner};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::alert::{AlertCommand, AlertDelivery, AlertDispatch, AlertKind, AlertRow, RETRY_FOR};
-use millpond_core::app::{BatchOutcome, BatchRow};
-use millpond_core::row::QueueRow;
+use millpond_rules::alert::{AlertCommand, AlertDelivery, AlertDispatch, AlertKind, AlertRow, RETRY_FOR};
+use millpond_rules::app::{BatchOutcome, BatchRow};
+use millpond_rules::row::QueueRow;
 
 use super::calls::alert;
 use super::model::Commit;

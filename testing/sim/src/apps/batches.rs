@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use millpond_core::app::{BatchOutcome, BatchRow, Consumer};
-use millpond_core::row::{DeliveryRow, DeliveryState};
+use millpond_rules::app::{BatchOutcome, BatchRow, Consumer};
+use millpond_rules::row::{DeliveryRow, DeliveryState};
 
 use super::calls::Call;
 use super::hosts::INVALID;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::alert::AlertCommand;
-use millpond_core::app::{AppCommand, LeaseBatch, SettleBatch};
-use millpond_core::command::Send;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, JobCommand};
+use millpond_rules::alert::AlertCommand;
+use millpond_rules::app::{AppCommand, LeaseBatch, SettleBatch};
+use millpond_rules::command::Send;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, JobCommand};
 
 use super::stored::Stored;
 use crate::driver::Request;

@@ -1,8 +1,8 @@
 //! Hosts that lease batches and settle them in every way: once, twice, late, wrongly or never.
 
-use millpond_core::app::{BatchOutcome, LeaseBatch, LeasedBatch, SettleBatch};
-use millpond_core::id::{MessageId, Sequence};
-use millpond_core::job::Span;
+use millpond_rules::app::{BatchOutcome, LeaseBatch, LeasedBatch, SettleBatch};
+use millpond_rules::id::{MessageId, Sequence};
+use millpond_rules::job::Span;
 
 use crate::random::Random;
 

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use millpond_core::Command;
-use millpond_core::app::AppCommand;
-use millpond_core::job::Span;
-use millpond_core::row::DeliveryState;
+use millpond_rules::Command;
+use millpond_rules::app::AppCommand;
+use millpond_rules::job::Span;
+use millpond_rules::row::DeliveryState;
 
 use super::World;
 use super::calls::app;

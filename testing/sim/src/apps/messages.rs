@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::Command;
-use millpond_core::app::{BatchOutcome, BatchRow, SettleBatch};
-use millpond_core::id::{MessageId, QueueNumber};
-use millpond_core::job::Span;
-use millpond_core::row::{DeliveryRow, DeliveryState, MessageContent};
-use millpond_core::time::Timestamp;
+use millpond_rules::Command;
+use millpond_rules::app::{BatchOutcome, BatchRow, SettleBatch};
+use millpond_rules::id::{MessageId, QueueNumber};
+use millpond_rules::job::Span;
+use millpond_rules::row::{DeliveryRow, DeliveryState, MessageContent};
+use millpond_rules::time::Timestamp;
 
 use super::calls::Call;
 use super::model::{Commit, Model, Policy};

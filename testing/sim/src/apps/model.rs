@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millpond_core::app::{AppCommand, BatchRow, Consumer, SettleBatch};
-use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber};
-use millpond_core::row::MessageContent;
-use millpond_core::time::Timestamp;
-use millpond_engine::environment::Ticket;
+use millpond_rules::app::{AppCommand, BatchRow, Consumer, SettleBatch};
+use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber};
+use millpond_rules::row::MessageContent;
+use millpond_rules::time::Timestamp;
+use millpond_runtime::environment::Ticket;
 
 use super::calls::Call;
 use super::stored::{BatchKey, Stored};

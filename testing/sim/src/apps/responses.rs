@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::alert::{AlertCommand, AlertOutcome};
-use millpond_core::app::limits::DAILY_OPERATIONS;
-use millpond_core::app::{
+use millpond_rules::alert::{AlertCommand, AlertOutcome};
+use millpond_rules::app::limits::DAILY_OPERATIONS;
+use millpond_rules::app::{
     AppCommand, AppOutcome, BatchRow, LeaseBatch, LeasedBatch, SettleBatch, VersionView,
 };
-use millpond_core::command::Send;
-use millpond_core::id::MessageId;
-use millpond_core::{Command, JobCommand, JobOutcome, JobRejection, Outcome, Rejection};
+use millpond_rules::command::Send;
+use millpond_rules::id::MessageId;
+use millpond_rules::{Command, JobCommand, JobOutcome, JobRejection, Outcome, Rejection};
 
 use super::World;
 use super::calls::Call;

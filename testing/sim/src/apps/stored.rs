@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millpond_core::alert::{AlertRow, AlertSettings};
-use millpond_core::app::{AppRow, BatchRow, Consumer, Declaration, VersionRow};
-use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber};
-use millpond_core::record::Record;
-use millpond_core::row::{CountersRow, DeliveryRow, DeliveryState, QueueRow};
-use millpond_core::time::Timestamp;
+use millpond_rules::alert::{AlertRow, AlertSettings};
+use millpond_rules::app::{AppRow, BatchRow, Consumer, Declaration, VersionRow};
+use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber};
+use millpond_rules::record::Record;
+use millpond_rules::row::{CountersRow, DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 /// A batch's queue and number.

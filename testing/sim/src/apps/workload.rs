@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use millpond_core::Command;
-use millpond_core::alert::{AlertChange, AlertCommand, AlertRule};
-use millpond_core::app::{AppCommand, Consumer, Deploy, Producer};
-use millpond_core::command::{MoveMessages, NewMessage, PurgeTarget, Revive, Send};
-use millpond_core::job::Span;
-use millpond_core::outcome::Tally;
-use millpond_core::row::{DataKind, DeliveryState, MessageContent};
+use millpond_rules::Command;
+use millpond_rules::alert::{AlertChange, AlertCommand, AlertRule};
+use millpond_rules::app::{AppCommand, Consumer, Deploy, Producer};
+use millpond_rules::command::{MoveMessages, NewMessage, PurgeTarget, Revive, Send};
+use millpond_rules::job::Span;
+use millpond_rules::outcome::Tally;
+use millpond_rules::row::{DataKind, DeliveryState, MessageContent};
 
 use super::calls::{alert, app};
 use super::stored::Stored;

@@ -2,12 +2,12 @@
 
 use std::ops::RangeInclusive;
 
-use millpond_core::Rejection;
-use millpond_core::command::LeaseMessage;
-use millpond_core::id::QueueNumber;
-use millpond_core::outcome::Grant as Granted;
-use millpond_core::row::{CountersRow, Role};
-use millpond_core::spec::QueueSpec;
+use millpond_rules::Rejection;
+use millpond_rules::command::LeaseMessage;
+use millpond_rules::id::QueueNumber;
+use millpond_rules::outcome::Grant as Granted;
+use millpond_rules::row::{CountersRow, Role};
+use millpond_rules::spec::QueueSpec;
 
 use crate::auditor::doubt::Doubt;
 use crate::auditor::group_lease::Asked;

@@ -1,12 +1,12 @@
 //! Checks idempotency keys on requests other than sends: within a day, a repeat returns the first response
 //! and has no effect.
 
-use millpond_core::Outcome;
-use millpond_core::command::{Command, Idempotency, Once};
-use millpond_core::id::MessageId;
-use millpond_core::outcome::{Stale, Tally, WhyStale};
-use millpond_core::row::DedupRow;
-use millpond_core::time::Timestamp;
+use millpond_rules::Outcome;
+use millpond_rules::command::{Command, Idempotency, Once};
+use millpond_rules::id::MessageId;
+use millpond_rules::outcome::{Stale, Tally, WhyStale};
+use millpond_rules::row::DedupRow;
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::doubt::Doubt;

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState, MessageContent};
-use millpond_core::spec::AtLimit;
-use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, Command, DeliveryChange};
+use millpond_rules::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState, MessageContent};
+use millpond_rules::spec::AtLimit;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{ChangeSet, Command, DeliveryChange};
 use millpond_store::MemoryDump;
 
 use crate::auditor::doubt::{Doubt, Stored};

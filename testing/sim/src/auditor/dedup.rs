@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use millpond_core::command::Send;
-use millpond_core::id::MessageId;
-use millpond_core::limits::{IDEMPOTENCY_WINDOW_MAX, RETRY_KEY_PREFIX, RETRY_KEY_WINDOW};
-use millpond_core::outcome::Sent;
-use millpond_core::spec::QueueSpec;
-use millpond_core::time::Timestamp;
+use millpond_rules::command::Send;
+use millpond_rules::id::MessageId;
+use millpond_rules::limits::{IDEMPOTENCY_WINDOW_MAX, RETRY_KEY_PREFIX, RETRY_KEY_WINDOW};
+use millpond_rules::outcome::Sent;
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Answered, Auditor, Breach, Verdict, demand};
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_core::Command;
-use millpond_core::command::{LeaseMessage, LeaseRef, NewMessage, Once, Send, SettleAction, UpdateQueue};
-use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
-use millpond_core::time::Timestamp;
+use millpond_rules::Command;
+use millpond_rules::command::{LeaseMessage, LeaseRef, NewMessage, Once, Send, SettleAction, UpdateQueue};
+use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::dedup::Remembered;

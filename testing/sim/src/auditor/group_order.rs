@@ -1,12 +1,12 @@
 //! Checks the order in which a group receives a log's messages: by offset, and with first deliveries before
 //! retries if the group is configured that way.
 
-use millpond_core::command::Reading;
-use millpond_core::id::QueueNumber;
-use millpond_core::limits::LEASE_MIN;
-use millpond_core::outcome::Grant as Granted;
-use millpond_core::spec::QueueSpec;
-use millpond_core::time::Timestamp;
+use millpond_rules::command::Reading;
+use millpond_rules::id::QueueNumber;
+use millpond_rules::limits::LEASE_MIN;
+use millpond_rules::outcome::Grant as Granted;
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Answered, Auditor, Breach, Message, Token, Verdict};
 use crate::names::id_of;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::id::{LeaseGeneration, QueueNumber};
-use millpond_core::row::Role;
+use millpond_rules::id::{LeaseGeneration, QueueNumber};
+use millpond_rules::row::Role;
 
 use crate::auditor::{Answered, Auditor, Life, Message, Token, Verdict, demand};
 

@@ -1,10 +1,10 @@
 //! Checks specific to groups' leases: why one is stale, how long it may last, and which settlement wins.
 
-use millpond_core::command::{LeaseRef, SettleAction, Settlement};
-use millpond_core::id::{LeaseGeneration, QueueNumber};
-use millpond_core::limits::ACK_REMEMBERED_FOR;
-use millpond_core::outcome::{Rejection, WhyStale};
-use millpond_core::time::Timestamp;
+use millpond_rules::command::{LeaseRef, SettleAction, Settlement};
+use millpond_rules::id::{LeaseGeneration, QueueNumber};
+use millpond_rules::limits::ACK_REMEMBERED_FOR;
+use millpond_rules::outcome::{Rejection, WhyStale};
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::doubt::Doubt;
 use crate::auditor::{Answered, Auditor, Grant, Life, Message, Reader, Verdict, demand};

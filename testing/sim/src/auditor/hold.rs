@@ -1,12 +1,12 @@
 //! Tracks whether a lease was extended or reserved.
 
-use millpond_core::command::{LeaseMessage, LeaseRef, SettleAction, Settlement};
-use millpond_core::id::{MessageId, QueueNumber};
-use millpond_core::limits::LEASE_MAX;
-use millpond_core::outcome::Grant as Granted;
-use millpond_core::row;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{LeaseMessage, LeaseRef, SettleAction, Settlement};
+use millpond_rules::id::{MessageId, QueueNumber};
+use millpond_rules::limits::LEASE_MAX;
+use millpond_rules::outcome::Grant as Granted;
+use millpond_rules::row;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
 
 use crate::auditor::group_lease::Asked;
 use crate::auditor::queue::within;
@@ -132,7 +132,7 @@ impl Auditor {
             _ => {
                 let policies = self.policies_since(own, answered.submitted.index);
                 // Clients cannot predict a backoff that has jitter.
-                let fixed = |spec: &millpond_core::spec::QueueSpec| {
+                let fixed = |spec: &millpond_rules::spec::QueueSpec| {
                     let backoff = spec.backoff.filter(|backoff| backoff.jitter_permille == (1_000, 1_000));
                     backoff.map(|backoff| backoff.initial.min(backoff.max))
                 };

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use millpond_core::command::Lease;
-use millpond_core::id::{LeaseGeneration, QueueNumber};
-use millpond_core::limits::LEASE_MIN;
-use millpond_core::outcome::Grant as Granted;
-use millpond_core::spec::{AttemptLimit, Counted, QueueSpec};
-use millpond_core::time::Timestamp;
+use millpond_rules::command::Lease;
+use millpond_rules::id::{LeaseGeneration, QueueNumber};
+use millpond_rules::limits::LEASE_MIN;
+use millpond_rules::outcome::Grant as Granted;
+use millpond_rules::spec::{AttemptLimit, Counted, QueueSpec};
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::group_lease::Asked;
 use crate::auditor::order::{LeaseResult, ReadyPosition};
@@ -269,7 +269,7 @@ impl Auditor {
         let by_retention: Vec<Timestamp> = to.specs_since(message.last_asked()).map(ends).collect();
         let earliest = by_retention.iter().copied().min().unwrap_or(Timestamp::NEVER);
         let latest = by_retention.into_iter().max().unwrap_or(Timestamp::NEVER);
-        let latest = latest.max(granted_at.plus(millpond_core::limits::RETENTION_MIN));
+        let latest = latest.max(granted_at.plus(millpond_rules::limits::RETENTION_MIN));
         let Some(message) = self.messages.get_mut(&token) else { return Ok(()) };
         message.queue = number;
         message.moved = true;

@@ -1,9 +1,9 @@
 //! Checks the low-water marks of the indexes against a full scan. Every row that a starting server must find
 //! has to be at or after its mark.
 
-use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
-use millpond_core::time::Timestamp;
-use millpond_core::{LowWater, StoredOrder};
+use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{LowWater, StoredOrder};
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Verdict, demand};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millpond_core::command::NewMessage;
-use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use millpond_core::outcome::Grant as Granted;
-use millpond_core::row::{DeliveryRow, DeliveryState, MessageContent};
-use millpond_core::spec::{Counted, QueueSpec};
-use millpond_core::time::Timestamp;
+use millpond_rules::command::NewMessage;
+use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
+use millpond_rules::outcome::Grant as Granted;
+use millpond_rules::row::{DeliveryRow, DeliveryState, MessageContent};
+use millpond_rules::spec::{Counted, QueueSpec};
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Breach, Hold, QueueModel, Reader, Verdict, demand};
 

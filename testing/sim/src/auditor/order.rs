@@ -1,9 +1,9 @@
 //! Checks delivery order. A message that was ready all along must not be skipped: every message delivered
 //! before its first lease must have been ahead of it.
 
-use millpond_core::id::Sequence;
-use millpond_core::spec::Order;
-use millpond_core::time::Timestamp;
+use millpond_rules::id::Sequence;
+use millpond_rules::spec::Order;
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Auditor, Breach, Message, QueueModel, Verdict};
 

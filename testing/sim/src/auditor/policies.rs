@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use millpond_core::id::QueueNumber;
-use millpond_core::outcome::{QueueView, Why};
-use millpond_core::row::{Role, TriggerRow};
-use millpond_core::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, QueueSpec, TriggerSpec};
-use millpond_core::time::Timestamp;
+use millpond_rules::id::QueueNumber;
+use millpond_rules::outcome::{QueueView, Why};
+use millpond_rules::row::{Role, TriggerRow};
+use millpond_rules::spec::{AtLimit, AttemptLimit, Backoff, Counted, Gone, QueueSpec, TriggerSpec};
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::triggers::{Triggers, is_for, over};
 use crate::auditor::{Auditor, Message, QueueModel, Verdict, demand};

@@ -1,8 +1,8 @@
 //! Checks the environment's quotas against the lower and upper bounds on usage that clients can infer.
 
-use millpond_core::Rejection;
-use millpond_core::command::{BeginUpload, Send};
-use millpond_core::row::MessageContent;
+use millpond_rules::Rejection;
+use millpond_rules::command::{BeginUpload, Send};
+use millpond_rules::row::MessageContent;
 
 use crate::auditor::doubt::Doubt;
 use crate::auditor::{Answered, Auditor, Life, Message, Verdict, demand};

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_core::id::{LogNumber, QueueNumber, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState, Role};
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{LogNumber, QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState, Role};
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::doubt::{Doubt, Stored};

@@ -1,9 +1,9 @@
 //! Looks up deliveries by reader. A queue's message has one delivery; a topic's message has one per group.
 
-use millpond_core::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
-use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow, Role};
-use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, DeliveryChange};
+use millpond_rules::id::{LeaseGeneration, MessageId, QueueNumber, Sequence};
+use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow, Role};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{ChangeSet, DeliveryChange};
 
 use crate::auditor::{Auditor, Message, Token, Verdict};
 

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::command::{MoveMessages, Revive};
-use millpond_core::id::{MessageId, QueueNumber};
-use millpond_core::limits::RETENTION_MIN;
-use millpond_core::spec::{AtLimit, QueueSpec};
-use millpond_core::time::Timestamp;
+use millpond_rules::command::{MoveMessages, Revive};
+use millpond_rules::id::{MessageId, QueueNumber};
+use millpond_rules::limits::RETENTION_MIN;
+use millpond_rules::spec::{AtLimit, QueueSpec};
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::{Answered, Auditor, Breach, Life, Message, Verdict, demand};
 

@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
-use millpond_core::limits::RETENTION_MIN;
-use millpond_core::remembered::Remembered;
-use millpond_core::row::{DeliveryRow, DeliveryState, Hold};
-use millpond_core::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
-use millpond_core::time::Timestamp;
+use millpond_rules::limits::RETENTION_MIN;
+use millpond_rules::remembered::Remembered;
+use millpond_rules::row::{DeliveryRow, DeliveryState, Hold};
+use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::dedup::remembered_until;

@@ -1,8 +1,8 @@
 //! Compares the model's queues, topics, partitions and groups with the store.
 
-use millpond_core::id::{QueueNumber, Sequence};
-use millpond_core::row::{QueueRow, Role};
-use millpond_core::time::Timestamp;
+use millpond_rules::id::{QueueNumber, Sequence};
+use millpond_rules::row::{QueueRow, Role};
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::doubt::Doubt;

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_core::Command;
-use millpond_core::command::{PutTriggers, SetSecret, TriggersOf, Trouble};
-use millpond_core::outcome::TriggerView;
-use millpond_core::row::{SecretRow, TriggerRow};
-use millpond_core::time::Timestamp;
-use millpond_engine::PushNotice;
+use millpond_rules::Command;
+use millpond_rules::command::{PutTriggers, SetSecret, TriggersOf, Trouble};
+use millpond_rules::outcome::TriggerView;
+use millpond_rules::row::{SecretRow, TriggerRow};
+use millpond_rules::time::Timestamp;
+use millpond_runtime::PushNotice;
 
 use crate::auditor::queue::within;
 use crate::auditor::{Answered, Auditor, Submitted, Verdict, demand};

@@ -1,11 +1,11 @@
 //! Checks uploads and downloads: a payload is stored entirely or not at all, and is kept while it is being read.
 
-use millpond_core::command::{AppendUpload, BeginUpload, FinishUpload, OpenData, Send};
-use millpond_core::id::UploadId;
-use millpond_core::limits::UPLOAD_STALL_MAX;
-use millpond_core::outcome::{DataView, Sent};
-use millpond_core::row::Data;
-use millpond_core::time::Timestamp;
+use millpond_rules::command::{AppendUpload, BeginUpload, FinishUpload, OpenData, Send};
+use millpond_rules::id::UploadId;
+use millpond_rules::limits::UPLOAD_STALL_MAX;
+use millpond_rules::outcome::{DataView, Sent};
+use millpond_rules::row::Data;
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Answered, Auditor, Verdict, demand, token_of};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millpond_core::command::{Browse, Cursor};
-use millpond_core::id::{LeaseGeneration, QueueNumber};
-use millpond_core::outcome::Browsed;
-use millpond_core::row::{DeliveryRow, DeliveryState, DueKey, MessageContent, ReadyKey, Role};
-use millpond_core::time::Timestamp;
+use millpond_rules::command::{Browse, Cursor};
+use millpond_rules::id::{LeaseGeneration, QueueNumber};
+use millpond_rules::outcome::Browsed;
+use millpond_rules::row::{DeliveryRow, DeliveryState, DueKey, MessageContent, ReadyKey, Role};
+use millpond_rules::time::Timestamp;
 
 use crate::auditor::doubt::Doubt;
 use crate::auditor::queue::within;

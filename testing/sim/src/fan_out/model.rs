@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millpond_core::command::{CreateQueue, DeleteQueue};
-use millpond_core::event::{DeleteSubscription, NewEvent, Publish, PutSubscription, SubscriptionSpec};
-use millpond_core::id::MessageId;
-use millpond_core::row::{Data, DataKind, MessageContent};
-use millpond_core::spec::QueueSpec;
-use millpond_core::{Command, EventCommand, EventOutcome};
+use millpond_rules::command::{CreateQueue, DeleteQueue};
+use millpond_rules::event::{DeleteSubscription, NewEvent, Publish, PutSubscription, SubscriptionSpec};
+use millpond_rules::id::MessageId;
+use millpond_rules::row::{Data, DataKind, MessageContent};
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::{Command, EventCommand, EventOutcome};
 use millpond_store::MemoryDump;
 
 use super::Request;

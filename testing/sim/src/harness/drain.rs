@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use millpond_core::Command;
-use millpond_core::command::{
+use millpond_rules::Command;
+use millpond_rules::command::{
     DeleteQueue, Holder, Lease, Reading, Require, Settle, SettleAction, Settlement, TriggersOf, WaiterId,
 };
-use millpond_core::limits::{GROUP_UNUSED_MAX, IDEMPOTENCY_WINDOW_MAX};
-use millpond_core::spec::Order;
+use millpond_rules::limits::{GROUP_UNUSED_MAX, IDEMPOTENCY_WINDOW_MAX};
+use millpond_rules::spec::Order;
 
 use super::World;
 use crate::auditor::{Breach, Verdict, demand};

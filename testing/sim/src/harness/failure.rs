@@ -1,11 +1,11 @@
 //! Restarts after failed commits, crashes, restores and takeovers.
 
-use millpond_core::Command;
-use millpond_core::row::{SecretRow, TriggerRow};
-use millpond_core::time::Timestamp;
-use millpond_engine::CommitFailure;
-use millpond_engine::clock::StampClock;
-use millpond_engine::environment::{Doubt, Environment, EnvironmentSettings, Leftovers};
+use millpond_rules::Command;
+use millpond_rules::row::{SecretRow, TriggerRow};
+use millpond_rules::time::Timestamp;
+use millpond_runtime::CommitFailure;
+use millpond_runtime::clock::StampClock;
+use millpond_runtime::environment::{Doubt, Environment, EnvironmentSettings, Leftovers};
 use millpond_store::{Lineage, StoreErrorKind};
 
 use super::{Backup, Planned, World};

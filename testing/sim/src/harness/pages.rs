@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::command::{Browse, Cursor, WaiterId};
-use millpond_core::id::QueueNumber;
-use millpond_core::row::{DeliveryRow, DeliveryState, QueueRow};
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{Browse, Cursor, WaiterId};
+use millpond_rules::id::QueueNumber;
+use millpond_rules::row::{DeliveryRow, DeliveryState, QueueRow};
+use millpond_rules::{Command, Outcome};
 use millpond_store::MemoryDump;
 
 use super::World;

@@ -1,9 +1,9 @@
 //! Delivers responses to clients, which may have disconnected.
 
-use millpond_core::command::LeaseRef;
-use millpond_core::outcome::{DataView, Grant};
-use millpond_core::{Command, Outcome, Rejection, Stamp};
-use millpond_engine::environment::{Action, EnvironmentAnswer, Ticket};
+use millpond_rules::command::LeaseRef;
+use millpond_rules::outcome::{DataView, Grant};
+use millpond_rules::{Command, Outcome, Rejection, Stamp};
+use millpond_runtime::environment::{Action, EnvironmentAnswer, Ticket};
 use millpond_store::MemoryDump;
 
 use super::World;
@@ -196,7 +196,7 @@ impl World {
     pub(super) fn look_at(
         &mut self,
         name: &str,
-    ) -> Result<Option<millpond_core::outcome::QueueView>, Breach> {
+    ) -> Result<Option<millpond_rules::outcome::QueueView>, Breach> {
         match self.ask(Command::GetQueue { queue: name.into() })?.outcome {
             Outcome::Queue(view) => Ok(Some(*view)),
             other => Err(Breach(format!("{name} could not be looked at: {other:?}"))),

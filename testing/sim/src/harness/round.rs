@@ -1,7 +1,7 @@
 //! Runs rounds, performs the engine's actions, delivers their results and injects faults.
 
-use millpond_core::id::CommitSequence;
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::id::CommitSequence;
+use millpond_runtime::environment::{Action, Ticket};
 
 use super::World;
 use crate::auditor::Verdict;

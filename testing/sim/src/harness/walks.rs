@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{Browse, Idempotency, WaiterId};
-use millpond_core::limits::BROWSE_MESSAGES_MAX;
-use millpond_core::outcome::Tally;
-use millpond_core::row::DeliveryState;
-use millpond_core::spec::AtLimit;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
-use millpond_engine::{BulkStep, BulkWalk, Which};
+use millpond_rules::command::{Browse, Idempotency, WaiterId};
+use millpond_rules::limits::BROWSE_MESSAGES_MAX;
+use millpond_rules::outcome::Tally;
+use millpond_rules::row::DeliveryState;
+use millpond_rules::spec::AtLimit;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::{BulkStep, BulkWalk, Which};
 
 use super::World;
 use crate::auditor::{Breach, Submitted, Verdict, demand};

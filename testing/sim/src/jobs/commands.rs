@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::NewMessage;
-use millpond_core::job::{
+use millpond_rules::command::NewMessage;
+use millpond_rules::job::{
     Fetch, Find, FlowJob, GroupLimit, JobGroup, JobId, JobOptions, JobState, Matching, NewJob, NewSchedule,
     Selection, Span, StartTime, UpdateJobs,
 };
-use millpond_core::row::{DataKind, MessageContent};
-use millpond_core::time::Timestamp;
+use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::time::Timestamp;
 
 use super::workload::{QUEUES, Workload};
 
@@ -171,7 +171,7 @@ impl Workload {
         if self.random.chance(600) {
             find.states = JobState::ALL.into_iter().filter(|_| self.random.chance(400)).collect();
         }
-        find.after = self.maybe(300, |own| millpond_core::id::Sequence(own.random.below(300)));
+        find.after = self.maybe(300, |own| millpond_rules::id::Sequence(own.random.below(300)));
         find.limit = self.one_of(&[1, 3, 1_000]);
         find
     }

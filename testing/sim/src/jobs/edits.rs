@@ -1,8 +1,8 @@
 //! Draws the edits of SQL statements, and checks that each is applied unless its job has moved on.
 
-use millpond_core::external::ExternalCommand;
-use millpond_core::job::{EditAction, ExternalJob, JobEdit, JobState};
-use millpond_core::time::Timestamp;
+use millpond_rules::external::ExternalCommand;
+use millpond_rules::job::{EditAction, ExternalJob, JobEdit, JobState};
+use millpond_rules::time::Timestamp;
 
 use super::history::Commit;
 use super::requests::Causes;

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::id::QueueNumber;
-use millpond_core::job::{JobId, JobRef, JobState, JobValue, Policy};
-use millpond_core::record::Record;
+use millpond_rules::id::QueueNumber;
+use millpond_rules::job::{JobId, JobRef, JobState, JobValue, Policy};
+use millpond_rules::record::Record;
 
 use super::stored::{Job, Stored};
 use crate::auditor::{Verdict, demand};

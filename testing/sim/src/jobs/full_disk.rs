@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use millpond_core::Command;
+use millpond_rules::Command;
 
 use super::World;
 use crate::auditor::{Verdict, demand};

@@ -1,12 +1,12 @@
 //! Checks what one commit changed. A commit can hold several transitions of one job, so each rule is stated for the
 //! states before and after it.
 
-use millpond_core::JobCommand;
-use millpond_core::external::ExternalCommand;
-use millpond_core::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX};
-use millpond_core::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
-use millpond_core::row::DeliveryState;
-use millpond_core::time::Timestamp;
+use millpond_rules::JobCommand;
+use millpond_rules::external::ExternalCommand;
+use millpond_rules::job::limits::{MISSED_COUNTED_MAX, SCHEDULE_LATE_MAX};
+use millpond_rules::job::{ExternalJob, JobAction, JobState, Policy, ScheduleRow};
+use millpond_rules::row::DeliveryState;
+use millpond_rules::time::Timestamp;
 
 use super::commands::period_of;
 use super::requests::Causes;

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millpond_core::command::LeaseRef;
-use millpond_core::external::ExternalCommand;
-use millpond_core::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
-use millpond_core::job::{ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, SentJob};
-use millpond_core::row::MessageContent;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
+use millpond_rules::command::LeaseRef;
+use millpond_rules::external::ExternalCommand;
+use millpond_rules::id::{CommitSequence, LeaseGeneration, QueueNumber, Sequence};
+use millpond_rules::job::{
+    ExternalJob, Fetch, FlowJob, JobAction, JobId, JobState, JobView, NewJob, SentJob,
+};
+use millpond_rules::row::MessageContent;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, JobCommand, JobOutcome, LeaseKey, Outcome};
 
 use super::commands::{SENT, is_reused};
 use super::history::{COMPLETIONS, Commit};

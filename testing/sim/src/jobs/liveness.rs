@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use millpond_core::id::QueueNumber;
-use millpond_core::job::{Fetch, JobAction, Span};
-use millpond_core::record::Record;
-use millpond_core::row::DeliveryState;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, JobCommand};
+use millpond_rules::id::QueueNumber;
+use millpond_rules::job::{Fetch, JobAction, Span};
+use millpond_rules::record::Record;
+use millpond_rules::row::DeliveryState;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, JobCommand};
 
 use super::World;
 use super::stored::Job;

@@ -8,11 +8,11 @@ mod workload;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_core::command::UpdateQueue;
-use millpond_core::job::{Fetch, JobQueueChange, JobRejection, Policy, Span};
-use millpond_core::spec::QueueSpec;
-use millpond_core::{Command, JobCommand, JobOutcome, Outcome};
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::command::UpdateQueue;
+use millpond_rules::job::{Fetch, JobQueueChange, JobRejection, Policy, Span};
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
+use millpond_runtime::environment::{Action, Ticket};
 
 use super::entries;
 use super::stored::Stored;

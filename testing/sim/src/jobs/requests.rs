@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::external::ExternalCommand;
-use millpond_core::id::CommitSequence;
-use millpond_core::job::{EditAction, ExternalJob, Fetch, JobAction, JobId, JobTarget};
-use millpond_core::{Command, JobCommand};
+use millpond_rules::external::ExternalCommand;
+use millpond_rules::id::CommitSequence;
+use millpond_rules::job::{EditAction, ExternalJob, Fetch, JobAction, JobId, JobTarget};
+use millpond_rules::{Command, JobCommand};
 
 use super::stored::{Job, Stored};
 use crate::driver::Request;

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::LeaseKey;
-use millpond_core::external::ExternalSend;
-use millpond_core::id::{MessageId, Sequence};
-use millpond_core::job::{ExternalJob, JobAction, JobState};
+use millpond_rules::LeaseKey;
+use millpond_rules::external::ExternalSend;
+use millpond_rules::id::{MessageId, Sequence};
+use millpond_rules::job::{ExternalJob, JobAction, JobState};
 use millpond_store::{AppTransactionError, MemoryAppTransaction};
 
 use super::World;

@@ -1,8 +1,8 @@
 //! Checks the stored counters against the deliveries, and the samples against each other.
 
-use millpond_core::job::JobValue;
-use millpond_core::job::statistics::Throughput;
-use millpond_core::row::DeliveryState::{Cancelled, Completed, Dead, Delayed, Leased, Ready};
+use millpond_rules::job::JobValue;
+use millpond_rules::job::statistics::Throughput;
+use millpond_rules::row::DeliveryState::{Cancelled, Completed, Dead, Delayed, Leased, Ready};
 
 use super::stored::Stored;
 use crate::auditor::{Verdict, demand};
@@ -53,8 +53,8 @@ pub(super) fn check(stored: &Stored) -> Verdict {
 
 impl Stored {
     /// Returns whether a queue is old enough to have lost samples.
-    fn has_aged(&self, queue: millpond_core::id::QueueNumber) -> bool {
-        let retention = millpond_core::job::limits::SAMPLE_RETENTION_DEFAULT.duration();
+    fn has_aged(&self, queue: millpond_rules::id::QueueNumber) -> bool {
+        let retention = millpond_rules::job::limits::SAMPLE_RETENTION_DEFAULT.duration();
         self.dump
             .queues
             .iter()

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millpond_core::LeaseKey;
-use millpond_core::id::{QueueNumber, Sequence};
-use millpond_core::job::{JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow};
-use millpond_core::record::Record;
-use millpond_core::row::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
-use millpond_core::time::Timestamp;
+use millpond_rules::LeaseKey;
+use millpond_rules::id::{QueueNumber, Sequence};
+use millpond_rules::job::{JobId, JobQueueRow, JobRow, JobState, JobValue, Policy, ScheduleRow};
+use millpond_rules::record::Record;
+use millpond_rules::row::{CountersRow, DeliveryRow, DeliveryState, MessageContent};
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Verdict, demand};

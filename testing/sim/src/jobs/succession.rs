@@ -1,7 +1,7 @@
 //! Checks the rules that tie one job's fate to another's: retention in flows, redrives, and the retry of a job that
 //! has a dead letter.
 
-use millpond_core::job::{JobAction, JobState};
+use millpond_rules::job::{JobAction, JobState};
 
 use super::history::Commit;
 use super::stored::{Job, Stored};

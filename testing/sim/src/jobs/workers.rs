@@ -9,11 +9,11 @@ mod process;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use millpond_core::job::{JobId, JobQueueChange, NewJob, Policy, Span};
-use millpond_core::time::Timestamp;
-use millpond_core::worker::{WAKE_TIMEOUT, WorkerId};
-use millpond_core::{JobCommand, JobOutcome};
-use millpond_engine::environment::{Action, Ticket};
+use millpond_rules::job::{JobId, JobQueueChange, NewJob, Policy, Span};
+use millpond_rules::time::Timestamp;
+use millpond_rules::worker::{WAKE_TIMEOUT, WorkerId};
+use millpond_rules::{JobCommand, JobOutcome};
+use millpond_runtime::environment::{Action, Ticket};
 
 use super::stored::Stored;
 use crate::auditor::{Breach, Verdict, demand};
@@ -286,7 +286,7 @@ impl World {
         self.stop_faults()?;
         for _ in 0..2_000 {
             self.rest()?;
-            if self.stored.jobs.values().all(|job| job.state() > millpond_core::job::JobState::Active) {
+            if self.stored.jobs.values().all(|job| job.state() > millpond_rules::job::JobState::Active) {
                 return Ok(());
             }
             self.pass(Duration::from_millis(400));

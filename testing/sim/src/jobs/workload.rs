@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use millpond_core::command::{CreateQueue, DeleteQueue, Lease, LeaseRef, Reading, Send, WaiterId};
-use millpond_core::job::{
+use millpond_rules::command::{CreateQueue, DeleteQueue, Lease, LeaseRef, Reading, Send, WaiterId};
+use millpond_rules::job::{
     JobAction, JobId, JobQueueChange, JobState, JobTarget, JobValue, JobView, Policy, Redrive, Relation,
     SettleJobs, Supervise,
 };
-use millpond_core::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, JobCommand};
+use millpond_rules::spec::{AtLimit, AttemptLimit, Counted, Gone, QueueSpec};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, JobCommand};
 
 use super::commands::{EVENTS, FIRST_FRESH_ID, GROUPS, SCHEDULES};
 use super::stored::{Job, Stored};
@@ -249,7 +249,7 @@ impl Workload {
     }
 
     /// Draws a job without an ID, which would be shared by the jobs of several queues.
-    pub(super) fn published(&mut self, now: Timestamp) -> millpond_core::job::NewJob {
+    pub(super) fn published(&mut self, now: Timestamp) -> millpond_rules::job::NewJob {
         let mut job = self.job(now);
         job.id = None;
         job

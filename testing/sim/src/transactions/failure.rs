@@ -1,9 +1,9 @@
 //! The faults of this simulation: failed commits, crashes and takeovers.
 
-use millpond_core::Command;
-use millpond_core::command::SettleAction;
-use millpond_engine::CommitFailure;
-use millpond_engine::environment::{Doubt, Leftovers};
+use millpond_rules::Command;
+use millpond_rules::command::SettleAction;
+use millpond_runtime::CommitFailure;
+use millpond_runtime::environment::{Doubt, Leftovers};
 use millpond_store::{StoreErrorKind, StoreFactory};
 
 use super::World;

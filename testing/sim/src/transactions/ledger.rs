@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_core::command::LeaseRef;
-use millpond_core::id::{LeaseGeneration, MessageId};
-use millpond_core::outcome::Grant;
-use millpond_core::row::{DeadReason, DeliveryState};
-use millpond_core::time::Timestamp;
+use millpond_rules::command::LeaseRef;
+use millpond_rules::id::{LeaseGeneration, MessageId};
+use millpond_rules::outcome::Grant;
+use millpond_rules::row::{DeadReason, DeliveryState};
+use millpond_rules::time::Timestamp;
 use millpond_store::MemoryDump;
 
 use crate::auditor::{Breach, Verdict, demand};

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::{
+use millpond_rules::command::{
     Lease, LeaseRef, NewMessage, Reading, Require, Settle, SettleAction, Settlement, WaiterId,
 };
-use millpond_core::external::ExternalSend;
-use millpond_core::id::{MessageId, Sequence};
-use millpond_core::row::{DataKind, MessageContent};
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
-use millpond_engine::environment::{EnvironmentAnswer, Ticket};
+use millpond_rules::external::ExternalSend;
+use millpond_rules::id::{MessageId, Sequence};
+use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
+use millpond_runtime::environment::{EnvironmentAnswer, Ticket};
 use millpond_store::AppTransactionError;
 
 use super::ledger::{HeldLease, Written};

@@ -1,7 +1,7 @@
 //! Appends the next chunk of an upload, or sometimes an invalid one.
 
-use millpond_core::command::AppendUpload;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::AppendUpload;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, begin_upload, finish_upload, large, send};
 use crate::auditor::{Answered, Auditor, Verdict, demand, token_of};

@@ -5,11 +5,11 @@
 
 use std::collections::VecDeque;
 
-use millpond_core::Command;
-use millpond_core::command::{
+use millpond_rules::Command;
+use millpond_rules::command::{
     Holder, LeaseMessage, LeaseRef, Reading, Require, Settle, SettleAction, Settlement,
 };
-use millpond_core::time::Timestamp;
+use millpond_rules::time::Timestamp;
 
 use super::is_poisoned;
 use crate::auditor::Auditor;

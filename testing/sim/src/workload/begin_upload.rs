@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{BeginUpload, WaiterId};
-use millpond_core::limits::{LEASE_MIN, WAIT_MAX};
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{BeginUpload, WaiterId};
+use millpond_rules::limits::{LEASE_MIN, WAIT_MAX};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, large, send};
 use crate::auditor::{Answered, Auditor, Verdict, demand};

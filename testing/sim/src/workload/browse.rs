@@ -1,10 +1,10 @@
 //! Browses a page of messages.
 
-use millpond_core::command::{Browse, Cursor, WaiterId};
-use millpond_core::limits::BROWSE_MESSAGES_MAX;
-use millpond_core::row::DeliveryState;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{Browse, Cursor, WaiterId};
+use millpond_rules::limits::BROWSE_MESSAGES_MAX;
+use millpond_rules::row::DeliveryState;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

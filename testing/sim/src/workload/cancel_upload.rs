@@ -1,7 +1,7 @@
 //! Cancels an upload, which may already have ended.
 
-use millpond_core::id::UploadId;
-use millpond_core::{Command, Outcome};
+use millpond_rules::id::UploadId;
+use millpond_rules::{Command, Outcome};
 
 use super::{Scene, begin_upload};
 use crate::auditor::{Answered, Auditor, Verdict};

@@ -1,7 +1,7 @@
 //! Cancels a long poll, which may not exist.
 
-use millpond_core::command::WaiterId;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::WaiterId;
+use millpond_rules::{Command, Outcome};
 
 use super::Scene;
 use crate::auditor::{Answered, Verdict};

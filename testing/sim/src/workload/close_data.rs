@@ -1,6 +1,6 @@
 //! Closes a download, which may be unfinished.
 
-use millpond_core::{Command, Outcome};
+use millpond_rules::{Command, Outcome};
 
 use super::{Scene, open_data};
 use crate::auditor::{Answered, Verdict};

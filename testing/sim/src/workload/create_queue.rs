@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{CreateQueue, Start};
-use millpond_core::limits::{DEAD_LETTER_CHAIN_MAX, LEASE_MIN};
-use millpond_core::outcome::{DeadLetterProblem, QueueView};
-use millpond_core::spec::{AtLimit, QueueSpec};
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{CreateQueue, Start};
+use millpond_rules::limits::{DEAD_LETTER_CHAIN_MAX, LEASE_MIN};
+use millpond_rules::outcome::{DeadLetterProblem, QueueView};
+use millpond_rules::spec::{AtLimit, QueueSpec};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

@@ -1,7 +1,7 @@
 //! Removes one message.
 
-use millpond_core::command::MessageRef;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::MessageRef;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, get_message};
 use crate::auditor::{Answered, Auditor, Verdict, demand};

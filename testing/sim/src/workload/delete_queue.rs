@@ -1,9 +1,9 @@
 //! Removes a queue.
 
-use millpond_core::command::DeleteQueue;
-use millpond_core::row::TriggerRow;
-use millpond_core::spec::AtLimit;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::DeleteQueue;
+use millpond_rules::row::TriggerRow;
+use millpond_rules::spec::AtLimit;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

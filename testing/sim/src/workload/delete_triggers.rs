@@ -1,7 +1,7 @@
 //! Removes triggers: one by its id, or those of a deployment.
 
-use millpond_core::command::TriggersOf;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::TriggersOf;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, put_triggers};
 use crate::auditor::{Answered, Auditor, Verdict, demand};

@@ -1,7 +1,7 @@
 //! Finishes an upload, sometimes before all its chunks have arrived.
 
-use millpond_core::command::FinishUpload;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::FinishUpload;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, append_upload, large, send};
 use crate::auditor::{Answered, Auditor, Verdict, demand, token_of};

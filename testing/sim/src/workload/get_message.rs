@@ -1,7 +1,7 @@
 //! Peeks at one message.
 
-use millpond_core::command::MessageRef;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::MessageRef;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Breach, Verdict, demand};

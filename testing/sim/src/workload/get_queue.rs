@@ -1,7 +1,7 @@
 //! Gets a queue.
 
-use millpond_core::outcome::Why;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::outcome::Why;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

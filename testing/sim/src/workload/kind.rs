@@ -1,6 +1,6 @@
 //! Kinds of commands, and how often each is chosen.
 
-use millpond_core::Command;
+use millpond_rules::Command;
 
 use super::Theme;
 use crate::random::Random;

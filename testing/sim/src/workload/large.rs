@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millpond_core::CoreSettings;
-use millpond_core::command::{BeginUpload, Idempotency, NewMessage, Send};
-use millpond_core::row::{Data, DataKind, MessageContent};
+use millpond_rules::CoreSettings;
+use millpond_rules::command::{BeginUpload, Idempotency, NewMessage, Send};
+use millpond_rules::row::{Data, DataKind, MessageContent};
 
 use crate::auditor::{Token, attributes_of, token_of};
 
@@ -17,7 +17,7 @@ fn chunk_bytes(settings: &CoreSettings) -> u64 {
 pub fn bytes_of(token: Token, settings: &CoreSettings) -> u64 {
     let chunk = chunk_bytes(settings);
     let most = if token.is_multiple_of(4) { 4 * chunk } else { chunk };
-    chunk + 1 + millpond_core::mix(token) % most
+    chunk + 1 + millpond_rules::mix(token) % most
 }
 
 /// Returns one chunk of a token's payload. It is empty past the end.
@@ -26,7 +26,7 @@ pub fn data_of(token: Token, number: u32, settings: &CoreSettings) -> Vec<u8> {
     let chunk = chunk_bytes(settings);
     let begin = u64::from(number) * chunk;
     let end = (begin + chunk).min(bytes_of(token, settings));
-    (begin..end).map(|at| millpond_core::mix(token ^ (at << 32)).to_le_bytes()[0]).collect()
+    (begin..end).map(|at| millpond_rules::mix(token ^ (at << 32)).to_le_bytes()[0]).collect()
 }
 
 /// Returns the content of a message with a chunked payload of `bytes` bytes.

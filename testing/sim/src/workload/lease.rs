@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{Lease, Reading, WaiterId};
-use millpond_core::limits::{LEASE_MESSAGES_MAX, LEASE_MIN, WAIT_MAX};
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{Lease, Reading, WaiterId};
+use millpond_rules::limits::{LEASE_MESSAGES_MAX, LEASE_MIN, WAIT_MAX};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

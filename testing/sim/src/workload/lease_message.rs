@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{LeaseMessage, Reading};
-use millpond_core::id::MessageId;
-use millpond_core::limits::LEASE_MIN;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{LeaseMessage, Reading};
+use millpond_rules::id::MessageId;
+use millpond_rules::limits::LEASE_MIN;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, lease};
 use crate::auditor::{Answered, Auditor, Ended, Hold, Verdict, demand};

@@ -1,7 +1,7 @@
 //! Asks whether a lease is held.
 
-use millpond_core::command::LeaseRef;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::LeaseRef;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, UNKNOWN_MESSAGE};
 use crate::auditor::{Answered, Auditor, Verdict, demand};

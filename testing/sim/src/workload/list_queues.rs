@@ -1,8 +1,8 @@
 //! Lists a page of queues.
 
-use millpond_core::command::Listed;
-use millpond_core::limits::LISTED_QUEUES_MAX;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::Listed;
+use millpond_rules::limits::LISTED_QUEUES_MAX;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

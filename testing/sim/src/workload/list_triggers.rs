@@ -1,6 +1,6 @@
 //! Lists all triggers.
 
-use millpond_core::{Command, Outcome};
+use millpond_rules::{Command, Outcome};
 
 use crate::auditor::{Answered, Auditor, Verdict};
 

@@ -1,9 +1,9 @@
 //! Moves dead letters.
 
-use millpond_core::command::MoveMessages;
-use millpond_core::limits::MOVE_MESSAGES_MAX;
-use millpond_core::outcome::Tally;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::MoveMessages;
+use millpond_rules::limits::MOVE_MESSAGES_MAX;
+use millpond_rules::outcome::Tally;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Message, Verdict, demand};

@@ -1,7 +1,7 @@
 //! Sends requests with an idempotency key, and repeats them.
 
-use millpond_core::command::{Idempotency, Once};
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{Idempotency, Once};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Kind, Scene, predict as predict_command};
 use crate::auditor::{Answered, Auditor, Submitted, Verdict, demand};

@@ -1,9 +1,9 @@
 //! Opens the payload of a message, leased or not.
 
-use millpond_core::command::OpenData;
-use millpond_core::id::LeaseGeneration;
-use millpond_core::row::Data;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::OpenData;
+use millpond_rules::id::LeaseGeneration;
+use millpond_rules::row::Data;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{HeldLease, Scene, lease};
 use crate::auditor::{Answered, Auditor, Life, Verdict, demand};

@@ -1,6 +1,6 @@
 //! Pauses delivery.
 
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

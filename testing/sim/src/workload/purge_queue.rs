@@ -1,7 +1,7 @@
 //! Empties a queue, or its dead-letter set.
 
-use millpond_core::command::PurgeTarget;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::PurgeTarget;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

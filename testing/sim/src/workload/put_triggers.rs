@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{NewTrigger, PutTriggers};
-use millpond_core::limits::{LEASE_MIN, RETRY_AFTER_MIN, TRIGGER_WAIT_MAX};
-use millpond_core::outcome::DeadLetterProblem;
-use millpond_core::spec::TriggerSpec;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{NewTrigger, PutTriggers};
+use millpond_rules::limits::{LEASE_MIN, RETRY_AFTER_MIN, TRIGGER_WAIT_MAX};
+use millpond_rules::outcome::DeadLetterProblem;
+use millpond_rules::spec::TriggerSpec;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand, is_for};

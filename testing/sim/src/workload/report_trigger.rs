@@ -1,9 +1,9 @@
 //! Reports the health of a trigger's target.
 
-use millpond_core::command::Trouble;
-use millpond_core::id::Uid;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::Trouble;
+use millpond_rules::id::Uid;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome};
 
 use super::{Scene, put_triggers};
 use crate::auditor::{Answered, Auditor, Verdict};

@@ -1,6 +1,6 @@
 //! Resumes delivery.
 
-use millpond_core::Command;
+use millpond_rules::Command;
 
 use super::{Scene, pause_queue};
 use crate::auditor::{Answered, Auditor, Verdict};

@@ -1,10 +1,10 @@
 //! Replays dead letters.
 
-use millpond_core::command::Revive;
-use millpond_core::limits::MOVE_MESSAGES_MAX;
-use millpond_core::outcome::Tally;
-use millpond_core::spec::AtLimit;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::Revive;
+use millpond_rules::limits::MOVE_MESSAGES_MAX;
+use millpond_rules::outcome::Tally;
+use millpond_rules::spec::AtLimit;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

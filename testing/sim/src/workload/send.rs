@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::{Idempotency, NewMessage, Send};
-use millpond_core::limits::{DELAY_MAX, IDEMPOTENCY_KEY_BYTES_MAX, LEASE_MIN, SEND_MESSAGES_MAX};
-use millpond_core::row::{DataKind, MessageContent};
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{Idempotency, NewMessage, Send};
+use millpond_rules::limits::{DELAY_MAX, IDEMPOTENCY_KEY_BYTES_MAX, LEASE_MIN, SEND_MESSAGES_MAX};
+use millpond_rules::row::{DataKind, MessageContent};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, attributes_of, demand};
@@ -139,6 +139,6 @@ pub(super) fn may_be_refused(
 
 /// Names an idempotency key. Every fourth is a short-lived retry key.
 pub(super) fn idempotency_key(kind: &str, number: u64) -> String {
-    let prefix = if number % 4 == 3 { millpond_core::limits::RETRY_KEY_PREFIX } else { "" };
+    let prefix = if number % 4 == 3 { millpond_rules::limits::RETRY_KEY_PREFIX } else { "" };
     format!("{prefix}{kind} {number}")
 }

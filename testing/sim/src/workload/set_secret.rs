@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use millpond_core::command::SetSecret;
-use millpond_core::limits::{LEASE_MIN, SECRET_GRACE_MAX};
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::SetSecret;
+use millpond_rules::limits::{LEASE_MIN, SECRET_GRACE_MAX};
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

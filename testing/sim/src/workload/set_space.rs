@@ -1,6 +1,6 @@
 //! Reports that free space is low or has recovered.
 
-use millpond_core::{Command, Outcome};
+use millpond_rules::{Command, Outcome};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{Holder, Require, Settle, SettleAction, Settlement};
-use millpond_core::id::MessageId;
-use millpond_core::limits::{DELAY_MAX, LEASE_MAX, LEASE_MIN};
-use millpond_core::outcome::Sent;
-use millpond_core::time::Timestamp;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{Holder, Require, Settle, SettleAction, Settlement};
+use millpond_rules::id::MessageId;
+use millpond_rules::limits::{DELAY_MAX, LEASE_MAX, LEASE_MIN};
+use millpond_rules::outcome::Sent;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{HeldLease, Scene, send};
 use crate::auditor::{Answered, Auditor, Hold, Life, Verdict, demand};
@@ -220,7 +220,7 @@ fn predict_refusal(
             far || !is_valid(settle) || by_send
         }
         Rejection::IdempotencyKeyReused { key } => {
-            let alike = |send: &&millpond_core::command::Send| {
+            let alike = |send: &&millpond_rules::command::Send| {
                 send.idempotency.as_ref().is_some_and(|idempotency| idempotency.key == *key)
             };
             by_send || settle.sends.iter().filter(alike).count() > 1

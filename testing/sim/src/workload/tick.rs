@@ -1,6 +1,6 @@
 //! Ticks at an arbitrary time, which must have no client-visible effect.
 
-use millpond_core::{Command, Outcome};
+use millpond_rules::{Command, Outcome};
 
 use crate::auditor::{Answered, Verdict};
 

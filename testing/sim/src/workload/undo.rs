@@ -1,7 +1,7 @@
 //! Revokes leases, both held and stale.
 
-use millpond_core::command::LeaseRef;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::LeaseRef;
+use millpond_rules::{Command, Outcome};
 
 use super::Scene;
 use crate::auditor::{Answered, Auditor, Verdict, demand};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use millpond_core::command::{CreateQueue, Start, UpdateQueue};
-use millpond_core::outcome::QueueView;
-use millpond_core::spec::QueueSpec;
-use millpond_core::{Command, Outcome, Rejection};
+use millpond_rules::command::{CreateQueue, Start, UpdateQueue};
+use millpond_rules::outcome::QueueView;
+use millpond_rules::spec::QueueSpec;
+use millpond_rules::{Command, Outcome, Rejection};
 
 use super::{Scene, create_queue};
 use crate::auditor::{Answered, Auditor, QueueModel, Verdict, demand};

@@ -8,20 +8,20 @@ mod server;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_core::command::{
+use millpond_rules::command::{
     AppendUpload, BeginUpload, CreateQueue, FinishUpload, Holder, Lease, NewMessage, NewTrigger, PutTriggers,
     Reading, Require, Send, Settle, SettleAction, Settlement, Start, WaiterId,
 };
-use millpond_core::event::{PutSubscription, SubscriptionSpec};
-use millpond_core::job::{
+use millpond_rules::event::{PutSubscription, SubscriptionSpec};
+use millpond_rules::job::{
     Fetch, JobAction, JobEntry, JobId, JobQueueChange, JobTarget, JobValue, NewJob, Policy, Redrive,
     SettleJobs, Span,
 };
-use millpond_core::record::Record;
-use millpond_core::row::{Data, DataKind, MessageContent};
-use millpond_core::spec::{QueueSpec, TriggerSpec};
-use millpond_core::{Command, EventCommand, JobCommand, JobOutcome, Outcome};
-use millpond_engine::environment::Ticket;
+use millpond_rules::record::Record;
+use millpond_rules::row::{Data, DataKind, MessageContent};
+use millpond_rules::spec::{QueueSpec, TriggerSpec};
+use millpond_rules::{Command, EventCommand, JobCommand, JobOutcome, Outcome};
+use millpond_runtime::environment::Ticket;
 
 use server::{CHUNK_BYTES, Server, for_each_read_order};
 

@@ -1,6 +1,6 @@
 //! Tests the simulator itself: it must detect each planted fault within a bounded number of seeds.
 
-use millpond_core::planted::PlantedFault;
+use millpond_rules::planted::PlantedFault;
 use millpond_sim::{Trace, run, run_apps, run_fan_out, run_jobs, run_pools, run_transactions, run_workers};
 
 /// The number of seeds within which a fault must be detected.

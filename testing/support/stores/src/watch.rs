@@ -5,10 +5,10 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use millpond_core::change::DeliveryChange;
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::row::UploadRow;
-use millpond_core::{ChangeSet, RowKey, Scan};
+use millpond_rules::change::DeliveryChange;
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::row::UploadRow;
+use millpond_rules::{ChangeSet, RowKey, Scan};
 use millpond_store::{Resolution, Store, StoreError, StoreErrorKind, StoreReader, StoreStats};
 
 use crate::stored::Stored;
@@ -134,7 +134,7 @@ impl Store for WatchedStore {
         self.store.reader()
     }
 
-    fn records(&mut self) -> Result<Option<Vec<millpond_core::record::Record>>, StoreError> {
+    fn records(&mut self) -> Result<Option<Vec<millpond_rules::record::Record>>, StoreError> {
         self.store.records()
     }
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use millpond_core::ChangeSet;
-use millpond_core::id::{CommitSequence, Sequence};
-use millpond_core::row::ChunkRow;
+use millpond_rules::ChangeSet;
+use millpond_rules::id::{CommitSequence, Sequence};
+use millpond_rules::row::ChunkRow;
 use millpond_store::StoreFactory as _;
 use millpond_test_stores::{Stored, new_store};
 

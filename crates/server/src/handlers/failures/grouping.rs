@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use millpond_api::failures::ERROR_ID_BYTES;
-use millpond_core::evidence::{Attempt, Trail};
-use millpond_core::row::DeliveryRow;
-use millpond_core::time::Timestamp;
+use millpond_rules::evidence::{Attempt, Trail};
+use millpond_rules::row::DeliveryRow;
+use millpond_rules::time::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 use crate::convert::job::{Object, at};

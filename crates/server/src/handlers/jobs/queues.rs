@@ -7,10 +7,10 @@ use millpond_api::ErrorCode;
 use millpond_api::job as request;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
-use millpond_core::command::DeleteQueue;
-use millpond_core::job::limits::KEY_BYTES_MAX;
-use millpond_core::job::{Policy, Supervise};
-use millpond_core::{Command, JobCommand, JobOutcome};
+use millpond_rules::command::DeleteQueue;
+use millpond_rules::job::limits::KEY_BYTES_MAX;
+use millpond_rules::job::{Policy, Supervise};
+use millpond_rules::{Command, JobCommand, JobOutcome};
 
 use super::{cut_page, paging, queue_of, read, read_unkeyed, submit};
 use crate::app::App;

@@ -6,7 +6,7 @@ use axum::response::Response;
 use millpond_api::job as request;
 use millpond_api::limits::PAGE_TOKEN_BYTES_MAX;
 use millpond_api::name::check_job_queue_id;
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::{JobCommand, JobOutcome};
 
 use super::{cut_page, paging, queue_of, read, submit};
 use crate::app::App;

@@ -12,10 +12,10 @@ use axum::response::Response;
 use millpond_api::limits::PAGE_SIZE_DEFAULT;
 use millpond_api::shape::parse_uuid;
 use millpond_api::{ErrorCode, job as request, page};
-use millpond_core::job::limits::{JOBS_MAX, PAGE_BYTES};
-use millpond_core::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Relation, Selection};
-use millpond_core::time::Timestamp;
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::job::limits::{JOBS_MAX, PAGE_BYTES};
+use millpond_rules::job::{Find, JobId, JobState, JobView, Redrive, Redriven, Relation, Selection};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{JobCommand, JobOutcome};
 use serde_json::json;
 
 use super::{queue_of, read, submit};

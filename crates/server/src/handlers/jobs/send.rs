@@ -5,8 +5,8 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use millpond_api::access::Scope;
 use millpond_api::job as request;
-use millpond_core::job::SentJob;
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::job::SentJob;
+use millpond_rules::{JobCommand, JobOutcome};
 use serde_json::{Map, Value};
 
 use super::{queue_of, read, submit};

@@ -8,8 +8,8 @@ use axum::response::Response;
 use millpond_api::access::Scope;
 use millpond_api::job as request;
 use millpond_api::shape::Parsed;
-use millpond_core::job::{JobAction, JobStep};
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::job::{JobAction, JobStep};
+use millpond_rules::{JobCommand, JobOutcome};
 
 use super::{queue_of, read, submit};
 use crate::access::caller;

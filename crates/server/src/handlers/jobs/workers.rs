@@ -6,8 +6,8 @@ use axum::response::Response;
 use millpond_api::name::check_job_queue_id;
 use millpond_api::shape::{Parsed, parse_uuid};
 use millpond_api::{page, worker as request};
-use millpond_core::worker::{WorkerCommand, WorkerId, WorkerOutcome};
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::worker::{WorkerCommand, WorkerId, WorkerOutcome};
+use millpond_rules::{JobCommand, JobOutcome};
 use serde_json::json;
 
 use super::{cut_page, paging, read, submit};

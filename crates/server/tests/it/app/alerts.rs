@@ -1,7 +1,7 @@
 //! When alerts are raised and retried. Their delivery is tested with the real binary.
 
-use millpond_core::JobCommand;
-use millpond_core::alert::{AlertCommand, Recipient};
+use millpond_rules::JobCommand;
+use millpond_rules::alert::{AlertCommand, Recipient};
 use serde_json::{Value, json};
 
 use super::{DAY, World, field};

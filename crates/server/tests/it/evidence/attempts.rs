@@ -1,6 +1,6 @@
 //! The history of a message's or job's attempts.
 
-use millpond_engine::EngineSettings;
+use millpond_runtime::EngineSettings;
 use serde_json::json;
 
 use super::{Q, Scene, each};

@@ -1,8 +1,8 @@
 //! `:why` of queues, groups and messages, and the overview.
 
-use millpond_core::Command;
-use millpond_core::command::{CreateQueue, Start};
-use millpond_core::spec::QueueSpec;
+use millpond_rules::Command;
+use millpond_rules::command::{CreateQueue, Start};
+use millpond_rules::spec::QueueSpec;
 use millpond_test_wait::eventually_async;
 use serde_json::{Value, json};
 

@@ -146,7 +146,7 @@ async fn an_environment_that_is_ahead_is_reported_and_can_be_reset() {
 
     jobs.server.engine.shut_down().await;
     let (store, now) = (jobs.store.clone(), jobs.server.engine.now());
-    let reset = move || [(); 2].map(|()| millpond_engine::reset_clock(&store, HOME, now).expect("a reset"));
+    let reset = move || [(); 2].map(|()| millpond_runtime::reset_clock(&store, HOME, now).expect("a reset"));
     let ahead = tokio::task::spawn_blocking(reset).await.expect("no panic");
     assert!(ahead[0] > Duration::from_secs(3_600) && ahead[1].is_zero(), "{ahead:?}");
     let jobs = jobs.restart(1).await;

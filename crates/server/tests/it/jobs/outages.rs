@@ -1,6 +1,6 @@
 //! The grace period of leases after a restart or a stall.
 
-use millpond_engine::clock::{Clock, Reading};
+use millpond_runtime::clock::{Clock, Reading};
 
 use super::*;
 

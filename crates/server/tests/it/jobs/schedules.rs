@@ -1,6 +1,6 @@
 //! Schedules. The clock starts at 2023-11-14T22:13:20Z.
 
-use millpond_engine::EngineSettings;
+use millpond_runtime::EngineSettings;
 use millpond_test_stores::new_store;
 use serde_json::{Value, json};
 

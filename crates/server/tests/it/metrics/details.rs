@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use millpond_engine::EngineSettings;
+use millpond_runtime::EngineSettings;
 use millpond_server::CONNECTIONS;
 use serde_json::json;
 

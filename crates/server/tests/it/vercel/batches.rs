@@ -1,6 +1,6 @@
 //! Sending many messages at once.
 
-use millpond_core::limits::CoreSettings;
+use millpond_rules::limits::CoreSettings;
 use serde_json::{Value, json};
 
 use super::{GROUP, TOPIC, Timed, error, failure};
@@ -137,9 +137,9 @@ async fn a_malformed_batch_is_refused_and_creates_no_topic() {
     assert_eq!(error(&reply), failure(400, "body is not multipart/mixed: the closing boundary is missing"));
     let long = body(&[(&[], &vec![b'x'; 8 << 20])]);
     assert_eq!(error(&send(&timed, &[], long).await).0, 413);
-    let command = millpond_core::Command::GetQueue { queue: "topics/orders".into() };
+    let command = millpond_rules::Command::GetQueue { queue: "topics/orders".into() };
     let answer = timed.server.engine.submit(crate::harness::HOME, command).await.expect("an answer");
-    assert!(matches!(answer.outcome, millpond_core::Outcome::Rejected(_)), "{answer:?}");
+    assert!(matches!(answer.outcome, millpond_rules::Outcome::Rejected(_)), "{answer:?}");
 }
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Receiving a message by ID.
 
 use axum::body::Body;
-use millpond_core::{Command, Outcome};
+use millpond_rules::{Command, Outcome};
 
 use super::{GROUP, LINES, Message, PARTS, TOPIC, Timed, error, failure, messages};
 use crate::harness::{HOME, Reply};

@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::http::Method;
-use millpond_core::limits::CHUNK_BYTES;
+use millpond_rules::limits::CHUNK_BYTES;
 use millpond_server::serve_connection;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 

@@ -1,9 +1,9 @@
 //! Sending one message.
 
 use axum::body::Body;
-use millpond_core::command::{Lease, Reading, Start, WaiterId};
-use millpond_core::limits::CoreSettings;
-use millpond_core::{Command, Outcome};
+use millpond_rules::command::{Lease, Reading, Start, WaiterId};
+use millpond_rules::limits::CoreSettings;
+use millpond_rules::{Command, Outcome};
 
 use super::{GROUP, TOPIC, Timed, error, failure, sent};
 use crate::harness::HOME;
@@ -40,10 +40,10 @@ async fn any_payload_is_stored_unchanged() {
 async fn attributes(timed: &Timed) -> String {
     let engine = &timed.server.engine;
     let group: Box<str> = "topics/orders/groups/looking".into();
-    let create = millpond_core::command::CreateQueue {
+    let create = millpond_rules::command::CreateQueue {
         name: group.clone(),
         start: Start::Earliest,
-        spec: millpond_core::spec::QueueSpec::topic(),
+        spec: millpond_rules::spec::QueueSpec::topic(),
         annotations: "{}".into(),
         validate_only: false,
     };

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_core::JobCommand;
-use millpond_core::id::Sequence;
-use millpond_core::job::limits::{FACTOR_DELAY_MAX, RERUNS_MAX};
-use millpond_core::job::{JobAction, JobId, JobState, JobStep, JobTarget, JobValue};
-use millpond_engine::environment::Ticket;
+use millpond_rules::JobCommand;
+use millpond_rules::id::Sequence;
+use millpond_rules::job::limits::{FACTOR_DELAY_MAX, RERUNS_MAX};
+use millpond_rules::job::{JobAction, JobId, JobState, JobStep, JobTarget, JobValue};
+use millpond_runtime::environment::Ticket;
 
 use super::{Call, DONE};
 use crate::auditor::{Breach, Verdict, demand};

@@ -1,7 +1,7 @@
 //! Chooses the next command of a pool's client or worker.
 
-use millpond_core::JobCommand;
-use millpond_core::job::{
+use millpond_rules::JobCommand;
+use millpond_rules::job::{
     Fetch, JobAction, JobId, JobState, JobStep, JobTarget, JobView, NewJob, Span, StartTime,
 };
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use millpond_core::job::{JobState, JobValue};
-use millpond_core::record::Record;
+use millpond_rules::job::{JobState, JobValue};
+use millpond_rules::record::Record;
 
 use crate::auditor::{Verdict, demand};
 use crate::jobs::stored::Stored;

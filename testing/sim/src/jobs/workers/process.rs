@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millpond_core::id::LeaseGeneration;
-use millpond_core::job::{Fetch, JobAction, JobId, JobState, Span};
-use millpond_core::time::Timestamp;
-use millpond_core::worker::{Watch, WatchedQueue, Worker, WorkerCommand, WorkerId, WorkerOutcome};
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::id::LeaseGeneration;
+use millpond_rules::job::{Fetch, JobAction, JobId, JobState, Span};
+use millpond_rules::time::Timestamp;
+use millpond_rules::worker::{Watch, WatchedQueue, Worker, WorkerCommand, WorkerId, WorkerOutcome};
+use millpond_rules::{JobCommand, JobOutcome};
 
 use super::QUEUES;
 use crate::auditor::{Breach, Verdict, demand};

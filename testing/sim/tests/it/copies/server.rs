@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use millpond_core::id::Sequence;
-use millpond_core::time::Timestamp;
-use millpond_core::{ChangeSet, Command, EventCommand, EventOutcome, JobCommand, JobOutcome, Outcome, Stamp};
-use millpond_engine::environment::{
+use millpond_rules::id::Sequence;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{
+    ChangeSet, Command, EventCommand, EventOutcome, JobCommand, JobOutcome, Outcome, Stamp,
+};
+use millpond_runtime::environment::{
     Action, Environment, EnvironmentAnswer, EnvironmentSettings, ReadId, Ticket,
 };
 use millpond_store::{MemoryDisk, Store, StoreFactory, StoreReader};

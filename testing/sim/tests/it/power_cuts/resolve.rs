@@ -1,6 +1,6 @@
 //! A failed flush while SQLite resolves a commit that it never wrote.
 
-use millpond_core::ChangeSet;
+use millpond_rules::ChangeSet;
 use millpond_store::{StoreErrorKind, StoreFactory};
 use millpond_store_sqlite::SqliteSettings;
 use millpond_store_sqlite::power_cut::Disk;

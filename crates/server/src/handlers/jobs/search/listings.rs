@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
-use millpond_core::command::{Browse, WaiterId};
-use millpond_core::id::Sequence;
-use millpond_core::job::JobState;
-use millpond_core::job::limits::JOBS_MAX;
-use millpond_core::row::DeliveryState;
-use millpond_core::{Command, JobCommand, JobOutcome, Outcome};
+use millpond_rules::command::{Browse, WaiterId};
+use millpond_rules::id::Sequence;
+use millpond_rules::job::JobState;
+use millpond_rules::job::limits::JOBS_MAX;
+use millpond_rules::row::DeliveryState;
+use millpond_rules::{Command, JobCommand, JobOutcome, Outcome};
 use quick_cache::sync::Cache;
 
 use crate::app::App;

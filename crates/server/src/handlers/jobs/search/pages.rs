@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use millpond_api::shape::Parsed;
-use millpond_core::id::Sequence;
-use millpond_core::job::limits::JOBS_MAX;
-use millpond_core::job::{Find, JobId, JobState, JobView, Selection};
-use millpond_core::time::Timestamp;
-use millpond_core::{JobCommand, JobOutcome};
+use millpond_rules::id::Sequence;
+use millpond_rules::job::limits::JOBS_MAX;
+use millpond_rules::job::{Find, JobId, JobState, JobView, Selection};
+use millpond_rules::time::Timestamp;
+use millpond_rules::{JobCommand, JobOutcome};
 use serde_json::Value;
 use tokio::sync::Semaphore;
 

@@ -1,0 +1,401 @@
+//! Runs one turn of a slot: drains its input, steps the environment and dispatches the resulting actions.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use millpond_rules::outcome::Grant;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, JobOutcome, Outcome, Stamp};
+use millpond_store::{StoreError, StoreErrorKind};
+
+use crate::driver::pools::{ReadJob, ReadWork, WriteJob, WriteWork};
+use crate::driver::slot::{Caller, Event, Failure, PendingInput, Phase, Response, Slot, State};
+use crate::driver::{Shared, lock, not_owned};
+use crate::environment::{Action, Environment, EnvironmentAnswer, PushNotice, Request, Ticket};
+use crate::receipt::{Pin, Receipt};
+use crate::{Answer, EngineError, JobAnswer};
+
+impl Slot {
+    /// Runs one turn. Only the thread that has the turn may call this.
+    pub(super) fn run(self: &Arc<Self>, shared: &Shared) {
+        self.enough.store(0, Ordering::SeqCst);
+        let mut state = lock(&self.state);
+        let state = &mut *state;
+        let inbox = self.take_inbox();
+        state.closing.extend(inbox.close);
+        for (ticket, mail) in &inbox.mails {
+            debug_assert!(!state.callers.contains_key(ticket), "ticket {ticket} of {} twice", mail.bytes);
+        }
+        // Abandon earlier commands before submitting the new ones, and new commands after they are submitted.
+        let (left_before, left_after): (Vec<_>, Vec<_>) =
+            inbox.abandoned.iter().copied().partition(|ticket| state.callers.contains_key(ticket));
+        let mut commands = Vec::with_capacity(inbox.mails.len());
+        for (ticket, mail) in inbox.mails {
+            state.callers.insert(ticket, Caller { sender: mail.sender, bytes: mail.bytes });
+            commands.push((ticket, mail.request));
+        }
+        let woken = inbox.woken && !shared.is_closing() && !self.is_deleted() && !self.is_leaving();
+        let wanted = woken || !commands.is_empty() || !inbox.notices.iter().all(is_about_memory);
+        self.make_ready(shared, state, wanted);
+        let mut actions = Vec::new();
+        let mut failure = None;
+        if let Phase::Open(open) = &mut state.phase {
+            if shared.clock.is_real_time() {
+                open.environment.check_for_stall(open.clock.advance(shared.clock.read()));
+            }
+            if woken {
+                open.environment.wake_external();
+            }
+            left_before.iter().for_each(|&ticket| open.environment.abandon(ticket));
+            for (ticket, command) in commands {
+                open.environment.submit_request(ticket, command);
+            }
+            for command in inbox.notices {
+                open.environment.notify(command);
+            }
+            left_after.iter().for_each(|&ticket| open.environment.abandon(ticket));
+            self.remove_abandoned(&mut state.callers, &inbox.abandoned);
+            failure = self.take_events(state, inbox.events, &mut actions);
+            if failure.is_none() && shared.factory.hold() != open_hold(state) {
+                failure = Some(Failure::Read(not_held()));
+            }
+        } else {
+            self.keep_for_later(state, commands, inbox.notices, &inbox.abandoned);
+            // Must come second, so that no command is kept after its caller gets a "not applied" error.
+            self.give_up_waiting(shared, state);
+        }
+        if let Some(failure) = failure {
+            self.carry_out(shared, state, &mut actions);
+            self.fail(shared, state, failure);
+            self.queue();
+            return;
+        }
+        self.step(shared, state, &mut actions);
+        self.survey(shared, state, inbox.asked);
+        self.copy(shared, state, inbox.copies);
+        self.finish(shared, state, inbox.close_if_idle);
+    }
+
+    /// Removes callers that have gone, since a cancelled long poll gets no response that would release its
+    /// mailbox capacity. A send does get one, and holds its memory until then.
+    fn remove_abandoned(&self, callers: &mut HashMap<Ticket, Caller>, left: &[Ticket]) {
+        for ticket in left {
+            if callers.get(ticket).is_some_and(|caller| caller.bytes == 0) {
+                callers.remove(ticket);
+                self.release_capacity(0);
+            }
+        }
+    }
+
+    fn take_inbox(&self) -> PendingInput {
+        let mut inbox = lock(&self.inbox);
+        std::mem::take(&mut inbox.brought)
+    }
+
+    /// Opens the environment if it has work.
+    fn make_ready(self: &Arc<Self>, shared: &Shared, state: &mut State, wanted: bool) {
+        let is_due = match &state.phase {
+            Phase::Open(_) => return,
+            Phase::Closed => wanted,
+            Phase::Failed(failed) => shared.clock.read().monotonic >= failed.retry_at,
+        };
+        let not_found = || EngineError::EnvironmentNotFound(self.name.to_string());
+        if self.is_deleted() {
+            self.refuse_all(shared, state, &not_found());
+        } else if self.is_leaving() || !shared.factory.owns(&self.name) {
+            self.refuse_all(shared, state, &not_owned());
+        } else if is_due && !self.open_environment(shared, state) {
+            shared.forget_deleted(&self.name);
+            self.refuse_all(shared, state, &not_found());
+        }
+    }
+
+    /// Fails all pending requests of an environment that is not open.
+    fn refuse_all(&self, shared: &Shared, state: &mut State, error: &EngineError) {
+        state.phase = Phase::Closed;
+        if self.has_failed() {
+            shared.notify_pushers(&self.name, PushNotice::Triggers);
+        }
+        self.set_failed(false);
+        for ticket in state.callers.keys().copied().collect::<Vec<_>>() {
+            self.reply(shared, state, ticket, Err(error.clone()));
+        }
+    }
+
+    fn keep_for_later(
+        &self,
+        state: &mut State,
+        commands: Vec<(Ticket, Request)>,
+        notices: Vec<Command>,
+        abandoned: &[Ticket],
+    ) {
+        if let Phase::Failed(failed) = &mut state.phase {
+            abandoned.iter().for_each(|&ticket| failed.left.abandon(ticket));
+            for (ticket, command) in commands {
+                failed.left.keep(Some(ticket), command);
+            }
+            for command in notices {
+                failed.left.keep(None, command.into());
+            }
+        }
+    }
+
+    /// Applies I/O results, and returns the first failure.
+    fn take_events(
+        &self,
+        state: &mut State,
+        events: Vec<(u64, Event)>,
+        actions: &mut Vec<Action>,
+    ) -> Option<Failure> {
+        let opening = state.opening;
+        let Phase::Open(open) = &mut state.phase else { return None };
+        let (environment, mut measured) = (&mut open.environment, None);
+        for (of, event) in events {
+            if of != opening {
+                continue;
+            }
+            match event {
+                Event::Committed(commit, Ok(())) => environment.committed(commit, actions),
+                Event::Committed(_, Err(failure)) => return Some(Failure::Commit(failure)),
+                Event::Panicked => return Some(Failure::Panic),
+                Event::Damaged(message) => environment.chunk_damaged(message),
+                Event::Rows(read, Ok(rows)) => environment.rows_read(read, rows),
+                Event::Contents(read, Ok(contents)) => environment.contents_read(read, contents, actions),
+                Event::Page(read, Ok(page)) => environment.page_read(read, page),
+                Event::External(read, Ok(page)) => environment.external_read(read, page),
+                Event::External(_, Err(error))
+                | Event::Rows(_, Err(error))
+                | Event::Contents(_, Err(error))
+                | Event::Page(_, Err(error)) => {
+                    return Some(Failure::Read(error));
+                }
+                Event::Space(space) => measured = Some(space),
+            }
+        }
+        if let Some(space) = measured {
+            self.set_space(state, space);
+        }
+        None
+    }
+
+    /// Runs rounds until there is no work or the pipeline is full.
+    fn step(self: &Arc<Self>, shared: &Shared, state: &mut State, actions: &mut Vec<Action>) {
+        self.carry_out(shared, state, actions);
+        loop {
+            let Phase::Open(open) = &mut state.phase else { return };
+            let reading = shared.clock.read();
+            let now = open.clock.advance(reading);
+            if shared.clock.is_real_time() {
+                open.environment.check_for_stall(now);
+            }
+            // Due work and the intake could go on for long, and are left to the next owner.
+            let is_done = self.is_leaving() && state.callers.is_empty() && open.environment.has_applied_all();
+            if is_done || !open.environment.has_work(now) {
+                return;
+            }
+            state.last_work = reading.monotonic;
+            let entropy = entropy(reading.monotonic, now);
+            open.environment.expect_jump(open.clock.pending_jump(reading));
+            open.environment.step(&Stamp { now, entropy }, actions);
+            open.environment.log_skipped_occurrences(&self.name);
+            shared.counters.skipped(open.environment.log_skipped_edits(&self.name));
+            self.carry_out(shared, state, actions);
+        }
+    }
+
+    pub(super) fn carry_out(self: &Arc<Self>, shared: &Shared, state: &mut State, actions: &mut Vec<Action>) {
+        let opening = state.opening;
+        // Another server may have held the ownership lease in the meantime, so in-memory state may be stale.
+        let held = actions.is_empty() || shared.factory.hold() == open_hold(state);
+        for action in actions.drain(..) {
+            let slot = Arc::clone(self);
+            let read = |work| shared.read(ReadJob { slot: Arc::clone(&slot), opening, work });
+            match action {
+                Action::Answer(ticket, _) | Action::EventAnswer(ticket, _) | Action::JobAnswer(ticket, _)
+                    if !held =>
+                {
+                    let error = EngineError::Unknown(not_held().to_string());
+                    self.reply(shared, state, ticket, Err(error));
+                }
+                Action::Answer(ticket, answer) => {
+                    let answer = self.seal_answer(opening, answer);
+                    self.reply(shared, state, ticket, Ok(Response::Queue(answer)));
+                }
+                Action::EventAnswer(ticket, outcome) => {
+                    self.reply(shared, state, ticket, Ok(Response::Event(outcome)))
+                }
+                Action::JobAnswer(ticket, outcome) => {
+                    let leases = Some(outcome.leases()).filter(|leases| !leases.is_empty());
+                    let receipt = leases.map(|leases| Receipt::of_leases(slot, leases));
+                    self.reply(shared, state, ticket, Ok(Response::Job(JobAnswer { outcome, receipt })));
+                }
+                Action::Commit(changes) => {
+                    let commands = match &state.phase {
+                        Phase::Open(open) => open.environment.commands_under_way(),
+                        Phase::Closed | Phase::Failed(_) => 0,
+                    };
+                    let handed_over_at = shared.clock.read().monotonic;
+                    let work = WriteWork::Commit { changes, commands, handed_over_at };
+                    shared.write(self, WriteJob { slot, opening, work });
+                }
+                Action::Push(notice) => shared.notify_pushers(&self.name, notice),
+                Action::Alert(dispatch) => shared.dispatch_alert(&self.name, dispatch),
+                Action::Contents(id, messages) => read(ReadWork::Contents(id, messages)),
+                Action::Rows(id, keys) => read(ReadWork::Rows(id, keys)),
+                Action::External(id, limit) => read(ReadWork::External(id, limit)),
+                Action::Scan(id, scan) => read(ReadWork::Scan(id, scan)),
+            }
+        }
+    }
+
+    fn seal_answer(self: &Arc<Self>, opening: u64, answer: EnvironmentAnswer) -> Answer {
+        let EnvironmentAnswer { outcome, contents } = answer;
+        let slot = || Arc::clone(self);
+        let receipt = match &outcome {
+            Outcome::Leased(grants) if !grants.is_empty() => {
+                Some(Receipt::of_leases(slot(), grants.iter().map(Grant::lease).collect()))
+            }
+            Outcome::UploadBegun(Some(upload)) => Some(Receipt::of_upload(slot(), *upload)),
+            _ => None,
+        };
+        let pin = match &outcome {
+            Outcome::Data(view) => view.pin.map(|pin| Pin::new(slot(), opening, view.message, pin)),
+            _ => None,
+        };
+        Answer { outcome, contents, receipt, pin }
+    }
+
+    pub(super) fn reply(
+        &self,
+        shared: &Shared,
+        state: &mut State,
+        ticket: Ticket,
+        answer: Result<Response, EngineError>,
+    ) {
+        let Some(caller) = state.callers.remove(&ticket) else { return };
+        shared.counters.commands.fetch_add(1, Ordering::Relaxed);
+        self.release_capacity(caller.bytes);
+        // If the caller has gone, the response is dropped here and its receipt revokes the leases.
+        let _ = caller.sender.send(answer);
+    }
+
+    /// Ends a turn: records how many commands justify the next, then closes the environment or arms the timer.
+    fn finish(self: &Arc<Self>, shared: &Shared, state: &mut State, close_if_idle: Option<u64>) {
+        let must_close = !state.closing.is_empty() || self.is_leaving();
+        if must_close {
+            self.end_waits(shared, state);
+        }
+        match &state.phase {
+            Phase::Open(open) => {
+                let environment = &open.environment;
+                self.enough.store(environment.wants_mail(), Ordering::SeqCst);
+                let close = if must_close {
+                    environment.is_settled()
+                } else {
+                    close_if_idle == Some(state.opening)
+                        && environment.is_idle()
+                        && self.copies.load(Ordering::Acquire) == 0
+                };
+                // Stay open if a revocation of undelivered leases or a wake-up has just arrived.
+                let brought = lock(&self.inbox);
+                let woken = brought.brought.woken && !shared.is_closing();
+                let nothing = brought.brought.notices.is_empty() && !woken;
+                drop(brought);
+                if close && state.callers.is_empty() && nothing {
+                    self.close_environment(shared, state);
+                } else {
+                    self.arm(shared, state);
+                }
+            }
+            Phase::Failed(failed) if state.closing.is_empty() => {
+                shared.timer.arm(self, failed.retry_at, shared.clock.read().monotonic);
+            }
+            Phase::Failed(_) => {
+                state.phase = Phase::Closed;
+                self.set_failed(false);
+                state.callers.clear();
+            }
+            Phase::Closed => {}
+        }
+        if matches!(state.phase, Phase::Closed) {
+            for closed in state.closing.drain(..) {
+                let _ = closed.send(());
+            }
+            if self.has_left() {
+                shared.notify_pushers(&self.name, PushNotice::Triggers);
+            }
+        }
+    }
+
+    /// Ends waiting requests before a close. Long polls return empty results.
+    fn end_waits(self: &Arc<Self>, shared: &Shared, state: &mut State) {
+        let Phase::Open(open) = &mut state.phase else { return };
+        let is_lease = |command: &Command| matches!(command, Command::Lease(_));
+        let waiting: Vec<(Ticket, bool)> =
+            open.environment.waiting().map(|(ticket, command)| (ticket, is_lease(command))).collect();
+        let fetching: Vec<Ticket> = open.environment.fetching().collect();
+        for &ticket in waiting.iter().map(|(ticket, _)| ticket).chain(&fetching) {
+            open.environment.abandon(ticket);
+        }
+        for &ticket in &fetching {
+            let nothing = JobAnswer { outcome: JobOutcome::Fetched(Vec::new()), receipt: None };
+            self.reply(shared, state, ticket, Ok(Response::Job(nothing)));
+        }
+        for &(ticket, is_lease) in &waiting {
+            let answer = if is_lease {
+                Ok(Response::Queue(Answer::nothing()))
+            } else {
+                Err(EngineError::ShuttingDown)
+            };
+            self.reply(shared, state, ticket, answer);
+        }
+        if !waiting.is_empty() || !fetching.is_empty() {
+            let mut actions = Vec::new();
+            self.step(shared, state, &mut actions);
+        }
+    }
+
+    fn arm(self: &Arc<Self>, shared: &Shared, state: &mut State) {
+        let Phase::Open(open) = &mut state.phase else { return };
+        let next =
+            if shared.clock.is_real_time() { Environment::next_stall_check } else { Environment::next_due };
+        let Some(due) = next(&open.environment) else { return };
+        let reading = shared.clock.read();
+        let now = open.clock.advance(reading);
+        let at = reading.monotonic + due.since(now);
+        // An alarm in the past has already fired.
+        if state.armed.is_some_and(|armed| armed <= at && armed > reading.monotonic) {
+            return;
+        }
+        state.armed = Some(at);
+        shared.timer.arm(self, at, reading.monotonic);
+    }
+}
+
+/// Returns the hold under which the environment was opened.
+fn open_hold(state: &State) -> Option<u64> {
+    match &state.phase {
+        Phase::Open(open) => open.hold,
+        Phase::Closed | Phase::Failed(_) => None,
+    }
+}
+
+fn not_held() -> StoreError {
+    let what = "the ownership lease was not renewed in time; another server may own the store";
+    StoreError::new(StoreErrorKind::Unavailable, what)
+}
+
+/// Returns random bits for a stamp, from a per-process seed and the clock readings.
+fn entropy(monotonic: Duration, now: Timestamp) -> u64 {
+    use std::hash::{BuildHasher, RandomState};
+    use std::sync::LazyLock;
+    static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    SEED.hash_one((monotonic, now.as_millis()))
+}
+
+/// Returns whether a notice only releases in-memory state, and so is no reason to open an environment.
+fn is_about_memory(notice: &Command) -> bool {
+    matches!(notice, Command::CancelUpload(_) | Command::CancelWait(_) | Command::CloseData(_))
+}

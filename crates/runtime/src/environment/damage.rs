@@ -1,0 +1,72 @@
+//! Keeps messages whose stored content is damaged from being delivered.
+//!
+//! A leased one is removed from its response and quarantined by the core. Reads that only show a message show the
+//! store's placeholder. A payload of several chunks is verified as it is downloaded: that download fails, and the
+//! message is quarantined at once if it is leased, or else by its next lease.
+
+use std::sync::Arc;
+
+use millpond_rules::app::BatchMessage;
+use millpond_rules::command::LeaseRef;
+use millpond_rules::id::MessageId;
+use millpond_rules::outcome::Rejection;
+use millpond_rules::row::MessageContent;
+use millpond_rules::{Command, JobOutcome, Outcome};
+use millpond_store::checksum::is_damaged;
+
+use super::Environment;
+use super::responses::Reply;
+
+impl Environment {
+    /// Records that a download found a damaged chunk.
+    pub fn chunk_damaged(&mut self, message: MessageId) {
+        report(message);
+        self.contents.mark_damaged(message.sequence);
+        self.core.quarantine(self.core.lease_on(message));
+        self.has_new_damage = true;
+    }
+
+    /// Quarantines the damaged messages that a reply leases, and sets their contents to `None`. Returns their leases.
+    pub(super) fn withhold_damaged(
+        &mut self,
+        reply: &mut Reply,
+        contents: &mut [Option<Arc<MessageContent>>],
+    ) -> Vec<LeaseRef> {
+        if !contents.iter().flatten().any(is_damaged) {
+            return Vec::new();
+        }
+        if let Reply::Queue(outcome) = reply
+            && let Outcome::Data(view) = outcome
+        {
+            if let Some(pin) = view.pin {
+                self.notify(Command::CloseData(pin));
+            }
+            let (name, wanted) =
+                (view.message.to_string().into(), "a message whose stored payload is not damaged");
+            *outcome = Outcome::Rejected(Rejection::Unsuited { name, wanted });
+        }
+        let mut withheld = Vec::new();
+        for (lease, content) in leases(reply).into_iter().zip(contents) {
+            if content.take_if(|content| is_damaged(content)).is_some() {
+                report(lease.message);
+                withheld.push(lease);
+            }
+        }
+        self.core.quarantine(withheld.iter().copied());
+        withheld
+    }
+}
+
+fn report(message: MessageId) {
+    tracing::error!(message_id = %message, "a stored payload is damaged and was not delivered; run `millpond check`");
+}
+
+/// Returns the leases of a reply, in the order of its contents.
+fn leases(reply: &Reply) -> Vec<LeaseRef> {
+    match reply {
+        Reply::Queue(Outcome::Leased(grants)) => grants.iter().map(|grant| grant.lease()).collect(),
+        Reply::Queue(_) => Vec::new(),
+        Reply::Job(JobOutcome::Fetched(jobs)) => jobs.iter().map(|job| job.lease()).collect(),
+        Reply::Job(outcome) => outcome.batch_messages().iter().map(BatchMessage::lease).collect(),
+    }
+}

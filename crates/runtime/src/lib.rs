@@ -1,0 +1,401 @@
+//! Millpond's embeddable engine. It opens environments, applies commands in batches (group commit) and
+//! returns each outcome once it is durable.
+//!
+//! Start with [`Engine`]; `examples/embed.rs` is a complete program. Internally, [`environment::Environment`]
+//! is a state machine without threads or clocks, and `driver.rs` runs it on thread pools.
+//!
+//! Invariant: a response is released only after every earlier change in its environment is durable.
+
+#![warn(missing_docs)]
+#![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing))]
+
+mod bulk;
+pub mod clock;
+mod commit;
+mod contents;
+mod driver;
+pub mod environment;
+mod error;
+pub mod histogram;
+mod jobs;
+mod receipt;
+mod reset_clock;
+mod settings;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use millpond_rules::alert::AlertDispatch;
+use millpond_rules::command::Idempotency;
+use millpond_rules::evidence::NackErrors;
+use millpond_rules::row::MessageContent;
+use millpond_rules::time::Timestamp;
+use millpond_rules::{Command, EventCommand, EventOutcome, Outcome, QueueReading, Rejection};
+use millpond_store::{AccessKey, BackedUp, StoreFactory};
+use tokio::sync::mpsc::UnboundedReceiver;
+
+pub use bulk::{BulkDone, BulkStep, BulkWalk, Which};
+use clock::{Clock, SystemClock};
+pub use commit::{CommitFailure, commit};
+pub use driver::{
+    BackupProgress, Conditions, EngineMetrics, EngineStats, ExternalRefused, Failures, Survey, SurveyPage,
+};
+use driver::{Response, Shared};
+pub use environment::PushNotice;
+use environment::Request;
+pub use error::EngineError;
+pub use jobs::JobAnswer;
+pub use receipt::{Pin, Receipt};
+pub use reset_clock::reset_clock;
+pub use settings::EngineSettings;
+
+/// A handle to a running engine. Clones are cheap and share the same engine.
+#[derive(Clone)]
+pub struct Engine {
+    shared: Arc<Shared>,
+}
+
+/// The durable response to a command.
+#[derive(Debug)]
+pub struct Answer {
+    /// The command's outcome.
+    pub outcome: Outcome,
+    /// The contents of the messages in `outcome`, in the same order. For a single-message read, empty if the
+    /// message has just been deleted.
+    pub contents: Vec<Arc<MessageContent>>,
+    /// A guard for new leases or a new upload. Dropping it without calling [`Receipt::delivered`] revokes the
+    /// leases or cancels the upload.
+    pub receipt: Option<Receipt>,
+    /// A reader for a chunked payload.
+    pub pin: Option<Pin>,
+}
+
+impl Answer {
+    /// Returns an empty lease response.
+    pub(crate) fn nothing() -> Self {
+        Self { outcome: Outcome::Leased(Vec::new()), contents: Vec::new(), receipt: None, pin: None }
+    }
+
+    /// Keeps the leading leased messages that fit in `most` bytes, and at least one. Chunked payloads do not
+    /// count. The rest return to the queue without counting as a delivery.
+    ///
+    /// All contents have already been loaded, so this does not bound peak memory: 100 messages of 256 KiB
+    /// briefly take 25 MiB.
+    pub fn keep_bytes(&mut self, most: usize) {
+        let mut bytes = 0usize;
+        let fits = self.contents.iter().take_while(|content| {
+            bytes = bytes.saturating_add(content.held_bytes());
+            bytes <= most
+        });
+        let keep = fits.count().max(1);
+        self.keep(keep);
+    }
+
+    /// Keeps the first `count` leased messages. The rest return to the queue without counting as a delivery.
+    pub fn keep(&mut self, count: usize) {
+        let Outcome::Leased(grants) = &mut self.outcome else { return };
+        if count >= grants.len() {
+            return;
+        }
+        let rest = grants.split_off(count);
+        self.contents.truncate(count);
+        if let Some(receipt) = &mut self.receipt {
+            receipt.give_back(rest.iter().map(millpond_rules::outcome::Grant::lease).collect());
+        }
+    }
+}
+
+impl Engine {
+    /// Starts an engine for the environments in `factory`, using the system clock.
+    #[must_use]
+    pub fn start(settings: EngineSettings, factory: Arc<dyn StoreFactory>) -> Self {
+        Self::start_with_clock(settings, factory, Arc::new(SystemClock::default()))
+    }
+
+    /// Starts an engine with a custom clock. Timers still sleep in real time, so call [`Engine::nudge`] after
+    /// advancing the clock.
+    #[must_use]
+    pub fn start_with_clock(
+        settings: EngineSettings,
+        factory: Arc<dyn StoreFactory>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        Self { shared: Shared::start(settings, factory, clock) }
+    }
+
+    /// Applies a command to an environment (`orgs/…/projects/…/envs/…`) and waits until the outcome is
+    /// durable.
+    ///
+    /// Dropping the future cancels a long poll and revokes any leases granted to it. Other commands may still
+    /// be applied.
+    ///
+    /// # Errors
+    /// See [`EngineError`]. A command that breaks a queue rule returns `Ok` with [`Outcome::Rejected`].
+    pub async fn submit(&self, environment: &str, command: Command) -> Result<Answer, EngineError> {
+        self.submit_reporting(environment, command, Vec::new()).await
+    }
+
+    /// As [`Engine::submit`], and records `errors` in the histories of the messages that the command nacks.
+    ///
+    /// # Errors
+    /// As [`Engine::submit`].
+    pub async fn submit_reporting(
+        &self,
+        environment: &str,
+        command: Command,
+        errors: NackErrors,
+    ) -> Result<Answer, EngineError> {
+        let settles = match &command {
+            Command::Once(once) => matches!(*once.command, Command::Settle(_)),
+            command => matches!(command, Command::Settle(_)),
+        };
+        let request = if settles && !errors.is_empty() {
+            Request::Reporting(Box::new(command), errors)
+        } else {
+            command.into()
+        };
+        match self.shared.submit(environment, request).await? {
+            Response::Queue(answer) => Ok(answer),
+            _ => unreachable!("a response has the family of its request"),
+        }
+    }
+
+    /// Applies two commands in order, normally in one commit. They are not atomic: each has its own outcome.
+    ///
+    /// # Errors
+    /// As [`Engine::submit`]. The outer error is that of the first command.
+    pub async fn submit_both(
+        &self,
+        environment: &str,
+        first: Command,
+        second: Command,
+    ) -> Result<(Answer, Result<Answer, EngineError>), EngineError> {
+        let answer = |response| match response {
+            Response::Queue(answer) => answer,
+            _ => unreachable!("a response has the family of its request"),
+        };
+        let (first, second) = self.shared.submit_both(environment, first.into(), second.into()).await?;
+        Ok((answer(first), second.map(answer)))
+    }
+
+    /// Applies a command about events or subscriptions, and waits until the outcome is durable.
+    ///
+    /// # Errors
+    /// As [`Engine::submit`]. A command that breaks a rule returns `Ok` with [`EventOutcome::Rejected`].
+    pub async fn submit_event(
+        &self,
+        environment: &str,
+        command: EventCommand,
+    ) -> Result<EventOutcome, EngineError> {
+        match self.shared.submit(environment, command.into()).await? {
+            Response::Event(outcome) => Ok(outcome),
+            _ => unreachable!("a response has the family of its request"),
+        }
+    }
+
+    /// Makes the selected messages in a queue's dead-letter set ready again. Messages dead-lettered after the
+    /// call starts are not included.
+    ///
+    /// Each commit covers up to 1,000 messages. Dropping the future stops after the current commit and keeps
+    /// the progress so far. With an idempotency key, the totals are recorded in the last commit and returned
+    /// on a repeat.
+    ///
+    /// # Errors
+    /// The outer error is as for [`Engine::submit`]. The inner error is a rejection of any step. Earlier
+    /// steps stay committed in both cases.
+    pub async fn replay(
+        &self,
+        environment: &str,
+        queue: &str,
+        which: Which,
+        idempotency: Option<Idempotency>,
+    ) -> Result<Result<BulkDone, Rejection>, EngineError> {
+        self.walk(environment, BulkWalk::replay(queue, which).once(idempotency)).await
+    }
+
+    /// Moves dead letters to the queue `to`, or by default back to their source queues. This covers the
+    /// queue's dead-letter set, and ready or delayed messages that arrived as dead letters. Batching,
+    /// cancellation and idempotency work as in [`Engine::replay`].
+    ///
+    /// # Errors
+    /// As [`Engine::replay`].
+    pub async fn redrive(
+        &self,
+        environment: &str,
+        queue: &str,
+        to: Option<&str>,
+        which: Which,
+        idempotency: Option<Idempotency>,
+    ) -> Result<Result<BulkDone, Rejection>, EngineError> {
+        self.walk(environment, BulkWalk::redrive(queue, to, which).once(idempotency)).await
+    }
+
+    async fn walk(
+        &self,
+        environment: &str,
+        mut walk: BulkWalk,
+    ) -> Result<Result<BulkDone, Rejection>, EngineError> {
+        let mut step = walk.begin();
+        loop {
+            match step {
+                BulkStep::Submit(command) => {
+                    let answer = self.submit(environment, command).await?;
+                    step = walk.go_on(answer.outcome);
+                }
+                BulkStep::Done(done) => return Ok(done),
+            }
+        }
+    }
+
+    /// Creates an environment. Returns `false` if it already exists.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Full`.
+    pub async fn create_environment(&self, environment: &str) -> Result<bool, EngineError> {
+        self.shared.create_environment(environment).await
+    }
+
+    /// Returns the names of all environments, sorted.
+    ///
+    /// # Errors
+    /// `Unavailable`.
+    pub async fn environments(&self) -> Result<Vec<String>, EngineError> {
+        self.shared.catalogue.ask(|factory| factory.environment_names()).await
+    }
+
+    /// Deletes an environment and everything in it. Accepted commands finish first, and long polls end with empty
+    /// results. Dropping the future does not stop the deletion.
+    ///
+    /// Without `force`, an environment that has a queue or topic is only closed, and this returns `false`.
+    ///
+    /// # Errors
+    /// `EnvironmentNotFound`, `Unavailable`.
+    pub async fn delete_environment(&self, environment: &str, force: bool) -> Result<bool, EngineError> {
+        self.shared.delete_environment(environment, force).await
+    }
+
+    /// Returns all stored access keys. The engine only stores them; the server checks them.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Corrupt`.
+    pub async fn access_keys(&self) -> Result<Vec<AccessKey>, EngineError> {
+        self.shared.catalogue.ask(|factory| factory.access_keys()).await
+    }
+
+    /// Durably stores an access key, replacing any with the same ID.
+    ///
+    /// # Errors
+    /// `Unavailable`, `Full`.
+    pub async fn put_access_key(&self, key: AccessKey) -> Result<(), EngineError> {
+        self.shared.catalogue.ask(move |factory| factory.put_access_key(&key)).await
+    }
+
+    /// Runs the once-a-second maintenance now: checks free space, closes idle environments and opens due
+    /// ones. Every open environment also rereads the clock.
+    pub fn nudge(&self) {
+        self.shared.nudge();
+    }
+
+    /// Returns summary counters since the engine started.
+    #[must_use]
+    pub fn stats(&self) -> EngineStats {
+        self.shared.stats()
+    }
+
+    /// Returns detailed metrics for monitoring.
+    #[must_use]
+    pub fn metrics(&self) -> EngineMetrics {
+        self.shared.metrics()
+    }
+
+    /// Returns the number of SQL writes to jobs that were skipped because the job had changed since the statement.
+    #[must_use]
+    pub fn external_skipped(&self) -> u64 {
+        self.shared.external_skipped()
+    }
+
+    /// Returns the current wall-clock time.
+    #[must_use]
+    pub fn now(&self) -> Timestamp {
+        Timestamp::from_millis(self.shared.clock.read().wall_millis)
+    }
+
+    /// Returns the reading of the monotonic clock, which is unaffected by changes to the wall clock.
+    #[must_use]
+    pub fn monotonic(&self) -> std::time::Duration {
+        self.shared.clock.read().monotonic
+    }
+
+    /// Returns whether this engine serves the environment. It is `false` only where several servers divide a store's
+    /// environments among them.
+    #[must_use]
+    pub fn owns(&self, environment: &str) -> bool {
+        self.shared.factory.owns(environment)
+    }
+
+    /// Returns the names of the open environments, in no particular order.
+    #[must_use]
+    pub fn environments_open(&self) -> Vec<Box<str>> {
+        self.shared.names_open()
+    }
+
+    /// Returns the names of the closed environments that [`Engine::closed_survey`] has data for, in no
+    /// particular order.
+    #[must_use]
+    pub fn environments_remembered(&self) -> Vec<Box<str>> {
+        self.shared.closed.names()
+    }
+
+    /// Returns durable statistics for a page of an environment's queues, after waiting for commits in flight.
+    /// Returns `None` if the environment is closed or its store fails meanwhile. A survey neither opens an
+    /// environment nor keeps it open.
+    pub async fn survey(&self, environment: &str, page: SurveyPage) -> Option<Survey> {
+        self.shared.survey(environment, page).await
+    }
+
+    /// Returns the queue statistics cached when an environment was closed. Returns `None` if it is open, has
+    /// not been opened since the engine started, or did not fit in [`EngineSettings::closed_entries`].
+    #[must_use]
+    pub fn closed_survey(&self, environment: &str) -> Option<Arc<[QueueReading]>> {
+        self.shared.closed.get(environment)
+    }
+
+    /// Subscribes to trigger and topic changes, tagged with their environment. The receiver also gets an
+    /// initial notice for each open environment.
+    #[must_use]
+    pub fn watch_pushes(&self) -> UnboundedReceiver<(Box<str>, PushNotice)> {
+        self.shared.watch_pushes()
+    }
+
+    /// Returns the alerts to deliver, tagged with their environment. It replaces any earlier receiver.
+    #[must_use]
+    pub fn watch_alerts(&self) -> UnboundedReceiver<(Box<str>, AlertDispatch)> {
+        self.shared.watch_alerts()
+    }
+
+    /// Writes an online backup to `to`, which must not exist. An empty `environments` selects all.
+    ///
+    /// Each environment is consistent as of its own point in time and includes everything acknowledged before
+    /// this call. Dropping the future removes the partial backup.
+    ///
+    /// # Errors
+    /// `EnvironmentNotFound` or a storage error, including when the store does not support backups. The
+    /// partial backup is removed.
+    pub async fn back_up(
+        &self,
+        to: &Path,
+        environments: &[String],
+        progress: &mut (dyn FnMut(BackupProgress) + Send),
+    ) -> Result<Vec<BackedUp>, EngineError> {
+        self.shared.back_up(to, environments, progress).await
+    }
+
+    /// Shuts down gracefully: rejects new commands, ends long polls with empty results, finishes accepted
+    /// commands and closes every environment.
+    ///
+    /// The data directory is unlocked only when the engine's threads exit, shortly after the last handle is
+    /// dropped.
+    pub async fn shut_down(&self) {
+        self.shared.shut_down().await;
+    }
+}
